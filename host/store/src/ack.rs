@@ -1,6 +1,7 @@
-//! When a write may be acknowledged.
+//! Decides when a write may be acknowledged.
 //!
-//! Under `always` an acknowledgement waits until its commit is on disk; under every other durability it does not wait.
+//! With durability `always`, an acknowledgement waits until its commit is on disk. With any other
+//! setting it does not wait.
 
 use std::sync::Weak;
 
@@ -9,29 +10,30 @@ use tokio::sync::watch;
 use super::disk::Shared;
 use super::{Commit, Durable};
 
-/// Follows the disk for those who hold acknowledgements back. Cheap to clone.
+/// Tracks disk progress for code that holds back acknowledgements. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Acknowledge {
     progress: Option<watch::Receiver<Durable>>,
-    /// The same for acknowledgements that wait for the disk whatever the durability is; none in memory.
+    /// Progress for acknowledgements that wait for the disk under any durability; `None` in memory.
     disk: Option<watch::Receiver<Durable>>,
-    /// Whose journal can be hurried; nobody's where there is none.
+    /// The store whose journal `hurry` syncs; dangling if there is no journal.
     store: Weak<Shared>,
 }
 
-/// What may be said of a commit.
+/// Whether a commit may be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It may be acknowledged.
+    /// The commit may be acknowledged now.
     Now,
-    /// Not yet.
+    /// The commit is not on disk yet.
     Wait,
-    /// The disk failed before it got there: it may be lost.
+    /// The disk failed before the commit was durable, so it may be lost.
     Failed,
 }
 
 impl Acknowledge {
-    /// Acknowledgements that wait for this progress, and those that wait for the disk in any case; none never wait.
+    /// Ordinary acknowledgements wait for `progress`, and those that require the disk for `disk`.
+    /// `None` means no waiting.
     pub(super) fn new(
         progress: Option<watch::Receiver<Durable>>,
         disk: Option<watch::Receiver<Durable>>,
@@ -44,19 +46,20 @@ impl Acknowledge {
         }
     }
 
-    /// Has the disk reach every commit so far now, and not only when its interval is over.
+    /// Syncs all commits so far now, without waiting for the sync interval.
     pub fn hurry(&self) {
         if let Some(store) = self.store.upgrade() {
             store.journal.hurry();
         }
     }
 
-    /// What may be said of a commit at this moment.
+    /// Whether a commit may be acknowledged now.
     pub fn verdict(&self, commit: Commit) -> Verdict {
         Self::judge(self.progress.as_ref(), commit)
     }
 
-    /// The same for somebody who wants to hear when it is on disk, if `on_disk`.
+    /// Like [`verdict`](Self::verdict), but with `on_disk` the commit must be on disk under any
+    /// durability.
     pub fn verdict_for(&self, commit: Commit, on_disk: bool) -> Verdict {
         match on_disk {
             true => Self::judge(self.disk.as_ref(), commit),
@@ -78,7 +81,7 @@ impl Acknowledge {
         }
     }
 
-    /// Waits until some verdict may have changed; for ever when none does.
+    /// Waits until a verdict may have changed. Never returns if verdicts cannot change.
     pub async fn changed(&mut self) {
         let gone = match &mut self.progress {
             Some(progress) => progress.changed().await.is_err(),
@@ -89,7 +92,7 @@ impl Acknowledge {
         }
     }
 
-    /// Waits until more is on disk; for ever in memory.
+    /// Waits until more commits are on disk. Never returns for the memory backend.
     pub async fn disk_changed(&mut self) {
         let gone = match &mut self.disk {
             Some(disk) => disk.changed().await.is_err(),
@@ -100,7 +103,7 @@ impl Acknowledge {
         }
     }
 
-    /// Waits for a commit; false when the disk failed before it got there.
+    /// Waits until a commit may be acknowledged. Returns false if the disk failed first.
     pub async fn wait_for(&mut self, commit: Commit) -> bool {
         loop {
             match self.verdict(commit) {

@@ -1,4 +1,4 @@
-//! The rows that one command changes, packed as they stand in the journal.
+//! A write batch: changed rows, packed in the journal's format.
 //!
 //! A batch owns one flat buffer and is meant to be cleared and used again: adding a row allocates nothing once the buffer
 //! has grown. The layout of one row, all numbers big-endian:
@@ -9,7 +9,7 @@
 
 use super::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey, StoreError};
 
-/// Memory that an empty batch keeps, so that one of huge rows does not hold on to theirs.
+/// The capacity that a cleared batch keeps, so that one large batch does not pin its memory.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
 const WAS_LIVE: u8 = 1;
@@ -19,14 +19,14 @@ const REMOVED: u8 = 4;
 /// Whether a row counts as live before and after a change. A tombstone is a row that is not live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Liveness {
-    /// There was a live row.
+    /// The row was live before the change.
     pub before: bool,
-    /// There is one now.
+    /// The row is live after the change.
     pub after: bool,
 }
 
 impl Liveness {
-    /// What the change adds to the number of live rows.
+    /// The change in the number of live rows.
     #[inline]
     pub fn delta(self) -> i64 {
         i64::from(self.after) - i64::from(self.before)
@@ -38,7 +38,7 @@ impl Liveness {
 pub struct Change<'a> {
     /// The row.
     pub row: RowKey<'a>,
-    /// What it holds from now on; `None` removes the row altogether.
+    /// The row's new object; `None` removes the row without a tombstone.
     pub object: Option<&'a [u8]>,
     /// For counting live rows.
     pub live: Liveness,
@@ -51,7 +51,7 @@ pub struct Batch {
     len: u32,
 }
 
-/// A place in a batch.
+/// A position in a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     bytes: usize,
@@ -64,7 +64,7 @@ impl Batch {
         Self::default()
     }
 
-    /// Forgets the changes, keeps the buffer.
+    /// Removes all changes, and keeps the buffer for reuse.
     #[inline]
     pub fn clear(&mut self) {
         self.bytes.clear();
@@ -72,7 +72,7 @@ impl Batch {
         self.len = 0;
     }
 
-    /// How much there is, for [`Batch::truncate`].
+    /// The current end of the batch, for [`Batch::truncate`].
     #[inline]
     pub fn mark(&self) -> Mark {
         Mark {
@@ -81,14 +81,15 @@ impl Batch {
         }
     }
 
-    /// Forgets what was added after the mark.
+    /// Removes the changes that were added after `mark`.
     #[inline]
     pub fn truncate(&mut self, mark: Mark) {
         self.bytes.truncate(mark.bytes);
         self.len = self.len.min(mark.len);
     }
 
-    /// Forgets what was to become of a row before the mark, if anything was, and returns where the mark is now.
+    /// Removes the change to `row` that precedes `mark`, if there is one, and returns the adjusted
+    /// mark.
     pub fn forget(&mut self, row: RowKey<'_>, mark: Mark) -> Mark {
         let (mut start, mut changes) = (0, self.changes());
         let found = loop {
@@ -116,7 +117,7 @@ impl Batch {
         self.len as usize
     }
 
-    /// Whether there is nothing to do.
+    /// Whether the batch has no changes.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.len == 0
@@ -133,7 +134,7 @@ impl Batch {
         self.put_with(row, live, |out| out.extend_from_slice(object))
     }
 
-    /// The same with an object that `encode` appends to what it is given.
+    /// Like [`put`](Self::put), but `encode` appends the object directly to the buffer.
     pub fn put_with(
         &mut self,
         row: RowKey<'_>,
@@ -143,8 +144,8 @@ impl Batch {
         self.push(row, live, 0, encode)
     }
 
-    /// Adds an object that is on its way to another store, which finds out by itself whether the row lives. It comes out of a
-    /// store, so it is not too large for another one.
+    /// Adds an object to be sent to another store, which determines liveness itself. The object
+    /// comes from a store, so it cannot be too large.
     pub fn pass_on(&mut self, row: RowKey<'_>, object: &[u8]) {
         let unknown = Liveness {
             before: false,
@@ -154,7 +155,7 @@ impl Batch {
         debug_assert!(fits.is_ok());
     }
 
-    /// Removes a row for good: a tombstone whose time is over, or a partition that moved away.
+    /// Permanently removes a row, for tombstone GC or after its partition has moved.
     pub fn remove(&mut self, row: RowKey<'_>, was_live: bool) -> Result<(), StoreError> {
         let live = Liveness {
             before: was_live,
@@ -216,7 +217,8 @@ fn fits(what: &'static str, size: usize, max: usize) -> Result<u32, StoreError> 
     }
 }
 
-/// Reads packed changes. Ends early when the bytes are not a sequence of rows; [`Changes::is_whole`] tells.
+/// Iterates over packed changes. Stops early at malformed bytes, which [`Changes::is_whole`]
+/// detects.
 #[derive(Clone, Debug)]
 pub struct Changes<'a> {
     rest: &'a [u8],
@@ -229,7 +231,7 @@ impl<'a> Changes<'a> {
         Self { rest: bytes }
     }
 
-    /// Whether every byte belonged to a row. Asked after the last row.
+    /// Whether all bytes were parsed as rows. Call it after the iterator has ended.
     #[inline]
     pub fn is_whole(&self) -> bool {
         self.rest.is_empty()
@@ -280,7 +282,7 @@ mod tests {
     };
 
     #[test]
-    fn changes_come_back_as_they_were_added() {
+    fn changes_are_read_back_in_insertion_order() {
         let mut batch = Batch::new();
         let row = RowKey { hash: 7, key: b"k" };
         batch.put(row, b"object", ADDED).unwrap();
@@ -297,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_row_was_to_become_is_forgotten_before_a_mark_alone() {
+    fn forget_removes_only_changes_before_the_mark() {
         let mut batch = Batch::new();
         let [a, b, c] = [b"a", b"b", b"c"].map(|key| RowKey { hash: 7, key });
         for (row, object) in [(a, "a1"), (b, "b1"), (c, "c1")] {
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_bytes_are_noticed() {
+    fn truncated_batch_is_detected() {
         let mut batch = Batch::new();
         batch
             .put(
@@ -343,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_past_the_limit_leaves_nothing_behind() {
+    fn oversized_object_is_refused_and_leaves_the_batch_unchanged() {
         let mut batch = Batch::new();
         let row = RowKey { hash: 7, key: b"k" };
         let length = OBJECT_BYTES_MAX + 1;

@@ -1,8 +1,8 @@
 //! The limit on the rows of the `memory` backend, shared by all partitions of a node.
 //!
-//! Commands are refused at the limit, before anything is written. Rows from other replicas are
-//! accepted further, so that a write which one node has accepted still reaches its quorum
-//! on nodes that filled up at the same moment.
+//! Commands are refused at the limit, before anything is written. Rows from other replicas have a
+//! higher limit, so that a write that one node has accepted still reaches its quorum on nodes that
+//! filled up at the same moment.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,13 +11,13 @@ use super::StoreError;
 /// Bytes of rows at which the store stops growing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
-    /// For commands.
+    /// The limit for writes by commands.
     pub commands: u64,
-    /// For rows from other replicas.
+    /// The limit for rows from other replicas.
     pub replicas: u64,
 }
 
-/// Memory that rows use and may use.
+/// The memory that rows use, and its limits.
 #[derive(Debug, Default)]
 pub struct MemoryBudget {
     used: AtomicU64,

@@ -1,7 +1,7 @@
-//! Rows of one partition that were read from tables and may be read again, within a budget in bytes.
+//! A size-bounded cache of one partition's rows that were read from the tables.
 //!
-//! It also remembers rows that the tables lack. It holds no row that was written since: a write
-//! takes the row out, and the overlay has it then.
+//! It also caches the absence of a row. It is never stale: a write evicts the row, and the overlay
+//! holds the new object.
 
 use std::hash::{BuildHasherDefault, Hasher};
 
@@ -11,14 +11,14 @@ use quick_cache::unsync::Cache;
 use super::RowKey;
 use super::sealed::checksum;
 
-/// What an entry costs beside its bytes.
+/// The overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 72;
-/// For sizing the cache's own table; an average row with its entry.
+/// The average size of an entry, used to size the cache's hash table.
 const AVERAGE_BYTES: u64 = 256;
 
-/// The cache. Its keys are checksums of row keys; two rows with the same checksum take turns.
+/// The row cache, keyed by a checksum of the row key. Rows with the same checksum evict each other.
 pub(super) struct RowCache {
-    entries: Cache<u64, Entry, Weight, BuildHasherDefault<Through>>,
+    entries: Cache<u64, Entry, Weight, BuildHasherDefault<IdentityHasher>>,
     budget: u64,
 }
 
@@ -53,12 +53,13 @@ impl RowCache {
         }
     }
 
-    /// What the tables have for a row, if that is cached.
+    /// The cached result of a table lookup: `Some(None)` if the row is absent, `None` on a cache
+    /// miss.
     pub(super) fn get(&self, row: RowKey<'_>) -> Option<Option<&[u8]>> {
-        self.entries.get(&spot(row))?.object_of(row)
+        self.entries.get(&cache_key(row))?.object_of(row)
     }
 
-    /// Keeps a row that was just read.
+    /// Caches the result of a table lookup.
     pub(super) fn insert(&mut self, row: RowKey<'_>, object: Option<&[u8]>) {
         let Ok(key_len) = u32::try_from(row.key.len()) else {
             return;
@@ -69,15 +70,16 @@ impl RowCache {
             exists: object.is_some(),
             bytes: [row.key, object.unwrap_or_default()].concat().into(),
         };
-        self.entries.insert(spot(row), entry);
+        self.entries.insert(cache_key(row), entry);
     }
 
-    /// Takes a row out that is about to change. Returns the bytes of its key and object.
+    /// Evicts a row that is about to change. Returns the size of its key and object, if it was
+    /// cached.
     pub(super) fn remove(&mut self, row: RowKey<'_>) -> Option<usize> {
         if self.entries.is_empty() {
             return None;
         }
-        let (_, entry) = self.entries.remove(&spot(row))?;
+        let (_, entry) = self.entries.remove(&cache_key(row))?;
         Some(row.key.len() + entry.object_of(row)??.len())
     }
 
@@ -90,7 +92,7 @@ impl RowCache {
     }
 }
 
-fn spot(row: RowKey<'_>) -> u64 {
+fn cache_key(row: RowKey<'_>) -> u64 {
     checksum(row.hash, row.key)
 }
 
@@ -103,11 +105,11 @@ impl Weighter<u64, Entry> for Weight {
     }
 }
 
-/// The keys are hashes already.
+/// An identity hasher, since the keys are already hashes.
 #[derive(Clone, Default)]
-struct Through(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Through {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }

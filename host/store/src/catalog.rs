@@ -1,12 +1,15 @@
-//! Which services and partitions a node ever stored, and the names that their writes may use.
+//! The catalog: the services and partitions that a node stores, and the ids reserved for their
+//! writes.
 //!
-//! One sealed text file. Rows carry the two-byte number of their service instead of its name. Each partition has an actor,
-//! random for each incarnation, and a lease: every sequence number below it may have been used, so when the
-//! partition is opened again counting goes on at the lease. A lease is durable before its first number is handed out.
+//! It is one checksummed text file. Rows carry their service's two-byte number instead of its name.
+//! Each partition has an actor, random for each incarnation, and a lease. Every sequence number
+//! below the lease may have been used, so a reopened partition continues at the lease. A lease is
+//! durable before its first number is used.
 //!
 //! Every start begins new incarnations. The directory may have lost its last writes in a crash, or
-//! be an older copy, while other nodes and clients remember those writes: a causal context says
-//! "everything of this actor up to here" and would cover the new ones (riak_kv 679).
+//! be an older copy, while other nodes and clients remember those writes. Their causal contexts
+//! cover all of an actor's writes up to a sequence number, and would cover the new ones (riak_kv
+//! 679).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -19,14 +22,14 @@ use super::{Dot, StoreError, random, sealed};
 const LEASE: u64 = if cfg!(test) { 1_000_000 } else { 1 << 32 };
 const FORMAT: u32 = 1;
 
-/// A partition of a service by number, in the order of its rows on disk.
+/// Identifies a partition of a service by numbers. Sorts like the rows on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct PartitionKey {
     pub(super) service: u16,
     pub(super) partition: u16,
 }
 
-/// Sequence numbers that may be used without asking the disk.
+/// Reserved sequence numbers, which can be used without a disk write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lease {
     pub(super) actor: u64,
@@ -35,7 +38,7 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// The next name, while there is one.
+    /// The next write id, or `None` once the lease is used up.
     pub(super) fn take(&mut self) -> Option<Dot> {
         if self.next >= self.end {
             return None;
@@ -49,12 +52,12 @@ impl Lease {
     }
 }
 
-/// The table. What is in memory is what is on disk.
+/// The catalog. Its state in memory always matches the file.
 #[derive(Debug)]
 pub(super) struct Catalog {
     path: PathBuf,
     services: Vec<String>,
-    partitions: BTreeMap<Place, Incarnation>,
+    partitions: BTreeMap<PartitionKey, Incarnation>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,12 +75,12 @@ impl Incarnation {
     }
 }
 
-/// The file: TOML has no unsigned 64-bit numbers, so they are text.
+/// The file format. TOML has no unsigned 64-bit numbers, so they are stored as text.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     format: u32,
-    /// Lets release 0.1.0 reuse the actors, so it is always written as false.
+    /// True would let release 0.1.0 reuse the actors, so this is always written as false.
     #[serde(default)]
     closed: bool,
     services: Vec<String>,
@@ -94,7 +97,7 @@ struct Line {
 }
 
 impl Catalog {
-    /// Reads the table, or starts one. Writes nothing.
+    /// Reads the catalog, or starts an empty one. Writes nothing.
     pub(super) fn open(path: PathBuf) -> Result<Self, StoreError> {
         let Some(text) = sealed::read(&path)? else {
             return Ok(Self {
@@ -106,7 +109,7 @@ impl Catalog {
         let file = parse(&path, &text)?;
         let mut partitions = BTreeMap::new();
         for line in &file.partitions {
-            let place = Place {
+            let place = PartitionKey {
                 service: line.service,
                 partition: line.partition,
             };
@@ -119,7 +122,7 @@ impl Catalog {
         })
     }
 
-    /// Writes the table for the first time.
+    /// Writes the catalog file for the first time.
     pub(super) fn create(&self) -> Result<(), StoreError> {
         self.write()
     }
@@ -132,17 +135,17 @@ impl Catalog {
     }
 
     /// The service's name.
-    pub(super) fn name(&self, place: Place) -> Option<&str> {
+    pub(super) fn name(&self, place: PartitionKey) -> Option<&str> {
         self.services
             .get(usize::from(place.service))
             .map(String::as_str)
     }
 
-    /// The number of a partition, if it was ever opened here.
-    pub(super) fn find(&self, service: &str, partition: u16) -> Option<Place> {
+    /// The id of a partition, if its service was ever opened here.
+    pub(super) fn find(&self, service: &str, partition: u16) -> Option<PartitionKey> {
         let service = self.services.iter().position(|name| name == service)?;
         let service = u16::try_from(service).ok()?;
-        Some(Place { service, partition })
+        Some(PartitionKey { service, partition })
     }
 
     /// Whether a partition was opened and not forgotten.
@@ -151,11 +154,11 @@ impl Catalog {
         place.is_some_and(|place| self.partitions.contains_key(&place))
     }
 
-    /// Places and leases for all of `wanted`, with one write to disk.
+    /// Ids and leases for all of `wanted`, with one write to disk.
     pub(super) fn lease(
         &mut self,
         wanted: &[(&str, u16)],
-    ) -> Result<Vec<(Place, Lease)>, StoreError> {
+    ) -> Result<Vec<(PartitionKey, Lease)>, StoreError> {
         let before = (self.services.clone(), self.partitions.clone());
         let leased = self.lease_in_memory(wanted).and_then(|leased| {
             self.write()?;
@@ -168,7 +171,7 @@ impl Catalog {
     }
 
     /// The next lease of an open partition.
-    pub(super) fn renew(&mut self, place: Place) -> Result<Lease, StoreError> {
+    pub(super) fn renew(&mut self, place: PartitionKey) -> Result<Lease, StoreError> {
         let Some(name) = self.name(place).map(str::to_owned) else {
             return Err(StoreError::Closed);
         };
@@ -180,7 +183,7 @@ impl Catalog {
     }
 
     /// A lease under a new actor for an open partition.
-    pub(super) fn change_actor(&mut self, place: Place) -> Result<Lease, StoreError> {
+    pub(super) fn change_actor(&mut self, place: PartitionKey) -> Result<Lease, StoreError> {
         let Some(old) = self.partitions.remove(&place) else {
             return Err(StoreError::Closed);
         };
@@ -189,8 +192,8 @@ impl Catalog {
         })
     }
 
-    /// Ends these incarnations with one write: who opens a partition again gets another actor.
-    pub(super) fn forget(&mut self, places: &[Place]) -> Result<(), StoreError> {
+    /// Ends these incarnations with one write. A partition that is opened again gets a new actor.
+    pub(super) fn forget(&mut self, places: &[PartitionKey]) -> Result<(), StoreError> {
         let removed = places
             .iter()
             .filter_map(|place| self.partitions.remove_entry(place));
@@ -205,7 +208,7 @@ impl Catalog {
     fn lease_in_memory(
         &mut self,
         wanted: &[(&str, u16)],
-    ) -> Result<Vec<(Place, Lease)>, StoreError> {
+    ) -> Result<Vec<(PartitionKey, Lease)>, StoreError> {
         let mut leases = Vec::with_capacity(wanted.len());
         for (service, partition) in wanted {
             let place = match self.find(service, *partition) {
@@ -231,12 +234,12 @@ impl Catalog {
         Ok(leases)
     }
 
-    fn add(&mut self, service: &str, partition: u16) -> Result<Place, StoreError> {
+    fn add(&mut self, service: &str, partition: u16) -> Result<PartitionKey, StoreError> {
         match u16::try_from(self.services.len()) {
-            // The last number stays free, so that there is always a place after every row.
+            // The last number stays unused, so that there is always an upper bound after every row.
             Ok(number) if number < u16::MAX => {
                 self.services.push(service.to_owned());
-                Ok(Place {
+                Ok(PartitionKey {
                     service: number,
                     partition,
                 })

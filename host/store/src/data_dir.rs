@@ -1,14 +1,14 @@
-//! The directory that makes a node the same node after a restart.
+//! The data directory, which keeps a node's identity and data across restarts.
 //!
 //! ```text
-//! node.toml   who the node is: name, random id, cluster, ring, services; sealed with a checksum
+//! node.toml   the node's identity: name, random id, cluster, ring, services; with a checksum
 //! store/      rows (see disk.rs); unused when rows are kept in memory
-//! cluster/    the consensus: its log, and snapshots of the cluster map
+//! cluster/    the Raft log, and snapshots of the cluster map
 //! guests/     component bytes, each file named by its sha-256
-//! cache/      compiled guests; may be deleted at any time, and may be there before the node
+//! cache/      compiled guests; may be deleted at any time, or supplied before the first start
 //! ```
 //!
-//! One process at a time holds the directory. Whatever is refused is refused before anything is written.
+//! One process at a time locks the directory. All checks run before anything is written.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -27,13 +27,13 @@ const FORMAT: u32 = FeatureLevel::LATEST.get() as u32;
 const IDENTITY: &str = "node.toml";
 /// Left behind by a crash while `node.toml` was written.
 const TEMPORARY: &str = "node.tmp";
-/// A freshly made file system has this directory, and nobody's data.
+/// A new file system has this directory, which holds no user data.
 const LOST_AND_FOUND: &str = "lost+found";
-/// It may be brought along, so that a new node starts without compiling.
+/// The cache may be supplied in advance, so that a new node starts without compiling.
 const CACHE: &str = "cache";
 const NAME_BYTES_MAX: usize = 255;
 
-/// Who a node is. What belongs to the cluster is unknown until the node has one.
+/// A node's identity. The cluster's fields are unset until the node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
@@ -41,11 +41,11 @@ pub struct Identity {
     pub format: u32,
     /// Name of the node.
     pub name: String,
-    /// 128 random bits in hexadecimal: two directories with one name are told apart by it.
+    /// 128 random bits in hexadecimal, which distinguish two directories with the same node name.
     pub node_id: String,
     /// Partitions of the ring.
     pub ring_size: Option<u16>,
-    /// How often the ring was resized before it had that size, modulo 16.
+    /// The number of ring resizes so far, modulo 16.
     #[serde(default)]
     pub ring_generation: u8,
     /// How keys are hashed.
@@ -55,14 +55,14 @@ pub struct Identity {
     pub services: Vec<String>,
 }
 
-/// Why a directory is not taken.
+/// Why a data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
-    /// Another process has it.
+    /// Another process has locked the directory.
     #[error("data directory {path} is in use by another process; stop that one, or give this node a directory of its own", path = .0.display())]
     Locked(PathBuf),
-    /// It belongs to a node of another name.
+    /// The directory belongs to a node with another name.
     #[error(
         "data directory {path} belongs to node {found:?}, not to {wanted:?}; start with --name {found}, or with another directory",
         path = path.display()
@@ -70,22 +70,22 @@ pub enum DataDirError {
     OtherName {
         /// The directory.
         path: PathBuf,
-        /// Its node.
+        /// The node name stored in the directory.
         found: String,
         /// The node that was to be started.
         wanted: String,
     },
-    /// A newer version of this program wrote it.
+    /// A newer version of this program wrote the directory.
     #[error("data directory {path} has format {found}, this program reads up to {known}; start the newer program", path = path.display())]
     Newer {
         /// The directory.
         path: PathBuf,
-        /// Its format.
+        /// The directory's format version.
         found: u32,
-        /// The newest that is understood.
+        /// The newest supported format version.
         known: u32,
     },
-    /// Somebody else's files are in it.
+    /// The directory contains unrelated files.
     #[error(
         "{path} is not a data directory: it has no node.toml, but {found:?}; give an empty or a new directory",
         path = path.display()
@@ -96,50 +96,51 @@ pub enum DataDirError {
         /// One of the files.
         found: String,
     },
-    /// It is a file, or the like.
-    #[error("{path} is not a directory; give one, or a name that does not exist", path = .0.display())]
+    /// The path is not a directory.
+    #[error("{path} is not a directory; give a directory, or a path that does not exist yet", path = .0.display())]
     NotADirectory(PathBuf),
     /// The identity cannot be read.
     #[error(
-        "{path}, which says who the node is, is damaged: {what}; restore it from a backup, or start with an empty directory and let the other replicas fill it",
+        "the node's identity file {path} is damaged: {what}; restore it from a backup, or start with an empty directory and let the other replicas fill it",
         path = path.display()
     )]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// Not a name for a node.
+    /// The node name is invalid.
     #[error("{0:?} cannot be the name of a node: 1 to 255 printable characters without spaces")]
     Name(String),
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("cannot {action} {path}; check that it exists, its permissions and its disk", path = path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
     /// No random bytes for the node's id.
-    #[error("the operating system gives no random numbers ({0}); a node cannot be named without")]
+    #[error("cannot generate a node id: the operating system gives no random numbers ({0})")]
     Random(getrandom::Error),
 }
 
-/// A data directory held by this process. Dropping it lets others have it.
+/// A data directory locked by this process. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DataDir {
     path: PathBuf,
     identity: Identity,
-    /// The directory itself, locked: a lock file of its own would be a trace in directories that are refused.
+    /// The lock is on the directory itself, because a lock file would be left behind in directories
+    /// that are refused.
     _lock: File,
 }
 
 impl DataDir {
-    /// Takes the directory for node `name`, and makes it first if there is none.
+    /// Locks and opens the directory for node `name`, creating it if necessary.
     pub fn open(path: &Path, name: &str) -> Result<Self, DataDirError> {
         let legal = |c: char| !c.is_control() && !c.is_whitespace();
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(legal) {
@@ -185,17 +186,18 @@ impl DataDir {
         Ok(directory)
     }
 
-    /// Name of the node that a directory belongs to, without taking it; `None` when it belongs to nobody yet.
+    /// The name of the node that a directory belongs to, read without locking; `None` if it has no
+    /// identity yet.
     pub fn name_of(path: &Path) -> Result<Option<String>, DataDirError> {
         Ok(read_identity(path)?.map(|identity| identity.name))
     }
 
-    /// Who the node is.
+    /// The node's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// Changes what is known of the node and makes it durable. On an error nothing has changed.
+    /// Changes the node's identity and makes it durable. On an error nothing has changed.
     pub fn update(&mut self, change: impl FnOnce(&mut Identity)) -> Result<(), DataDirError> {
         let mut identity = self.identity.clone();
         change(&mut identity);
@@ -216,27 +218,28 @@ impl DataDir {
         &self.path
     }
 
-    /// Where rows are.
+    /// The directory of the rows.
     pub fn store_path(&self) -> PathBuf {
         self.path.join("store")
     }
 
-    /// Where component bytes are.
+    /// The directory of the guest components.
     pub fn guests_path(&self) -> PathBuf {
         self.path.join("guests")
     }
 
-    /// Where the control plane keeps what it knows of the cluster.
+    /// The directory of the Raft log and the cluster map snapshots.
     pub fn cluster_path(&self) -> PathBuf {
         self.path.join("cluster")
     }
 
-    /// Where compiled guests are.
+    /// The directory of the compiled guests.
     pub fn cache_path(&self) -> PathBuf {
         self.path.join(CACHE)
     }
 
-    /// Compiled guests that were brought to where a node is to be; `None` where it would be refused.
+    /// The cache of compiled guests that was supplied in a new node's directory. `None` if there is
+    /// none, or the directory has other files.
     pub fn brought_cache(path: &Path) -> Option<PathBuf> {
         let cache = path.join(CACHE);
         (cache.is_dir() && check_empty(path).is_ok()).then_some(cache)
@@ -290,14 +293,14 @@ fn read_identity(path: &Path) -> Result<Option<Identity>, DataDirError> {
         format: u32,
     }
     let file = path.join(IDENTITY);
-    let Some(text) = sealed::read(&file).map_err(|error| explain(error, &file))? else {
+    let Some(text) = sealed::read(&file).map_err(|error| convert_error(error, &file))? else {
         return Ok(None);
     };
     let damaged = |error: toml::de::Error| DataDirError::Damaged {
         path: file.clone(),
         what: error.message().to_owned(),
     };
-    // A newer format may have other fields, so this one is looked at first.
+    // A newer format may have other fields, so the version is parsed first.
     let Format { format } = toml::from_str(&text).map_err(damaged)?;
     if format > FORMAT {
         return Err(DataDirError::Newer {
@@ -315,7 +318,7 @@ fn write_identity(path: &Path, identity: &Identity) -> Result<(), DataDirError> 
         path: file.clone(),
         what: error.to_string(),
     })?;
-    sealed::write(&file, &text).map_err(|error| explain(error, &file))
+    sealed::write(&file, &text).map_err(|error| convert_error(error, &file))
 }
 
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
@@ -341,8 +344,8 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDi
     }
 }
 
-/// What a sealed file reports, in the words of this module.
-fn explain(error: StoreError, file: &Path) -> DataDirError {
+/// Converts an error from a sealed file.
+fn convert_error(error: StoreError, file: &Path) -> DataDirError {
     match error {
         StoreError::Io {
             action,
@@ -375,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_stays_who_it_is() {
+    fn identity_survives_reopening() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("a/b");
         assert_eq!(DataDir::name_of(&path).unwrap(), None);
@@ -399,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn two_holders_are_one_too_many() {
+    fn locked_directory_cannot_be_opened_twice() {
         let parent = tempfile::tempdir().unwrap();
         let held = DataDir::open(parent.path(), "a").unwrap();
         assert!(matches!(
@@ -411,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn another_name_is_refused_with_the_right_one_in_the_message() {
+    fn wrong_node_name_is_refused_and_the_error_shows_the_stored_name() {
         let parent = tempfile::tempdir().unwrap();
         drop(DataDir::open(parent.path(), "a").unwrap());
         let refused = DataDir::open(parent.path(), "b").unwrap_err();
@@ -428,7 +431,7 @@ mod tests {
         let refused = DataDir::open(parent.path(), "a").unwrap_err();
         assert!(matches!(&refused, DataDirError::Foreign { found, .. } if found == "thesis.txt"));
         assert_eq!(names_in(parent.path()), ["thesis.txt"]);
-        // Nor are compiled guests written to a cache of somebody else.
+        // The cache of an unrelated directory is not used either.
         fs::create_dir(parent.path().join(CACHE)).unwrap();
         assert_eq!(DataDir::brought_cache(parent.path()), None);
         let file = parent.path().join("thesis.txt");
@@ -474,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_is_nobodys_data_is_an_obstacle() {
+    fn temporary_file_lost_and_found_and_cache_do_not_block_a_first_start() {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join(TEMPORARY), "format = ").unwrap();
         fs::create_dir(parent.path().join(LOST_AND_FOUND)).unwrap();
@@ -485,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn names_with_spaces_or_none_are_refused_before_anything_is_made() {
+    fn invalid_node_name_is_refused_before_the_directory_is_created() {
         let parent = tempfile::tempdir().unwrap();
         for name in ["", "a b", "a\n", &"x".repeat(256)] {
             let path = parent.path().join("new");

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::cache::RowCache;
-use super::catalog::{Catalog, Lease, Place};
+use super::catalog::{Catalog, Lease, PartitionKey};
 use super::engine::DiskSettings;
 use super::flush::{Flush, Slots};
 use super::journal::Journal;
@@ -30,13 +30,13 @@ use super::{
     Ahead, Batch, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
 };
 
-/// Rows that a load reads for a scan that has missed.
+/// The number of rows that are loaded for a scan that missed the cache.
 const LOAD_ROWS: usize = 1024;
 /// A row may grow by this much without counting as new data. It covers a tombstone, or a deadline
 /// and one more actor in the causal context.
 const METADATA_BYTES: usize = 128;
 
-/// What the stores, the sync thread and the flush thread of one engine share.
+/// State shared by the stores, the sync thread and the flush thread of one engine.
 pub(super) struct Shared {
     pub(super) path: PathBuf,
     pub(super) settings: DiskSettings,
@@ -46,16 +46,16 @@ pub(super) struct Shared {
     pub(super) slots: Mutex<Slots>,
     pub(super) flush: Flush,
     pub(super) space: Space,
-    /// What the active rows of all partitions occupy.
+    /// The memory used by the active rows of all partitions.
     pub(super) dirty: AtomicU64,
-    /// Stores that are open, which share the cache's budget.
+    /// The number of open stores, which share the cache's budget.
     pub(super) open: AtomicUsize,
     pub(super) closing: AtomicBool,
     pub(super) flush_failed: AtomicBool,
 }
 
 impl Shared {
-    pub(super) fn slots(&self) -> Vec<(Place, Arc<Slot>)> {
+    pub(super) fn slots(&self) -> Vec<(PartitionKey, Arc<Slot>)> {
         self.slots
             .lock()
             .iter()
@@ -67,12 +67,12 @@ impl Shared {
         self.catalog.lock()
     }
 
-    /// Writers are slowed down when as much is unflushed again as a flush takes at once.
+    /// Whether writers must be throttled, because unflushed rows exceed twice the write buffer.
     pub(super) fn is_full(&self) -> bool {
         self.room() < self.settings.write_buffer_bytes
     }
 
-    /// Bytes of rows that are still taken before a flush has made room.
+    /// The bytes of rows that can still be accepted before a flush must free memory.
     pub(super) fn room(&self) -> u64 {
         let most = self.settings.write_buffer_bytes.saturating_mul(3);
         most.saturating_sub(self.dirty.load(Ordering::Relaxed))
@@ -95,7 +95,7 @@ impl Shared {
         self.space.measure(self.disk_bytes());
     }
 
-    /// Fails when writes are refused, waits when they come too fast.
+    /// Fails if writes are refused, and throttles them if flushing is behind.
     fn admit(&self, bytes: usize) -> Result<(), StoreError> {
         if self.flush_failed.load(Ordering::Relaxed)
             && let Some(why) = self.flush.failure()
@@ -112,7 +112,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Asks for a flush when memory or journal hold enough.
+    /// Requests a flush if the write buffer or the journal has reached its limit.
     pub(super) fn consider_flush(&self) {
         if self.dirty.load(Ordering::Relaxed) > self.settings.write_buffer_bytes
             || self.journal.file_bytes.load(Ordering::Relaxed) > self.settings.journal_bytes
@@ -127,7 +127,7 @@ impl Shared {
     }
 }
 
-/// The place of a partition in the engine.
+/// A partition's overlay, which the engine keeps even while its store is closed.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     overlay: Mutex<Overlay>,
@@ -146,7 +146,7 @@ impl Slot {
         self.overlay.lock()
     }
 
-    /// Claims the slot for one store; false when another has it.
+    /// Reserves the slot for one store. Returns false if another store has it.
     pub(super) fn take(&self) -> bool {
         !self.taken.swap(true, Ordering::AcqRel)
     }
@@ -160,20 +160,20 @@ impl Slot {
 pub(super) struct DiskStore {
     shared: Arc<Shared>,
     slot: Arc<Slot>,
-    place: Place,
+    place: PartitionKey,
     lease: Lease,
     cache: RowCache,
     misses: Misses,
-    /// The object that `get` lends out.
+    /// The buffer for the object that `get` returns.
     object: Vec<u8>,
     scratch: Vec<u8>,
-    /// How far `drop_rows` has come.
+    /// The last row that `drop_rows` has removed.
     dropped: Option<(u64, Vec<u8>)>,
 }
 
 impl DiskStore {
-    /// A store on a slot that was taken for it.
-    pub(super) fn new(shared: Arc<Shared>, slot: Arc<Slot>, place: Place, lease: Lease) -> Self {
+    /// Creates a store on a slot that the caller has reserved.
+    pub(super) fn new(shared: Arc<Shared>, slot: Arc<Slot>, place: PartitionKey, lease: Lease) -> Self {
         shared.open.fetch_add(1, Ordering::Relaxed);
         let cache = RowCache::new(shared.cache_share());
         Self {
@@ -324,7 +324,7 @@ impl Store for DiskStore {
         if batch.is_empty() {
             return Ok(Commit::NONE);
         }
-        // New rows may lie before the place where an interrupted `drop_rows` would resume.
+        // New rows may sort before the position where an interrupted `drop_rows` would resume.
         self.dropped = None;
         if self.shared.closing.load(Ordering::Relaxed) {
             return Err(StoreError::Closed);
@@ -342,7 +342,8 @@ impl Store for DiskStore {
         }
         overlay.totals.commit = commit.0;
         let after = overlay.active.footprint() as u64;
-        // Under the lock, so that a freeze takes off what was put on. Wraps around when the rows became fewer.
+        // Updated under the lock, so that a freeze subtracts exactly what was added. The addition
+        // wraps if the rows shrank.
         self.shared
             .dirty
             .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);

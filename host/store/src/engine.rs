@@ -1,6 +1,7 @@
-//! The node's storage: opens stores, tells what is durable, and shuts down in order.
+//! The node's storage engine: opens stores, reports what is durable, and shuts down cleanly.
 //!
-//! One engine of either kind per node. It is shared by reference; stores keep what they need of it alive.
+//! Each node has one engine, in memory or on disk. It is shared by reference; stores keep the parts
+//! that they need alive.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::catalog::{Catalog, Place};
+use super::catalog::{Catalog, PartitionKey};
 use super::disk::{DiskStore, Shared, Slot};
 use super::error::io_error;
 use super::flush::{self, Flush, Slots};
@@ -25,33 +26,36 @@ use super::tables::Tables;
 use super::{Acknowledge, Commit, MemoryBudget, MemoryLimits, Store, StoreError, recovery, sealed};
 use crate::vital::Vital;
 
-/// When commits are brought to disk.
+/// When commits are synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// At once, many commits in one sync; acknowledgements wait for it.
+    /// Immediately, with many commits per sync. Acknowledgements wait for the sync.
     Always,
     /// Within this time. A crash of the process or the machine loses at most what was acknowledged in the last interval.
     Interval(Duration),
-    /// When the operating system likes. A crash of the process loses at most 100 ms, one of the machine more.
+    /// Whenever the operating system writes them back. A process crash loses at most 100 ms of
+    /// writes; a machine crash may lose more.
     Never,
 }
 
 /// Settings of the `disk` backend.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskSettings {
-    /// When commits are brought to disk; every 100 ms by default.
+    /// When commits are synced to disk; every 100 ms by default.
     pub durability: Durability,
-    /// Bytes of rows from tables that are kept for reading again, over all stores; 256 MiB by default.
+    /// The size of the cache for rows read from tables, shared by all stores; 256 MiB by default.
     pub object_cache_bytes: u64,
-    /// Bytes of table blocks that are kept, which scans and first reads use; 32 MiB by default.
+    /// The size of the cache for table blocks, which scans and first reads use; 32 MiB by default.
     pub block_cache_bytes: u64,
-    /// Memory for rows that are not in tables yet before they are flushed; 64 MiB by default. While a flush runs, twice as
-    /// much again may be in use; past that writers are slowed down. Past three times as much they wait, and after ten seconds are
-    /// refused with [`StoreError::Busy`].
+    /// The memory for unflushed rows that triggers a flush; 64 MiB by default. At twice this size
+    /// writers are throttled. At three times they block, and fail with [`StoreError::Busy`] after
+    /// ten seconds.
     pub write_buffer_bytes: u64,
-    /// Size of the journal that starts a flush, and so about the most that a start after a crash reads; 256 MiB by default.
+    /// The journal size that triggers a flush, and so roughly the most that crash recovery reads;
+    /// 256 MiB by default.
     pub journal_bytes: u64,
-    /// Size of the tables that merging makes, eight of which are the first level and eighty the second; 64 MiB by default.
+    /// The target size of compacted tables; 64 MiB by default. The first level holds eight, and the
+    /// second eighty.
     pub table_bytes: u64,
 }
 
@@ -68,25 +72,26 @@ impl Default for DiskSettings {
     }
 }
 
-/// How far the disk is.
+/// The journal's progress in syncing commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Durable {
     /// This commit and all before it are on disk.
     pub commit: Commit,
-    /// Later ones can be expected to follow. When not, whoever waits should look at the commit once more and then give up.
+    /// Whether later commits can still become durable. If not, waiters should check `commit` once
+    /// more and then give up.
     pub healthy: bool,
 }
 
-/// Whether the engine takes writes.
+/// Whether the engine accepts writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// It does.
+    /// Writes are accepted.
     Good,
-    /// It does not, or only deletes if its disk is merely full; reads go on.
+    /// Writes are refused, except deletes if the disk is merely full. Reads still work.
     ReadOnly {
-        /// What failed.
+        /// The file or directory that failed.
         path: PathBuf,
-        /// Why, and what would help.
+        /// The reason, and how to fix it.
         why: String,
     },
 }
@@ -123,12 +128,12 @@ struct Threads {
 }
 
 impl Engine {
-    /// Rows in memory only.
+    /// An engine that keeps rows in memory only.
     pub fn memory() -> Self {
         Self::memory_within(None)
     }
 
-    /// Rows in memory only, within limits.
+    /// An engine that keeps rows in memory only, within `limits`.
     pub fn memory_within(limits: Option<MemoryLimits>) -> Self {
         let budget = Arc::new(MemoryBudget::new(limits));
         let (progress, _) = watch::channel(Durable {
@@ -140,16 +145,17 @@ impl Engine {
         }
     }
 
-    /// Rows on disk in directory `path`, which is made when it is missing. Reads the journal back.
+    /// An engine that keeps rows in the directory `path`, which is created if missing. Replays the
+    /// journal.
     ///
-    /// Fails with [`StoreError::Corrupt`] when anything there is not as it was written; nothing is changed then.
+    /// Fails with [`StoreError::Corrupt`] if any file is damaged; nothing is changed then.
     pub fn disk(path: &Path, settings: DiskSettings) -> Result<Self, StoreError> {
         Ok(Self {
             backend: Backend::Disk(Disk::open(path, settings)?),
         })
     }
 
-    /// Rows where a simulator has them.
+    /// An engine whose stores are provided by a simulator.
     #[cfg(feature = "sim")]
     pub fn simulated(simulated: super::Simulated) -> Self {
         Self {
@@ -157,7 +163,7 @@ impl Engine {
         }
     }
 
-    /// The same, with a directory for the files that describe the rows.
+    /// Like [`simulated`](Self::simulated), with a directory for the rows' metadata files.
     #[cfg(feature = "sim")]
     pub fn simulated_in(simulated: super::Simulated, directory: PathBuf) -> Self {
         Self {
@@ -165,7 +171,7 @@ impl Engine {
         }
     }
 
-    /// Where files belong that must last exactly as long as the rows.
+    /// The directory for files that must last exactly as long as the rows.
     pub fn directory(&self) -> Option<&Path> {
         match &self.backend {
             Backend::Memory(..) => None,
@@ -181,7 +187,8 @@ impl Engine {
         stores.pop().ok_or(StoreError::Closed)
     }
 
-    /// Stores of several partitions, in that order, at the price of one sync. None is open when this fails.
+    /// Opens the stores of several partitions, in that order, with a single sync. On failure none
+    /// is open.
     pub fn open_all(&self, wanted: &[(&str, u16)]) -> Result<Vec<Box<dyn Store>>, StoreError> {
         match &self.backend {
             Backend::Memory(Memory { budget, .. }) => wanted
@@ -197,7 +204,7 @@ impl Engine {
         }
     }
 
-    /// Partitions that were opened here at any time and not forgotten. Memory remembers none.
+    /// The partitions that were ever opened here and not forgotten. Empty for the memory backend.
     pub fn partitions(&self) -> Vec<(String, u16)> {
         match &self.backend {
             Backend::Memory(_) => Vec::new(),
@@ -212,13 +219,13 @@ impl Engine {
         }
     }
 
-    /// Ends the incarnation of a partition whose rows were dropped and whose store is closed: should it ever come back, its
-    /// writes have another actor.
+    /// Ends the incarnation of a partition whose rows were dropped and whose store is closed. If it
+    /// is opened again, its writes get a new actor.
     pub fn forget(&self, service: &str, partition: u16) -> Result<(), StoreError> {
         self.forget_all(service, &[partition])
     }
 
-    /// [`forget`](Self::forget) for several partitions, at the price of one.
+    /// [`forget`](Self::forget) for several partitions, with a single catalog write.
     pub fn forget_all(&self, service: &str, partitions: &[u16]) -> Result<(), StoreError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
@@ -233,7 +240,7 @@ impl Engine {
         }
     }
 
-    /// Follows what is on disk. Memory stays at [`Commit::NONE`].
+    /// Watches the last durable commit. The memory backend stays at [`Commit::NONE`].
     pub fn durable(&self) -> watch::Receiver<Durable> {
         match &self.backend {
             Backend::Memory(memory) => memory.progress.subscribe(),
@@ -243,8 +250,8 @@ impl Engine {
         }
     }
 
-    /// When writes may be acknowledged. In memory there is nothing to wait for. A disk that is not synced by itself is when somebody wants
-    /// to be sure of it.
+    /// A handle that decides when writes may be acknowledged. The memory backend never waits. A
+    /// disk that is not synced on every commit is synced on request.
     pub fn acknowledge(&self) -> Acknowledge {
         let durability = match &self.backend {
             Backend::Memory(_) => Durability::Never,
@@ -262,7 +269,7 @@ impl Engine {
         )
     }
 
-    /// Whether writes are taken, and if not, why.
+    /// Whether writes are accepted, and if not, why.
     pub fn health(&self) -> Health {
         let Backend::Disk(disk) = &self.backend else {
             return Health::Good;
@@ -297,7 +304,7 @@ impl Engine {
             .map_or_else(|| self.disk_bytes(), MemoryBudget::used)
     }
 
-    /// Whether a fifth of the store's space stays free if it grows by so many bytes.
+    /// Whether a fifth of the store's space stays free after it grows by `bytes`.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         self.free_bytes() >= bytes + (self.used_bytes() + bytes) / 4
     }
@@ -321,7 +328,7 @@ impl Engine {
         }
     }
 
-    /// How long the syncs of the journal took; `None` without a disk.
+    /// The durations of the journal's syncs; `None` without a disk.
     pub fn sync_times(&self) -> Option<super::Histogram> {
         match &self.backend {
             Backend::Disk(disk) => Some(disk.shared.journal.sync_times.lock().clone()),
@@ -339,8 +346,8 @@ impl Engine {
         }
     }
 
-    /// Refuses writes from now on, and brings everything to disk. The directory can be opened again when the stores
-    /// are dropped as well.
+    /// Refuses further writes, and syncs everything to disk. The directory can be opened again once
+    /// the stores are dropped too.
     pub fn close(&self) -> Result<(), StoreError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
@@ -364,7 +371,8 @@ impl Disk {
         let catalog = Catalog::open(catalog_path)?;
         parts.check(path, catalog.partitions().next().is_some())?;
         if parts.first_segment.is_none() && tables_path.exists() {
-            // A first start was cut off, and fjall does not get over half of its files. Rows are taken only after the first segment.
+            // The first start was interrupted, and fjall cannot open its half-written files. No
+            // rows are lost: writes are accepted only once the first segment exists.
             fs::remove_dir_all(&tables_path).map_err(io_error("remove", &tables_path))?;
         }
         vnode_cluster::directory::create(&journal_path)
@@ -419,7 +427,7 @@ impl Disk {
             flush: spawn("store-flush", &shared, flush::run)?,
             merge: spawn("store-merge", &shared, flush::merge)?,
         };
-        // The journal may hold more than a flush takes at once.
+        // The replayed journal may already exceed the flush threshold.
         shared.consider_flush();
         Ok(Self {
             shared,
@@ -427,7 +435,8 @@ impl Disk {
         })
     }
 
-    /// Why no write at all is taken. A full store takes deletes while its flushes fail.
+    /// The failure that blocks all writes, if any. A full store still accepts deletes while its
+    /// flushes fail.
     fn failure(&self) -> Health {
         let shared = &self.shared;
         match shared.flush.failure().filter(|_| !shared.space.is_full()) {
@@ -459,7 +468,8 @@ impl Disk {
                 });
             }
             if !known {
-                // Its rows were gone before it was forgotten, but a crash may have brought back what they added up to.
+                // The partition's rows were removed before it was forgotten, but a crash may have
+                // restored its old totals.
                 slot.lock().found_empty();
             }
             stores.push(Box::new(DiskStore::new(
@@ -472,7 +482,7 @@ impl Disk {
         Ok(stores)
     }
 
-    fn slot(&self, place: Place) -> Result<Arc<Slot>, StoreError> {
+    fn slot(&self, place: PartitionKey) -> Result<Arc<Slot>, StoreError> {
         let mut slots = self.shared.slots.lock();
         if let Some(slot) = slots.get(&place) {
             return Ok(Arc::clone(slot));
@@ -484,16 +494,16 @@ impl Disk {
     }
 
     fn forget(&self, service: &str, partitions: &[u16]) -> Result<(), StoreError> {
-        // First its rows have to be gone for good: nobody would look for them any more.
+        // The removal of the rows must be durable first, or a crash could leave them orphaned.
         let last = self.shared.journal.lock().last;
-        self.shared.journal.bring_to_disk(last)?;
+        self.shared.journal.sync_and_wait(last)?;
         let mut catalog = self.shared.catalog();
         let places = partitions
             .iter()
             .filter_map(|one| catalog.find(service, *one));
-        let places: Vec<Place> = places.collect();
+        let places: Vec<PartitionKey> = places.collect();
         let slots = self.shared.slots.lock();
-        let is_open = |place: &&Place| slots.get(place).is_some_and(|slot| slot.is_taken());
+        let is_open = |place: &&PartitionKey| slots.get(place).is_some_and(|slot| slot.is_taken());
         if let Some(place) = places.iter().find(is_open) {
             return Err(StoreError::AlreadyOpen {
                 service: service.to_owned(),
@@ -537,12 +547,12 @@ fn spawn(
     shared: &Arc<Shared>,
     run: impl FnOnce(&Shared) + Send + 'static,
 ) -> Result<JoinHandle<()>, StoreError> {
-    let for_it = Arc::clone(shared);
+    let for_thread = Arc::clone(shared);
     let thread = std::thread::Builder::new().name(name.into());
     thread
         .spawn(move || {
             let _vital = Vital(name);
-            run(&for_it);
+            run(&for_thread);
         })
         .map_err(io_error("start a thread for", &shared.path))
 }
@@ -564,7 +574,7 @@ impl std::fmt::Debug for Disk {
     }
 }
 
-/// What is there when an engine starts.
+/// The parts of the store that exist when an engine starts.
 struct Parts {
     catalog: bool,
     tables: bool,
@@ -572,17 +582,17 @@ struct Parts {
 }
 
 impl Parts {
-    /// Fails when a part is missing that the others say was there.
+    /// Fails if a part is missing although the other parts show that it existed.
     fn check(&self, path: &Path, has_partitions: bool) -> Result<(), StoreError> {
         let (part, what) = match self.first_segment {
             _ if !self.catalog && (self.tables || self.first_segment.is_some()) => (
                 "catalog.toml",
-                "it is missing, though there are rows beside it",
+                "the file is missing, but the store has rows",
             ),
             None if has_partitions => ("journal", "its segments are missing"),
             Some(2..) if !self.tables => (
                 "tables",
-                "they are missing, though the journal goes on after them",
+                "the tables are missing, but the journal shows that rows were flushed to them",
             ),
             _ => return Ok(()),
         };
@@ -593,12 +603,12 @@ impl Parts {
     }
 }
 
-/// Puts one commit of the journal back into memory, unless the tables have it.
+/// Replays one journal commit into memory, unless the tables already have it.
 fn replay(
     tables: &Tables,
     slots: &mut Slots,
     journal: &Path,
-    place: Place,
+    place: PartitionKey,
     commit: u64,
     mut changes: super::Changes<'_>,
 ) -> Result<(), StoreError> {
@@ -622,6 +632,6 @@ fn replay(
     }
     Err(StoreError::Corrupt {
         path: journal.to_path_buf(),
-        what: format!("commit {commit} does not hold rows"),
+        what: format!("commit {commit} has malformed rows"),
     })
 }

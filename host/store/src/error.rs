@@ -1,4 +1,4 @@
-//! What can go wrong in the store, said so that an operator knows where to look and what to do.
+//! The store's errors. Each message tells an operator where to look and what to do.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,14 +8,14 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("cannot {action} {path}; check the disk and the permissions, then start the node again", path = path.display())]
     Io {
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
@@ -27,7 +27,7 @@ pub enum StoreError {
     Corrupt {
         /// The damaged file, or the directory when the file is not known.
         path: PathBuf,
-        /// What was found.
+        /// A description of the damage.
         what: String,
     },
     /// Written by a newer version of this program.
@@ -35,26 +35,26 @@ pub enum StoreError {
     Newer {
         /// The file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u32,
-        /// The newest format that is understood.
+        /// The newest supported format version.
         known: u32,
     },
-    /// The disk failed earlier; writes are refused, reads go on.
+    /// The disk failed earlier. Writes are refused, but reads still work.
     #[error("writes are refused since {path} failed: {why}", path = path.display())]
     Failed {
-        /// What failed.
+        /// The file or directory that failed.
         path: PathBuf,
-        /// Why, and what would help.
+        /// The reason, and how to fix it.
         why: String,
     },
-    /// The disk cannot keep up, and the bounded buffer in front of it is full. Trying again is fine.
+    /// The disk cannot keep up, and the write buffer is full. The write can be retried.
     #[error(
-        "{path} did not take what was written before within {waited:?}; try again later, or find out why this disk is slow",
+        "{path} did not finish earlier writes within {waited:?}; try again later, or find out why this disk is slow",
         path = path.display()
     )]
     Busy {
-        /// Where the rows would go.
+        /// The directory that is being written.
         path: PathBuf,
         /// How long the call waited.
         waited: Duration,
@@ -81,19 +81,19 @@ pub enum StoreError {
         headroom: u64,
     },
     /// The engine was closed.
-    #[error("the store is closed, so the node is stopping; ask another node")]
+    #[error("the store is closed because the node is stopping; retry on another node")]
     Closed,
-    /// A key, an object or a batch is larger than a row can hold.
+    /// A key, an object or a write batch exceeds its size limit.
     #[error("{what} of {size} bytes is too large to store; the limit is {max}")]
     TooLarge {
-        /// Which of them.
+        /// The kind of item that is too large.
         what: &'static str,
-        /// Its size in bytes.
+        /// The item's size in bytes.
         size: usize,
-        /// The most that is possible, in bytes.
+        /// The limit in bytes.
         max: usize,
     },
-    /// Somebody else holds this partition's store.
+    /// The partition's store is already open.
     #[error("partition {partition} of service {service} is open already; close it there first")]
     AlreadyOpen {
         /// Name of the service.
@@ -101,20 +101,20 @@ pub enum StoreError {
         /// Number of the partition.
         partition: u16,
     },
-    /// More services than 16 bits can count were ever stored here.
+    /// The 16-bit service numbers are used up.
     #[error("{path} cannot hold service {service}: all 65535 numbers are taken", path = path.display())]
     Services {
-        /// The service that found no number.
+        /// The service that could not be added.
         service: String,
-        /// The table of services.
+        /// The catalog file.
         path: PathBuf,
     },
     /// The operating system gave no random bytes.
-    #[error("the operating system gives no random numbers ({0}); a store cannot be named without")]
+    #[error("cannot generate a store id: the operating system gives no random numbers ({0})")]
     Random(getrandom::Error),
 }
 
-/// For `map_err` on a call to the operating system.
+/// Wraps an I/O error with its operation and path, for `map_err`.
 pub(crate) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io {
         action,

@@ -1,8 +1,9 @@
-//! The threads that move rows from journal and memory into tables, and that merge those.
+//! The flush thread, which moves rows from the journal and memory into tables, and the merge
+//! thread, which compacts the tables.
 //!
-//! The first seals the journal's segment, sets every partition's new rows aside, writes them all as one sorted run, and only then
-//! deletes the segments that held them. Whatever fails is tried again with the same rows, so that no segment
-//! goes before its rows are safe.
+//! A flush seals the journal's segment, freezes every partition's new rows, writes them as one
+//! sorted run, and only then deletes the segments that held them. A failed flush is retried with
+//! the same rows, so no segment is deleted before its rows are durable.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,22 +11,22 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::catalog::Place;
+use super::catalog::PartitionKey;
 use super::disk::{Shared, Slot};
 use super::journal::patience;
 use super::reclaim::Reclaimer;
 use super::{StoreError, recovery};
 
-/// Between two tries.
+/// The delay before a failed flush is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// The same of merging, which is a lot of work for nothing.
+/// The delay before a failed merge is retried. It is longer because each attempt is expensive.
 const MERGE_RETRY: Duration = Duration::from_secs(10);
-/// Between two looks of a writer at whether there is room again.
-const ROOM_LOOK: Duration = Duration::from_millis(50);
-/// Between two looks at merging that is behind.
-const MERGE_LOOK: Duration = Duration::from_millis(10);
+/// How often a blocked writer checks for free space in the write buffer.
+const ROOM_POLL: Duration = Duration::from_millis(50);
+/// How often a flush checks whether compaction has caught up.
+const MERGE_POLL: Duration = Duration::from_millis(10);
 
-/// What writers and the flush thread share.
+/// State shared by the writers and the flush thread.
 #[derive(Debug, Default)]
 pub(super) struct Flush {
     state: Mutex<FlushState>,
@@ -37,7 +38,7 @@ pub(super) struct Flush {
 struct FlushState {
     wanted: bool,
     stop: bool,
-    /// How many runs the tables were to get.
+    /// The number of attempts to add a sorted run to the tables.
     runs: u64,
     /// How many flushes have begun, and how many have ended.
     begun: u64,
@@ -45,12 +46,12 @@ struct FlushState {
     /// A writer waits for the merge thread to reclaim space.
     is_urged: bool,
     failure: Option<String>,
-    /// Why tables cannot be merged, if they cannot.
-    unmerged: Option<String>,
+    /// The error of the last merge, if it failed.
+    merge_failure: Option<String>,
 }
 
 impl Flush {
-    /// Asks for a flush soon.
+    /// Requests a flush without waiting for it.
     pub(super) fn want(&self) {
         let mut state = self.lock();
         if !state.wanted {
@@ -75,19 +76,20 @@ impl Flush {
         self.done.notify_all();
     }
 
-    /// Has the thread flush once more and end.
+    /// Tells the flush thread to flush once more and exit.
     pub(super) fn stop(&self) {
         self.lock().stop = true;
         self.wake.notify_one();
         self.done.notify_all();
     }
 
-    /// Why rows do not get into the tables, if they do not.
+    /// The error of the last flush, if it failed.
     pub(super) fn failure(&self) -> Option<String> {
         self.lock().failure.clone()
     }
 
-    /// Waits until a flush has made room again, or there is enough for so many bytes.
+    /// Throttles a write of `bytes` until a flush has freed memory, or for a bounded time if the
+    /// write still fits.
     pub(super) fn wait_for_room(&self, shared: &Shared, bytes: usize) -> Result<(), StoreError> {
         let start = Instant::now();
         let mut state = self.lock();
@@ -110,7 +112,7 @@ impl Flush {
                 });
             }
             self.done
-                .wait_for(&mut state, ROOM_LOOK.min(patience - waited));
+                .wait_for(&mut state, ROOM_POLL.min(patience - waited));
         }
         Ok(())
     }
@@ -120,7 +122,7 @@ impl Flush {
     }
 }
 
-/// Runs until it is told to stop.
+/// The flush thread's main loop.
 pub(super) fn run(shared: &Shared) {
     let flush = &shared.flush;
     let mut owed = None;
@@ -158,7 +160,7 @@ fn describe(error: StoreError) -> String {
     }
 }
 
-/// Waits for something to do; tells whether it is the last time.
+/// Waits until a flush is due. Returns true if it is the last one before shutdown.
 fn wait(flush: &Flush, retry: bool) -> bool {
     let mut state = flush.lock();
     while !state.wanted && !state.stop {
@@ -172,7 +174,7 @@ fn wait(flush: &Flush, retry: bool) -> bool {
     state.stop
 }
 
-/// One flush. `owed` is the segment up to which a failed one was to delete.
+/// Runs one flush. `owed` is the last segment that an earlier, failed flush should have deleted.
 fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     shared.measure_space();
     // A full store takes no new data, and its deletes must reach the tables.
@@ -181,12 +183,12 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
         if state.stop {
             break;
         }
-        if let Some(why) = state.unmerged.clone() {
+        if let Some(why) = state.merge_failure.clone() {
             let path = shared.tables_path();
             return Err(StoreError::Failed { path, why });
         }
         drop(state);
-        std::thread::sleep(MERGE_LOOK);
+        std::thread::sleep(MERGE_POLL);
     }
     if owed.is_none() && shared.space.is_full() && !make_room(shared) {
         // Rows that are not frozen can still be deleted, which makes the flush smaller.
@@ -205,15 +207,16 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
         })
         .collect();
     if let Some(last) = frozen.iter().map(|(_, _, totals, _)| totals.commit).max() {
-        // Rows that came after the seal are among them. Had the tables commits that the journal loses in a crash, it would give
-        // the same numbers again, and their rows would be taken for these.
-        shared.journal.bring_to_disk(last)?;
+        // The frozen rows may include commits from after the seal, so those are synced first.
+        // Otherwise a crash could make the journal reuse commit numbers that the tables have, and
+        // recovery would skip the new commits.
+        shared.journal.sync_and_wait(last)?;
         let ingested = shared.tables.ingest(
             frozen
                 .iter()
                 .map(|(place, _, totals, rows)| (*place, *totals, &**rows)),
         );
-        // Also if it failed: who merges clears up, too.
+        // Counted even after a failure, so that the merge thread wakes and cleans up.
         shared.flush.lock().runs += 1;
         ingested?;
     }
@@ -236,7 +239,7 @@ fn make_room(shared: &Shared) -> bool {
     fits() || shared.space.release_reserve() && fits()
 }
 
-/// Merges tables and reclaims disk space until it is told to stop.
+/// The merge thread's main loop: compacts tables and reclaims disk space.
 pub(super) fn merge(shared: &Shared) {
     let flush = &shared.flush;
     let mut reclaimer = Reclaimer::new();
@@ -262,14 +265,14 @@ pub(super) fn merge(shared: &Shared) {
         };
         let failure = merged.err().map(describe);
         let mut state = flush.lock();
-        if failure != state.unmerged {
+        if failure != state.merge_failure {
             if let Some(why) = &failure {
                 tracing::error!(why, "tables cannot be merged");
             }
-            state.unmerged = failure;
+            state.merge_failure = failure;
         }
-        let rests = |state: &mut FlushState| !state.stop && !state.is_urged && state.runs == runs;
-        flush.done.wait_while_for(&mut state, rests, idle);
+        let is_idle = |state: &mut FlushState| !state.stop && !state.is_urged && state.runs == runs;
+        flush.done.wait_while_for(&mut state, is_idle, idle);
         if state.stop {
             return;
         }
@@ -286,4 +289,4 @@ fn freeze(shared: &Shared, slot: &Slot) -> Option<(super::tables::Totals, Arc<su
 }
 
 /// The registry of partitions, in the order of their rows in the tables.
-pub(super) type Slots = std::collections::BTreeMap<Place, Arc<Slot>>;
+pub(super) type Slots = std::collections::BTreeMap<PartitionKey, Arc<Slot>>;

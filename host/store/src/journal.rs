@@ -1,7 +1,7 @@
-//! The node's journal: one sequence of batches of all partitions, in segments of some 32 MiB.
+//! The node's journal: a log of all partitions' write batches, in segments of about 32 MiB.
 //!
 //! Appending copies a batch into a buffer and gives it the next commit number; the thread in `sync.rs` writes the
-//! buffer to the file and syncs, so that whatever was committed meanwhile shares one sync. All numbers big-endian:
+//! buffer to the file and syncs, so that concurrent commits share one sync. All numbers big-endian:
 //!
 //! ```text
 //! segment  MAGIC u64 | segment u64 | first commit u64 | salt u64 | checksum u64 | records
@@ -9,11 +9,11 @@
 //!          | checksum of the rows u64 | rows
 //! ```
 //!
-//! Checksums of records begin with the salt, a number that nobody outside knows: rows hold what clients send, and no
-//! client may write what passes for a record.
+//! Record checksums are seeded with a secret salt. Rows contain client data, and a client must not
+//! be able to forge bytes that pass for a record.
 //!
-//! `durable` is the last commit known to be on disk when the record was made. With it `recovery.rs` tells a torn tail, which is
-//! what a crash leaves, from damage to something that was safe already.
+//! `durable` is the last commit known to be on disk when the record was written. `recovery.rs` uses
+//! it to distinguish a torn tail, which a crash leaves, from damage to durable records.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::watch;
 
-use super::catalog::Place;
+use super::catalog::PartitionKey;
 use super::engine::{Durability, Durable, Health};
 use super::sealed::checksum;
 use super::{BATCH_BYTES_MAX, Batch, Commit, Histogram, StoreError};
@@ -35,38 +35,39 @@ pub(super) const RECORD_HEAD: usize = 44;
 pub(super) const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
 /// A buffer of this size is written without waiting for the interval.
 pub(super) const WRITE_EARLY_BYTES: usize = 1024 * 1024;
-/// Bytes that wait for the disk; past it writers are slowed down, and past twice as much they wait.
+/// The buffer size at which writers are throttled. At twice this size they block.
 const BUFFER_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// How long a writer waits for the disk before it is refused.
 const STALL_MAX: Duration = Duration::from_secs(10);
-/// The place of records without rows, which only say what is durable.
-pub(super) const NOWHERE: Place = Place {
+/// The partition id of marker records, which have no rows and only record the durable commit.
+pub(super) const MARKER_KEY: PartitionKey = PartitionKey {
     service: u16::MAX,
     partition: u16::MAX,
 };
 
-/// How long a writer of so many bytes waits for a disk that is behind, while there is some room left: the less it takes of that, the
-/// shorter. Writers are data threads, whose other clients should not have to wait for the disk.
+/// How long a write of `bytes` is throttled while the disk is behind. The smaller its share of the
+/// remaining `room`, the shorter the wait: writers are executors, whose other clients should not
+/// wait for the disk.
 pub(super) fn patience(bytes: usize, room: u64) -> Duration {
     let writers = room / (bytes as u64).max(1);
     STALL_MAX / u32::try_from(writers).unwrap_or(u32::MAX).max(1)
 }
 
-/// What writers and the sync thread share.
+/// The journal's state, shared by the writers and the sync thread.
 #[derive(Debug)]
 pub(super) struct Journal {
     pub(super) directory: PathBuf,
     pub(super) durability: Durability,
-    /// With what checksums of records begin.
+    /// The seed of the record checksums.
     pub(super) salt: u64,
     /// Bytes in all segments.
     pub(super) file_bytes: AtomicU64,
-    /// How long its syncs took.
+    /// The durations of the syncs.
     pub(super) sync_times: Mutex<Histogram>,
     state: Mutex<State>,
-    /// Tells the sync thread that there is something to do.
+    /// Wakes the sync thread when there is work.
     pub(super) wake: Condvar,
-    /// Tells everybody else that the sync thread has done something.
+    /// Wakes waiters when the sync thread has made progress.
     pub(super) done: Condvar,
     progress: watch::Sender<Durable>,
 }
@@ -81,20 +82,20 @@ pub(super) struct State {
     pub(super) durable: u64,
     /// The sync thread waits for a first record.
     pub(super) asleep: bool,
-    /// Segments up to this one hold nothing that is not on disk, and get no more records.
+    /// Segments up to this one are fully synced and get no more records.
     pub(super) sealed: u64,
-    /// Commits up to this one are wanted on disk now, whatever the durability is.
+    /// Commits up to this one must be synced now, regardless of the durability setting.
     pub(super) sync_to: u64,
-    /// Somebody waits for the current segment to be sealed.
+    /// A flush is waiting for the current segment to be sealed.
     pub(super) seal_wanted: bool,
-    /// No more commits.
+    /// The journal accepts no more commits.
     pub(super) closed: bool,
     /// Why commits are refused.
     pub(super) failure: Option<String>,
 }
 
 impl Journal {
-    /// A journal whose commits go on after `last`, in a segment after `sealed`.
+    /// A journal that continues after commit `last` and segment `sealed`.
     pub(super) fn new(
         directory: PathBuf,
         durability: Durability,
@@ -130,8 +131,8 @@ impl Journal {
         }
     }
 
-    /// Adds a batch. It is not on disk yet.
-    pub(super) fn append(&self, place: Place, batch: &Batch) -> Result<Commit, StoreError> {
+    /// Appends a write batch to the buffer. It is not on disk yet.
+    pub(super) fn append(&self, place: PartitionKey, batch: &Batch) -> Result<Commit, StoreError> {
         let rows = batch.as_bytes();
         if rows.len() > BATCH_BYTES_MAX {
             return Err(StoreError::TooLarge {
@@ -161,7 +162,7 @@ impl Journal {
         Ok(Commit(state.last))
     }
 
-    /// Has everything so far brought to disk now, whatever the interval is. Does not wait for it.
+    /// Requests an immediate sync of all commits so far, without waiting for it.
     pub(super) fn hurry(&self) {
         let mut state = self.lock();
         if state.sync_to < state.last {
@@ -170,8 +171,8 @@ impl Journal {
         }
     }
 
-    /// Waits until a commit and all before it are on disk, also where nothing is ever synced otherwise.
-    pub(super) fn bring_to_disk(&self, commit: u64) -> Result<(), StoreError> {
+    /// Syncs up to `commit` and waits for it, even if the durability setting never syncs.
+    pub(super) fn sync_and_wait(&self, commit: u64) -> Result<(), StoreError> {
         let mut state = self.lock();
         while state.durable < commit {
             self.check(&state)?;
@@ -182,7 +183,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Has the current segment sealed, and tells its number once that is done.
+    /// Seals the current segment, waits for that, and returns the segment's number.
     pub(super) fn seal(&self) -> Result<u64, StoreError> {
         let mut state = self.lock();
         let before = state.sealed;
@@ -195,12 +196,12 @@ impl Journal {
         Ok(state.sealed)
     }
 
-    /// Waits until the sync thread has done something, or has had time to fail.
+    /// Waits briefly for the sync thread to make progress or fail.
     fn wait(&self, state: &mut MutexGuard<'_, State>) {
         self.done.wait_for(state, Duration::from_millis(100));
     }
 
-    /// Takes no more commits; the sync thread ends when the last ones are on disk.
+    /// Refuses further commits. The sync thread exits once the last ones are on disk.
     pub(super) fn close(&self) {
         self.lock().closed = true;
         self.wake.notify_one();
@@ -211,7 +212,7 @@ impl Journal {
         self.progress.subscribe()
     }
 
-    /// Tells whoever waits how far the disk is.
+    /// Publishes the last durable commit to all waiters.
     pub(super) fn publish(&self, state: &State) {
         self.progress.send_replace(Durable {
             commit: Commit(state.durable),
@@ -220,7 +221,7 @@ impl Journal {
         self.done.notify_all();
     }
 
-    /// From now on commits are refused for this reason, until there is none.
+    /// Sets the reason for which commits are refused, or clears it with `None`.
     pub(super) fn set_failure(&self, failure: Option<String>) {
         let mut state = self.lock();
         if state.failure != failure {
@@ -229,7 +230,7 @@ impl Journal {
                     tracing::error!(path = %self.directory.display(), why, "the journal refuses writes")
                 }
                 None => {
-                    tracing::info!(path = %self.directory.display(), "the journal takes writes again")
+                    tracing::info!(path = %self.directory.display(), "the journal accepts writes again")
                 }
             }
             state.failure = failure;
@@ -237,7 +238,7 @@ impl Journal {
         }
     }
 
-    /// Whether what is written is synced, too.
+    /// Whether the next write to the file must be followed by a sync.
     pub(super) fn syncs(&self, state: &State) -> bool {
         self.durability != Durability::Never || state.sync_to > state.durable
     }
@@ -256,7 +257,7 @@ impl Journal {
         self.state.lock()
     }
 
-    /// Fails when commits are refused.
+    /// Fails if the journal refuses commits.
     pub(super) fn check(&self, state: &State) -> Result<(), StoreError> {
         match &state.failure {
             Some(why) => Err(StoreError::Failed {
@@ -268,7 +269,7 @@ impl Journal {
         }
     }
 
-    /// Waits until the buffer has room again, or enough for so many bytes.
+    /// Locks the state for an append of `bytes`, throttling the caller while the buffer is full.
     fn lock_for_append(&self, bytes: usize) -> Result<MutexGuard<'_, State>, StoreError> {
         let mut state = self.lock();
         self.check(&state)?;
@@ -296,17 +297,17 @@ impl Journal {
     }
 }
 
-/// What stands before the rows of a record.
+/// The header of a record, which precedes its rows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
     pub(super) len: usize,
     pub(super) commit: u64,
     pub(super) durable: u64,
-    pub(super) place: Place,
+    pub(super) place: PartitionKey,
 }
 
 impl Head {
-    /// The head of a record whose rows have that checksum.
+    /// Encodes the header of a record whose rows have the checksum `rows_sum`.
     pub(super) fn encode(&self, salt: u64, rows_sum: u64) -> [u8; RECORD_HEAD] {
         let mut head = [0; RECORD_HEAD];
         let (front, back) = head.split_at_mut(12);
@@ -329,8 +330,8 @@ impl Head {
         head
     }
 
-    /// Reads a record at the start of `bytes`: its head, its rows, and what follows. `None` when there is no whole and
-    /// undamaged record.
+    /// Decodes the record at the start of `bytes` into its header, its rows and the remaining
+    /// bytes. `None` if it is incomplete or damaged.
     pub(super) fn decode(bytes: &[u8], salt: u64) -> Option<(Self, &[u8], &[u8])> {
         let (mark, rest) = bytes.split_first_chunk::<4>()?;
         if *mark != MARK {
@@ -338,7 +339,8 @@ impl Head {
         }
         let (sum, rest) = rest.split_first_chunk()?;
         let (back, rest) = rest.split_first_chunk::<32>()?;
-        // First, so that what only looks like a head costs no look at its rows.
+        // The header is verified first, so that a false header does not cost a checksum of its
+        // rows.
         if checksum(salt, back) != u64::from_be_bytes(*sum) {
             return None;
         }
@@ -357,7 +359,7 @@ impl Head {
             len,
             commit: u64::from_be_bytes(*commit),
             durable: u64::from_be_bytes(*durable),
-            place: Place {
+            place: PartitionKey {
                 service: u16::from_be_bytes(*service),
                 partition: u16::from_be_bytes(*partition),
             },
@@ -366,7 +368,7 @@ impl Head {
     }
 }
 
-/// The first bytes of a segment.
+/// Encodes the header of a segment.
 pub(super) fn segment_head(segment: u64, first: u64, salt: u64) -> Vec<u8> {
     let mut head = Vec::with_capacity(SEGMENT_HEAD);
     for number in [MAGIC, segment, first, salt] {
@@ -377,7 +379,7 @@ pub(super) fn segment_head(segment: u64, first: u64, salt: u64) -> Vec<u8> {
     head
 }
 
-/// Where a segment is.
+/// The path of a segment's file.
 pub(super) fn segment_path(directory: &Path, segment: u64) -> PathBuf {
     directory.join(format!("{segment:016}.log"))
 }
@@ -388,8 +390,8 @@ mod tests {
     use crate::{Liveness, RowKey};
 
     #[test]
-    fn a_disk_that_hangs_does_not_stop_writers_at_once() {
-        // Without a thread that writes nothing leaves the buffer.
+    fn small_writes_are_still_accepted_while_the_disk_hangs() {
+        // There is no sync thread, so the buffer never drains.
         let journal = Journal::new("nowhere".into(), Durability::Never, 1, 0, 0, 0);
         let append = |bytes| {
             let mut batch = Batch::new();
@@ -399,7 +401,7 @@ mod tests {
                 after: true,
             };
             batch.put(row, &vec![0; bytes], live).unwrap();
-            journal.append(NOWHERE, &batch)
+            journal.append(MARKER_KEY, &batch)
         };
         append(BUFFER_BYTES_MAX).unwrap();
         for _ in 0..100 {

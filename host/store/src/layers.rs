@@ -9,8 +9,9 @@ use super::{Page, RowKey, StoreError};
 /// A row of one layer. Without an object, it hides the same row in older layers.
 type Layered<'a> = (RowKey<'a>, Option<&'a [u8]>);
 
-/// Visits the newest form of each row of the active rows, the frozen rows and the tables, which all
-/// come in `order`. Returns what the visitor stopped with, or `None` once all layers have ended.
+/// Visits the newest version of each row among the active rows, the frozen rows and the tables,
+/// which are all sorted by `order`. Returns the visitor's break value, or `None` once all layers
+/// are exhausted.
 pub(super) fn visit<'a>(
     active: impl Iterator<Item = Layered<'a>>,
     frozen: impl Iterator<Item = Layered<'a>>,

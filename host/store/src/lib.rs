@@ -1,11 +1,12 @@
-//! Rows of vnodes: where they are kept, in which order, and when they are safe.
+//! Ordered, durable storage for the rows of vnodes.
 //!
-//! A [`Store`] holds the rows of one partition of one service and belongs to one vnode. An [`Engine`] opens stores and is
-//! the node's: it owns the journal, the tables and the threads that sync and flush. Objects are opaque bytes here; what is a
-//! tombstone or how versions merge is decided elsewhere, and callers say what counts as live.
+//! A [`Store`] holds the rows of one partition of one service and belongs to one vnode. The node's
+//! [`Engine`] opens stores, and owns the journal, the tables and the sync and flush threads.
+//! Objects are opaque bytes here: other crates define tombstones and merging, and callers state
+//! which rows are live.
 //!
-//! How the `disk` backend works stands in `disk.rs`; it never loses what it reported as durable, and never serves bytes
-//! other than those written.
+//! `disk.rs` describes the `disk` backend. It never loses data that it reported as durable, and
+//! never returns bytes other than those written.
 #![allow(
     clippy::disallowed_methods,
     reason = "the simulator brings its own stores"
@@ -63,10 +64,10 @@ use std::ops::{Bound, ControlFlow};
 pub const KEY_BYTES_MAX: usize = 32 * 1024 - 1;
 /// Longest encoded object in bytes.
 pub const OBJECT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Largest batch in bytes, keys and objects and 15 bytes for each row.
+/// Largest write batch in bytes, counting keys, objects and 15 bytes per row.
 pub const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Where a row lives: the first 64 bits of the hash, which order rows around the ring, then the key.
+/// A row's address: the first 64 bits of the hash, which order rows around the ring, then the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowKey<'a> {
     /// First 64 bits of the ring hash.
@@ -75,7 +76,8 @@ pub struct RowKey<'a> {
     pub key: &'a [u8],
 }
 
-/// A place in the node's journal. Of two commits the larger is the later, and it is durable only when both are.
+/// A position in the node's journal. Later commits are larger, and a commit is durable only when
+/// all earlier ones are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Commit(pub u64);
 
@@ -84,36 +86,37 @@ impl Commit {
     pub const NONE: Self = Self(0);
 }
 
-/// A name for one write that no other write anywhere ever gets.
+/// A globally unique id for one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// This incarnation of this partition on this node; random.
+    /// A random id for this incarnation of this partition on this node.
     pub actor: u64,
-    /// Rises with each write. There are gaps after a restart.
+    /// Increases with each write. There are gaps after a restart.
     pub seq: u64,
 }
 
-/// How much a store holds.
+/// The size of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Live rows, as told by the batches.
+    /// The number of live rows, as declared by the write batches.
     pub live: u64,
-    /// Bytes of keys and objects, tombstones included. On disk a close estimate, since overwriting a row that is not
-    /// in memory does not read the old one. 0 only if there is no row; if it stays above that without one, the next scan of
-    /// everything corrects it.
+    /// Bytes of keys and objects, including tombstones. On disk this is a close estimate, since
+    /// overwriting an uncached row does not read the old one. It is 0 only if there are no rows;
+    /// the next full scan resets a nonzero estimate for an empty store.
     pub bytes: u64,
 }
 
-/// Which rows to visit, and how many at most.
+/// The range and page limits of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct Scan<'a> {
-    /// Where to start. The next page starts at `Excluded` of the last row seen.
+    /// The start of the scan. The next page starts at `Excluded` of the last row seen.
     pub from: Bound<RowKey<'a>>,
     /// Last hash that belongs to the range.
     pub to_hash: u64,
-    /// Most rows of one page.
+    /// The maximum number of rows per page.
     pub max_rows: usize,
-    /// A page ends before the row that takes it past so many bytes of keys and objects; one row it has always.
+    /// The maximum bytes of keys and objects per page. The first row is included regardless of its
+    /// size.
     pub max_bytes: usize,
 }
 
@@ -131,7 +134,7 @@ impl Scan<'_> {
     }
 }
 
-/// What is left of a page.
+/// The remaining capacity of a page.
 struct Limits {
     rows: usize,
     bytes: usize,
@@ -139,7 +142,7 @@ struct Limits {
 }
 
 impl Limits {
-    /// Whether the row still belongs to this page.
+    /// Counts a row against the limits, or returns false if it does not fit into the page.
     fn take(&mut self, row: RowKey<'_>, object: &[u8]) -> bool {
         let size = row.key.len() + object.len();
         if self.rows == 0 || (size > self.bytes && !self.first) {
@@ -152,10 +155,10 @@ impl Limits {
     }
 }
 
-/// Whether a range was finished.
+/// Whether a scan reached the end of its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Page {
-    /// A limit was met or the visitor said stop; there may be more rows.
+    /// A limit was reached or the visitor stopped; there may be more rows.
     More,
     /// The range has no more rows.
     Last,
@@ -170,16 +173,16 @@ impl Page {
     }
 }
 
-/// How near it is that a row is wanted.
+/// The stage of a prefetch, by how soon the row is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ahead {
-    /// Time enough to find out where it lies.
+    /// The first stage: prefetches the index entry that locates the row.
     Far,
-    /// Time enough to fetch it from there.
+    /// The second stage: prefetches the row itself.
     Near,
 }
 
-/// Sees the rows of a scan in order. The object is encoded and may be a tombstone.
+/// Visits the rows of a scan in order. The object is encoded and may be a tombstone.
 pub type Visit<'v> = dyn FnMut(RowKey<'_>, &[u8]) -> ControlFlow<()> + 'v;
 
 /// One vnode's rows. Called from one thread at a time, which need not always be the same.
@@ -189,11 +192,12 @@ pub trait Store: Send {
     /// Fails with [`StoreError::Corrupt`] or [`StoreError::Io`] when the row cannot be read; trying again is harmless.
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError>;
 
-    /// Says that a row with that hash is wanted soon. Called twice for each, with some time in between; changes nothing but how
-    /// long the next [`get`](Store::get) or [`apply`](Store::apply) takes.
+    /// Prefetches the row with this hash into the CPU cache. Called once for each stage of
+    /// [`Ahead`], some time apart. It only speeds up the next [`get`](Store::get) or
+    /// [`apply`](Store::apply).
     fn expect(&self, hash: u64, ahead: Ahead);
 
-    /// Controls whether reads wait for the disk. `None` if no read can have to.
+    /// Controls whether reads wait for the disk. `None` if reads never need the disk.
     fn misses(&mut self) -> Option<&mut Misses> {
         None
     }
@@ -211,7 +215,8 @@ pub trait Store: Send {
         Ok(())
     }
 
-    /// Makes all changes or none. They are readable at once, and durable when [`Engine::durable`] has reached the commit.
+    /// Applies a write batch atomically. Its changes are readable at once, and durable when
+    /// [`Engine::durable`] has reached the commit.
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError>;
 
     /// Visits one page of a range in order. Rows written between two pages appear if they come after the position.
@@ -239,24 +244,25 @@ pub trait Store: Send {
         Ok(Page::after(visited))
     }
 
-    /// A new name for a write. Once in 2^32 calls this waits for the disk, since a name must not come back after
-    /// a crash.
+    /// A new id for a write. Once in 2^32 calls this waits for the disk, since an id must not be
+    /// reused after a crash.
     fn next_dot(&mut self) -> Result<Dot, StoreError>;
 
-    /// Goes on under another actor, and returns it. For who is about to remove rows that others keep: a causal context says
-    /// "everything of this actor up to here", so a write under the old name to a key that is not here any more would cover what
-    /// was written there before.
+    /// Switches to a new actor id and returns it. Call this before removing rows that other
+    /// replicas keep: a causal context covers all of an actor's writes up to a sequence number, so
+    /// a new write to a removed key under the old actor would supersede that key's earlier writes.
     fn change_actor(&mut self) -> Result<u64, StoreError>;
 
-    /// How much there is.
+    /// The size of the store.
     fn stats(&self) -> Stats;
 
-    /// Removes up to so many rows of the partition for good; called until it says [`Page::Last`].
+    /// Permanently removes up to `max_rows` rows of the partition. Call it until it returns
+    /// [`Page::Last`].
     fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError>;
 }
 
 fn random() -> Result<u64, StoreError> {
-    // Zero and the highest numbers are kept free for whoever needs a mark.
+    // Zero and the highest numbers are reserved as sentinel values.
     loop {
         let number = getrandom::u64().map_err(StoreError::Random)?;
         if (1..u64::MAX - 1024).contains(&number) {

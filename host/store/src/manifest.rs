@@ -1,9 +1,10 @@
-//! Looks at the tables' own bookkeeping before fjall does.
+//! Validates the tables' metadata before fjall opens them.
 //!
-//! fjall checks every block of rows when it reads it, but not the file that lists the tables, although it keeps a checksum of
-//! it; a flipped bit there would bring old rows back without an error. And the table of contents of each file states a number of entries
-//! that fjall allocates for before it checks it, which can end the process. Both are looked at here, as fjall 3
-//! writes them (lsm-tree `version/persist.rs`, sfa `trailer` and `toc`); all numbers are little-endian.
+//! fjall verifies every block of rows on read, but not the file that lists the tables, although it
+//! stores a checksum for it. A flipped bit there would silently bring back old rows. fjall also
+//! allocates for the entry count in each file's table of contents before verifying it, which can
+//! abort the process. Both are checked here, in the format of fjall 3 (lsm-tree
+//! `version/persist.rs`, sfa `trailer` and `toc`); all numbers are little-endian.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,12 +14,13 @@ use std::path::Path;
 use super::StoreError;
 use super::error::io_error;
 
-/// Magic, version, kind of checksum, checksum, place of the contents, reserved.
+/// The size of a file's trailer: magic, version, checksum type, checksum, offset of the table of
+/// contents, reserved.
 const TRAILER: u64 = 4 + 1 + 1 + 16 + 8 + 8;
-/// Position, length, length of the name.
+/// The minimum size of an entry in the table of contents: position, length, name length.
 const ENTRY_MIN: u64 = 8 + 8 + 2;
 
-/// Fails when something in the tables directory is not as it was written.
+/// Fails if the metadata in the tables directory is damaged.
 pub(super) fn check(tables: &Path) -> Result<(), StoreError> {
     let keyspaces = tables.join("keyspaces");
     for directory in list(&keyspaces)? {
@@ -32,25 +34,25 @@ pub(super) fn check(tables: &Path) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The list of tables must be the one that `current` names.
+/// Verifies the list of tables against the checksum in the `current` file.
 fn check_current(directory: &Path) -> Result<(), StoreError> {
     let path = directory.join("current");
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
-        // Without it there is a list of no tables; with tables it was lost.
+        // A missing `current` is normal without tables; with tables it was lost.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let tables = list(&directory.join("tables"))?;
-            return Found(tables.is_empty()).or_damaged(&path);
+            return Intact(tables.is_empty()).or_damaged(&path);
         }
         Err(error) => return Err(io_error("read", &path)(error)),
     };
     let Some((id, sum)) = parse_current(&bytes) else {
-        return Found(false).or_damaged(&path);
+        return Intact(false).or_damaged(&path);
     };
     let version = directory.join(format!("v{id}"));
     match fs::read(&version) {
-        Ok(bytes) => Found(xxhash_rust::xxh3::xxh3_128(&bytes) == sum).or_damaged(&version),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Found(false).or_damaged(&version),
+        Ok(bytes) => Intact(xxhash_rust::xxh3::xxh3_128(&bytes) == sum).or_damaged(&version),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Intact(false).or_damaged(&version),
         Err(error) => Err(io_error("read", &version)(error)),
     }
 }
@@ -63,35 +65,35 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
 
 /// Whether the number of entries fits into the file. Files without a readable trailer are left to fjall, which refuses
 /// them if it needs them, and deletes what a crash left unfinished.
-fn check_contents(path: &Path) -> io::Result<Found> {
+fn check_contents(path: &Path) -> io::Result<Intact> {
     let file = File::open(path)?;
     let len = file.metadata()?.len();
     let Some(start) = len.checked_sub(TRAILER) else {
-        return Ok(Found(true));
+        return Ok(Intact(true));
     };
     let mut trailer = [0; 30];
     file.read_exact_at(&mut trailer, start)?;
     let Some((front, at)) = trailer.split_last_chunk() else {
-        return Ok(Found(true));
+        return Ok(Intact(true));
     };
     if !front.starts_with(b"SFA!") {
-        return Ok(Found(true));
+        return Ok(Intact(true));
     }
     let at = u64::from_le_bytes(*at);
     let Some(room) = start.checked_sub(at).and_then(|room| room.checked_sub(8)) else {
-        return Ok(Found(false));
+        return Ok(Intact(false));
     };
     let mut count = [0; 4];
     file.read_exact_at(&mut count, at + 4)?;
-    Ok(Found(
+    Ok(Intact(
         u64::from(u32::from_le_bytes(count)) * ENTRY_MIN <= room,
     ))
 }
 
-/// Whether a file is as it should be.
-struct Found(bool);
+/// Whether a file is intact.
+struct Intact(bool);
 
-impl Found {
+impl Intact {
     fn or_damaged(self, path: &Path) -> Result<(), StoreError> {
         if self.0 {
             return Ok(());

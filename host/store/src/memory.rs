@@ -1,7 +1,7 @@
-//! The `memory` backend: rows that live as long as the process, for caches, tests and measurements.
+//! The `memory` backend: rows that live as long as the process, for caches, tests and benchmarks.
 //!
-//! It never touches a disk. Whoever opens a partition gets an empty one under a fresh actor, so that nothing written
-//! before can be mistaken for something written now.
+//! It never touches a disk. Every opened partition is empty and has a new actor, so that earlier
+//! writes cannot be mistaken for new ones.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Reads that would have waited for the disk, kept for another thread to do.
+//! Collects reads that would wait for the disk, so that another thread can run them.
 
 use crate::StoreError;
 
-/// Brings what a read needs into memory. It blocks, and needs no access to the store.
+/// Loads the data that a read needs into memory. It blocks, and needs no access to the store.
 pub type Load = Box<dyn FnOnce() + Send>;
 
 /// Decides whether a store's reads may wait for the disk, and collects those that may not.

@@ -1,7 +1,9 @@
-//! What is newer than the tables: the layer of one partition that journal and memory have, and tables have not.
+//! The overlay: one partition's recent rows, which are in the journal and in memory but may not be
+//! in the tables yet.
 //!
-//! Writes go to the active rows. A flush freezes them, writes them to the tables, and leaves them readable until the next
-//! freeze, so that what was written lately is read from memory. The layer knows nothing of files.
+//! Writes go to the active rows. A flush freezes them and writes them to the tables. They stay
+//! readable until the next freeze, so that recent writes are read from memory. The overlay does no
+//! I/O.
 
 use std::sync::Arc;
 
@@ -10,12 +12,12 @@ use super::batch::Change;
 use super::rows::Rows;
 use super::tables::Totals;
 
-/// Rows of one partition, newest first.
+/// The recent rows of one partition: the active ones, then the older frozen ones.
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
     pub(super) active: Rows,
     frozen: Option<Frozen>,
-    /// Of the partition as a whole, tables included.
+    /// The totals of the whole partition, including the tables.
     pub(super) totals: Totals,
     /// Whether the tables may have rows of this partition.
     pub(super) in_tables: bool,
@@ -37,14 +39,16 @@ impl Overlay {
         }
     }
 
-    /// What this layer knows of a row: its object, `Some(None)` when it was removed, `None` when the tables decide.
+    /// Looks up a row: its object, `Some(None)` if it was removed, or `None` if the tables must be
+    /// read.
     pub(super) fn get(&self, row: RowKey<'_>) -> Option<Option<&[u8]>> {
         self.active
             .get(row)
             .or_else(|| self.frozen.as_ref()?.rows.get(row))
     }
 
-    /// Makes a change. `elsewhere` gives the bytes of key and object if the row is known outside of this layer.
+    /// Applies a change. `elsewhere` returns the old size of key and object if it is known outside
+    /// the overlay.
     pub(super) fn apply(&mut self, change: &Change<'_>, elsewhere: impl FnOnce() -> Option<usize>) {
         let after = change
             .object
@@ -69,7 +73,7 @@ impl Overlay {
         self.totals.live = self.totals.live.saturating_add_signed(change.live.delta());
     }
 
-    /// Somebody has looked for rows everywhere, and there are none.
+    /// Resets the totals after a full scan has found no rows.
     pub(super) fn found_empty(&mut self) {
         self.totals = Totals {
             commit: self.totals.commit,
@@ -77,7 +81,8 @@ impl Overlay {
         };
     }
 
-    /// Rows that have to be flushed: those of a flush that failed, or else the active ones, which are set aside.
+    /// Returns the rows to flush: those of a failed flush, or else the active rows, which become
+    /// frozen.
     pub(super) fn freeze(&mut self) -> Option<(Totals, Arc<Rows>)> {
         match &self.frozen {
             Some(frozen) if !frozen.flushed => Some((frozen.totals, Arc::clone(&frozen.rows))),
@@ -98,7 +103,7 @@ impl Overlay {
         }
     }
 
-    /// The frozen rows are in the tables now.
+    /// Marks the frozen rows as written to the tables.
     pub(super) fn flushed(&mut self) {
         if let Some(frozen) = &mut self.frozen {
             frozen.flushed = true;

@@ -1,6 +1,6 @@
-//! The one hint to the processor that safe Rust has no word for yet.
+//! A CPU prefetch hint, which stable Rust does not offer as a safe function.
 
-/// Has the processor fetch what lies there, and does not wait for it.
+/// Prefetches `at` into the CPU cache without waiting for it.
 #[expect(
     unsafe_code,
     reason = "a prefetch of a reference reads nothing and cannot fail; core::hint has it, but not in stable Rust"

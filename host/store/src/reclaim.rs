@@ -1,9 +1,10 @@
-//! Gives disk space back after rows were deleted, overwritten or handed to another node.
+//! Reclaims disk space after rows were deleted, overwritten or handed to another node.
 //!
 //! Flushes and leveled compaction are driven by the volume of new writes, and a delete has almost
-//! none. So the merge thread also estimates the garbage periodically. When there is enough, it has
-//! the journal flushed and then compacts all tables. Both steps are atomic, and neither keeps any
-//! state that a crash could lose. If the disk has no room for that, it thins the tables one by one.
+//! none. So the merge thread also estimates the garbage periodically. When there is enough, it
+//! flushes the journal and then compacts all tables. Both steps are atomic, and neither keeps any
+//! state that a crash could lose. If the disk has no room for that, it *thins* the tables,
+//! rewriting them one by one without their garbage.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -17,18 +18,20 @@ use super::tables::{Sample, Walk};
 const INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 3000 });
 /// Pause after a failure, which may have cost a whole compaction.
 const RETRY: Duration = Duration::from_secs(300);
-/// While space is short: the pause when nothing was found, and the time for one pass.
+/// While space is short: the pause after finding no garbage, and the time limit of a thinning pass.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
-/// The time for one pass otherwise. Each ends by reopening the tables, for which reads wait.
+/// The time limit of a thinning pass otherwise. Each pass ends by reopening the tables, which
+/// blocks reads.
 const PASS_MAX: Duration = Duration::from_secs(30);
-/// Share of garbage that is reclaimed. Freeing a byte then rewrites at most three.
+/// The share of garbage at which space is reclaimed. Freeing a byte then rewrites at most three.
 const GARBAGE_PERCENT: u64 = 25;
-/// The same under heavy writes, when leveled compaction removes garbage anyway.
+/// The share of garbage at which space is reclaimed under heavy writes, when leveled compaction
+/// removes garbage anyway.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
-/// Writes count as heavy for so many estimates after they filled the write buffer or the journal.
+/// Writes count as heavy for this many estimates after they filled the write buffer or the journal.
 const BUSY_ESTIMATES: u32 = 3;
 
-/// What is on disk, in bytes.
+/// A breakdown of disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
     tables: u64,
@@ -37,7 +40,7 @@ struct Usage {
     /// Rows in the tables that the next flush turns into garbage.
     superseded: u64,
     journal: u64,
-    /// What the next flush keeps of the journal.
+    /// The part of the journal that the next flush writes to the tables.
     unflushed: u64,
     /// Free space beyond the headroom.
     free: u64,
@@ -52,7 +55,7 @@ enum Step {
     Thin,
 }
 
-/// How much garbage is worth reclaiming.
+/// The amount of garbage at which reclaiming is worthwhile.
 #[derive(Clone, Copy, Debug)]
 struct Threshold {
     percent: u64,
@@ -99,7 +102,7 @@ pub(super) struct Reclaimer {
     due: Instant,
     /// The number of flushes so far, if writers have caused none since the last estimate.
     flushes: u64,
-    /// Estimates for which writes still count as heavy.
+    /// The number of further estimates for which writes count as heavy.
     busy_for: u32,
 }
 
@@ -137,7 +140,7 @@ impl Reclaimer {
         }
     }
 
-    /// One pass of thinning. Returns whether it has freed anything.
+    /// Runs one pass of thinning. Returns whether it freed any space.
     fn thin(&mut self, shared: &Shared) -> Result<bool, StoreError> {
         let (space, tables, start) = (&shared.space, &shared.tables, Instant::now());
         let should_stop = || match space.is_full() {
@@ -226,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn space_is_reclaimed_only_when_it_pays_and_fits() {
+    fn reclamation_step_depends_on_garbage_share_and_free_space() {
         let threshold = Threshold {
             percent: 25,
             bytes: 10,

@@ -1,7 +1,8 @@
-//! Reads the journal back when the node starts.
+//! Replays the journal when the node starts.
 //!
-//! A crash leaves a torn tail: the last records are cut or were never written. That is cut off. Anything else that cannot be
-//! read was safe once and is damage, and then nothing is opened, since going on without it would lose writes silently.
+//! A crash leaves a torn tail: the last records are incomplete or missing. Recovery truncates that.
+//! Any other unreadable record was once durable and counts as damage. The store then refuses to
+//! open, since continuing would silently lose writes.
 
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
@@ -14,15 +15,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StoreError;
 use super::batch::Changes;
-use super::catalog::Place;
+use super::catalog::PartitionKey;
 use super::error::io_error;
-use super::journal::{Head, MARK, NOWHERE, SEGMENT_HEAD, segment_head};
+use super::journal::{Head, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head};
 use super::sealed::sync_directory;
 
-/// No store gets this far, and the commits after it can still be counted.
+/// A limit on a segment's first commit that no real store reaches. It keeps later commit numbers
+/// from overflowing.
 const FIRST_COMMIT_MAX: u64 = u64::MAX / 2;
 
-/// What the journal was found to be.
+/// The state of the journal after recovery.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
     /// The newest segment, 0 if there is none.
@@ -33,8 +35,8 @@ pub(super) struct Recovered {
     pub(super) bytes: u64,
 }
 
-/// Gets the rows of each commit in order.
-pub(super) type Replay<'r> = dyn FnMut(Place, u64, Changes<'_>) -> Result<(), StoreError> + 'r;
+/// Receives the rows of each commit, in order.
+pub(super) type Replay<'r> = dyn FnMut(PartitionKey, u64, Changes<'_>) -> Result<(), StoreError> + 'r;
 
 /// The oldest segment in `directory`, if there is any.
 pub(super) fn first_segment(directory: &Path) -> Result<Option<u64>, StoreError> {
@@ -44,14 +46,16 @@ pub(super) fn first_segment(directory: &Path) -> Result<Option<u64>, StoreError>
     Ok(list(directory)?.first().map(|(number, _)| *number))
 }
 
-/// Reads all segments in `directory`. Cuts off a torn tail, and leaves what it has read of the last one safe on disk.
+/// Replays all segments in `directory`. Truncates a torn tail, and syncs the intact part of the
+/// last segment.
 pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recovered, StoreError> {
     let mut segments = list(directory)?;
-    // The node stopped while it started this segment; the next start overwrites it.
+    // A last segment without a complete header was being created when the node stopped. It is
+    // overwritten.
     let follows = segments.len() > 1;
     if let Some((number, path)) = segments.last()
         && (follows || *number == 1)
-        && !is_begun(path, *number).map_err(io_error("read the journal", path))?
+        && !has_header(path, *number).map_err(io_error("read the journal", path))?
     {
         segments.pop();
     }
@@ -76,7 +80,7 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
         };
         let (commit, whole) = segment.read(number, replay)?;
         if last {
-            settle(&path, bytes.get(..whole).unwrap_or_default())
+            rewrite_and_truncate(&path, bytes.get(..whole).unwrap_or_default())
                 .map_err(io_error("write the journal", &path))?;
         }
         recovered.commit = commit;
@@ -86,7 +90,8 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
     Ok(recovered)
 }
 
-/// Deletes the segments up to `sealed`, oldest first, so that what remains has no gap. `file_bytes` is what all of them have.
+/// Deletes the segments up to `sealed`, oldest first, so that the rest has no gap. Subtracts their
+/// sizes from `file_bytes`.
 pub(super) fn delete(
     directory: &Path,
     sealed: u64,
@@ -96,7 +101,8 @@ pub(super) fn delete(
         if number <= sealed {
             let freed = fs::metadata(&path).map_or(0, |about| about.len());
             fs::remove_file(&path).map_err(io_error("delete", &path))?;
-            // At once: should a later step fail, they are not found again. One that a crash has left may be longer than was read.
+            // Subtracts now, because a retry after a later failure would not find this file.
+            // Saturates, because a file left by a crash may be longer than what was counted.
             let left = |bytes: u64| Some(bytes.saturating_sub(freed));
             let _ = file_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
         }
@@ -107,19 +113,20 @@ pub(super) fn delete(
 struct Segment<'s> {
     path: &'s Path,
     bytes: &'s [u8],
-    /// Only the last segment may be torn: the others were synced before their successor was made.
+    /// Only the last segment may be torn: the others were synced before their successor was
+    /// created.
     last: bool,
-    /// The commit it must start with, when another segment comes before.
+    /// The commit that the segment must start with, if another segment precedes it.
     expected: Option<u64>,
 }
 
 impl Segment<'_> {
-    /// The last commit and the number of good bytes.
+    /// Replays the segment. Returns its last commit and the length of its intact part.
     fn read(&mut self, number: u64, replay: &mut Replay<'_>) -> Result<(u64, usize), StoreError> {
         let (first, salt) = first_commit(self.bytes, number).ok_or_else(|| {
             damaged(
                 self.path,
-                "its first 40 bytes are not those of this segment",
+                "its first 40 bytes are not a valid header for this segment",
             )
         })?;
         if !(1..=FIRST_COMMIT_MAX).contains(&first) {
@@ -128,7 +135,7 @@ impl Segment<'_> {
         if self.expected.is_some_and(|expected| expected != first) {
             return Err(damaged(
                 self.path,
-                format!("it starts with commit {first}, which does not follow the one before"),
+                format!("it starts with commit {first}, which does not follow the previous segment"),
             ));
         }
         let mut next = first;
@@ -139,7 +146,7 @@ impl Segment<'_> {
                 self.end(at, next, rest, salt)?;
                 return Ok((next - 1, at));
             };
-            if head.place == NOWHERE {
+            if head.place == MARKER_KEY {
                 if head.commit != next - 1 {
                     return Err(self.out_of_order(at, head.commit));
                 }
@@ -162,7 +169,7 @@ impl Segment<'_> {
         )
     }
 
-    /// Fails unless unreadable bytes are what a crash leaves, which can be cut off.
+    /// Fails unless the unreadable bytes are a torn tail, which can be truncated.
     fn end(&self, at: usize, next: u64, rest: &[u8], salt: u64) -> Result<(), StoreError> {
         if !self.last {
             return Err(damaged(
@@ -185,30 +192,31 @@ impl Segment<'_> {
                 ),
             ));
         }
-        // Zeros are room that was made for records and not used.
+        // Zeros are unused preallocated space.
         if rest.iter().any(|byte| *byte != 0) {
-            tracing::warn!(path = %self.path.display(), at, "cutting off the torn end of the journal");
+            tracing::warn!(path = %self.path.display(), at, "truncating the torn end of the journal");
         }
         Ok(())
     }
 }
 
-/// Writes the good bytes of a segment once more and cuts off the rest. After a sync that failed they may have been read from
-/// memory alone, which the operating system takes for written and would not write again.
-fn settle(path: &Path, good: &[u8]) -> std::io::Result<()> {
+/// Rewrites the intact bytes of a segment and truncates the rest. After a failed sync they may
+/// exist only in the page cache, which the operating system considers clean and would not write
+/// again.
+fn rewrite_and_truncate(path: &Path, good: &[u8]) -> std::io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     file.write_all_at(good, 0)?;
     file.set_len(good.len() as u64)?;
     file.sync_all()
 }
 
-/// Whether a segment has its head, with which its life begins.
-fn is_begun(path: &Path, number: u64) -> std::io::Result<bool> {
+/// Whether a segment's header was completely written.
+fn has_header(path: &Path, number: u64) -> std::io::Result<bool> {
     let long = fs::metadata(path)?.len() > SEGMENT_HEAD as u64;
     Ok(long || first_commit(&fs::read(path)?, number).is_some())
 }
 
-/// Visits every readable record after a place that is not one.
+/// Visits every readable record after the unreadable one at the start of `bytes`.
 fn later_heads(
     mut bytes: &[u8],
     salt: u64,
@@ -271,7 +279,7 @@ mod tests {
             len: 0,
             commit: u64::MAX,
             durable: 0,
-            place: NOWHERE,
+            place: MARKER_KEY,
         };
         let marker = marker.encode(7, checksum(7, &[]));
         for (first, records) in [(0, &[][..]), (u64::MAX, &[]), (1, &marker)] {

@@ -1,4 +1,4 @@
-//! A file that holds disk space back, for the day when something else fills the disk.
+//! A file that reserves disk space in case another program fills the disk.
 //!
 //! The [headroom](crate::space) limits only this node's writes. The reserve is space that no other
 //! program can take. Most of it is released when the disk is full, and the rest at the next start.
@@ -14,13 +14,13 @@ use super::space::free_bytes;
 const FILE: &str = "reserve";
 /// The smallest reserve.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
-/// A start on a disk with less free space takes the whole reserve.
+/// A start with less free disk space than this releases the whole reserve.
 const START_BYTES: u64 = 4 << 20;
 
 /// Deletes the reserve of the store in `directory` if a start would lack room otherwise.
 pub(super) fn release_for_start(directory: &Path) {
     if free_bytes(directory) < START_BYTES {
-        // If there is none, the start reports what it cannot write.
+        // If there is no reserve, the start fails later with its own write error.
         drop(fs::remove_file(directory.join(FILE)));
     }
 }

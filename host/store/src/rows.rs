@@ -1,7 +1,9 @@
-//! Rows in memory, ordered by (hash, key): all of the `memory` backend, and what the `disk` backend has not yet put in tables.
+//! Rows in memory, ordered by (hash, key): all rows of the `memory` backend, and the unflushed rows
+//! of the `disk` backend.
 //!
-//! One sorted list cut into chunks of at most [`CHUNK_ROWS`]. A row is its hash and one allocation with key and object, so
-//! that a small row costs little more than its bytes, and most comparisons need the hash alone.
+//! They form one sorted list, split into chunks of at most [`CHUNK_ROWS`]. A row is its hash and
+//! one allocation with key and object, so a small row has little overhead, and most comparisons
+//! need only the hash.
 
 use std::cmp;
 use std::ops::Bound;
@@ -10,17 +12,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::prefetch::prefetch;
 use super::{Ahead, RowKey};
 
-/// A row more, and a chunk is split. Larger chunks cost moves, smaller ones memory.
+/// A chunk is split when it exceeds this many rows. Larger chunks cost moves, smaller ones memory.
 const CHUNK_ROWS: usize = 128;
-/// Rows to both sides of where one should be that are fetched with it.
+/// The number of rows prefetched on each side of a row's estimated position.
 const AROUND: usize = 3;
-/// Rows whose places are remembered.
+/// The number of recent lookups whose positions are cached.
 const RECENT_ROWS: usize = 64;
-/// Bytes that a processor fetches at once.
+/// The size of a CPU cache line, in bytes.
 const CACHE_LINE: usize = 64;
-/// Of a large row the first lines: what is looked at before it is copied.
+/// The number of cache lines prefetched of a large row, which cover the part that is read before it
+/// is copied.
 const LINES_MAX: usize = 4;
-/// In the key's length: the row was removed, which a layer above older rows must remember.
+/// A flag in the key length: the row was removed, so it must hide the same row in older layers.
 const REMOVED: u16 = 1 << 15;
 
 #[derive(Debug)]
@@ -43,7 +46,7 @@ impl Row {
         }
     }
 
-    /// Key and object. The fallbacks are for rows that `new` cannot make.
+    /// The key and object. The fallback values are unreachable for rows built by `new`.
     fn parts(&self) -> (&[u8], Option<&[u8]>) {
         let Some((head, rest)) = self.bytes.split_first_chunk() else {
             return (&[], None);
@@ -88,20 +91,21 @@ impl Row {
     }
 }
 
-/// About where a row with that hash lies in a chunk whose hashes are in `bounds`: within a few rows, since hashes are spread
-/// evenly.
+/// Estimates the index of `hash` in a chunk whose hashes lie in `bounds`. Hashes are uniform, so
+/// the estimate is within a few rows.
 fn interpolate(rows: usize, bounds: (u64, u64), hash: u64) -> usize {
     let (from, to) = bounds;
-    // Without its lowest bits a distance can be multiplied by any place in a chunk.
+    // Dropping the lowest bits lets a distance be multiplied by any chunk length without overflow.
     let distance = |hash: u64| hash.saturating_sub(from) >> (CHUNK_ROWS.ilog2() + 1);
     let guess = distance(hash) * rows as u64 / distance(to).max(1);
     let last = rows.saturating_sub(1);
     usize::try_from(guess).unwrap_or(last).min(last)
 }
 
-/// The place of a row in one chunk whose hashes are in `bounds`, or where it belongs.
+/// Finds a row's index, or its insertion point, in a chunk whose hashes lie in `bounds`.
 ///
-/// Interpolation touches one or two cache lines, where halving the chunk again and again would touch a new one each time.
+/// Interpolation touches one or two cache lines, whereas binary search touches a new one at each
+/// step.
 fn place(rows: &[Row], bounds: (u64, u64), row: RowKey<'_>) -> Result<usize, usize> {
     let at = walk_to_hash(rows, interpolate(rows.len(), bounds, row.hash), row.hash);
     let Some(probe) = rows.get(at).filter(|probe| probe.hash == row.hash) else {
@@ -118,7 +122,8 @@ fn place(rows: &[Row], bounds: (u64, u64), row: RowKey<'_>) -> Result<usize, usi
     found.map(|at| from + at).map_err(|at| from + at)
 }
 
-/// The first row of a hash in one chunk, or where it belongs, searched from a place near by.
+/// Finds the first row with `hash` in a chunk, or its insertion point, starting at the index
+/// `near`.
 fn place_of_hash(rows: &[Row], near: usize, hash: u64) -> usize {
     let at = walk_to_hash(rows, near, hash);
     let before = rows.get(..at).unwrap_or_default();
@@ -128,7 +133,7 @@ fn place_of_hash(rows: &[Row], near: usize, hash: u64) -> usize {
     }
 }
 
-/// Walks from `at` to the nearest row with this hash, or to where one belongs.
+/// Walks from `at` to the nearest row with this hash, or to its insertion point.
 #[inline]
 fn walk_to_hash(rows: &[Row], mut at: usize, hash: u64) -> usize {
     at = at.min(rows.len().saturating_sub(1));
@@ -148,8 +153,9 @@ fn head(key: &[u8], object: Option<&[u8]>) -> u16 {
     if object.is_some() { len } else { len | REMOVED }
 }
 
-/// Where rows were found last, by the lowest bits of their hashes. Who writes a row has read it, and a replica looks at it once more
-/// for its hash tree. Rows move on, so a place is looked at before it is believed.
+/// Caches the positions of recent lookups, indexed by the hash's lowest bits. A write follows a
+/// read of the same row, and the hash tree reads it again. Rows move, so a cached position must be
+/// verified.
 #[derive(Debug)]
 struct Recent([AtomicU64; RECENT_ROWS]);
 
@@ -160,8 +166,8 @@ impl Default for Recent {
 }
 
 impl Recent {
-    /// Chunk and place in it, if they may be those of a row with that hash. An entry has three bytes of the hash, the chunk in
-    /// four and the place in one.
+    /// The cached chunk and index that may belong to `hash`. An entry packs three bytes of the
+    /// hash, four for the chunk and one for the index.
     fn get(&self, hash: u64) -> Option<(usize, usize)> {
         let entry = self.slot(hash)?.load(Ordering::Relaxed);
         let [place, a, b, c, d, ..] = entry.to_le_bytes();
@@ -191,9 +197,10 @@ impl Recent {
 /// Ordered rows.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
-    /// Hash of each chunk's first row, apart from the chunks so that the search stays in few cache lines.
+    /// The hash of each chunk's first row, stored separately so that a search touches few cache
+    /// lines.
     firsts: Vec<u64>,
-    /// Never empty ones.
+    /// No chunk is empty.
     chunks: Vec<Vec<Row>>,
     len: usize,
     bytes: usize,
@@ -211,26 +218,26 @@ impl Rows {
         self.bytes
     }
 
-    /// About what the rows occupy.
+    /// The approximate memory use of the rows.
     pub(super) fn footprint(&self) -> usize {
         self.bytes + self.len * 48
     }
 
-    /// The row's object; `Some(None)` when it was removed, `None` when nothing is known of it.
+    /// The row's object; `Some(None)` if it is marked as removed, `None` if it is absent.
     pub(super) fn get(&self, row: RowKey<'_>) -> Option<Option<&[u8]>> {
         let (chunk, at) = self.find(row);
         let at = at.ok()?;
         Some(self.chunks.get(chunk)?.get(at)?.parts().1)
     }
 
-    /// Sets a row; `None` leaves the mark of a removed row. Returns what was known of it before: the bytes of key and object,
-    /// or `Some(None)` when it was removed.
+    /// Sets a row; `None` marks it as removed. Returns the previous size of key and object,
+    /// `Some(None)` if it was marked as removed, or `None` if it was absent.
     pub(super) fn put(&mut self, row: RowKey<'_>, object: Option<&[u8]>) -> Option<Option<usize>> {
         let (chunk, at) = self.find(row);
         self.put_at(chunk, at, row, object)
     }
 
-    /// Takes a row out. Returns the bytes of key and object it had.
+    /// Removes a row without leaving a marker. Returns the size of its key and object.
     pub(super) fn remove(&mut self, row: RowKey<'_>) -> Option<usize> {
         let (chunk, at) = self.find(row);
         let at = at.ok()?;
@@ -288,10 +295,11 @@ impl Rows {
             .map(|row| (row.key(), row.parts().1))
     }
 
-    /// First hash of a chunk, and one that none of its rows passes.
+    /// A chunk's first hash, and an upper bound for its hashes.
     fn bounds(&self, chunk: usize) -> (u64, u64) {
         let from = self.firsts.get(chunk).copied().unwrap_or(0);
-        // The chunk's own last row is asked only where there is no next chunk: it costs a cache line.
+        // Reads the chunk's last row only if there is no next chunk, because that costs a cache
+        // line.
         let to = self.firsts.get(chunk + 1).copied().or_else(|| {
             let last = self.chunks.get(chunk)?.last()?;
             Some(last.hash.saturating_add(1))
@@ -299,7 +307,7 @@ impl Rows {
         (from, to.unwrap_or(u64::MAX))
     }
 
-    /// The chunk of rows with that hash, and about where in it they are.
+    /// The chunk for `hash`, and the estimated index in it.
     fn guess(&self, hash: u64) -> (usize, usize) {
         let after = self.firsts.partition_point(|first| *first <= hash);
         let chunk = after.saturating_sub(1);
@@ -307,8 +315,8 @@ impl Rows {
         (chunk, interpolate(rows, self.bounds(chunk), hash))
     }
 
-    /// Brings what [`find`](Rows::find) is going to look at into the processor's cache: first the entries around the place where
-    /// the row should be, then the bytes of the row.
+    /// Prefetches what [`find`](Rows::find) will read: first the entries around the estimated
+    /// position, then the row's bytes.
     pub(super) fn expect(&self, hash: u64, ahead: Ahead) {
         let guessed = match ahead {
             Ahead::Far => None,
@@ -344,7 +352,7 @@ impl Rows {
         }
     }
 
-    /// The chunk where the row is or belongs, and its place in it.
+    /// The row's chunk, and its index or insertion point in that chunk.
     fn find(&self, row: RowKey<'_>) -> (usize, Result<usize, usize>) {
         if let Some((chunk, at)) = self.recent.get(row.hash)
             && let Some(found) = self.chunks.get(chunk).and_then(|rows| rows.get(at))
@@ -361,7 +369,7 @@ impl Rows {
 
     fn search(&self, row: RowKey<'_>) -> (usize, Result<usize, usize>) {
         let mut after = self.firsts.partition_point(|first| *first < row.hash);
-        // Chunks that start with this very hash are told apart by key.
+        // Several chunks may start with this hash, so their keys are compared.
         if self.firsts.get(after) == Some(&row.hash) {
             let same = self.chunks.get(after..).unwrap_or_default();
             after += same
@@ -408,7 +416,8 @@ impl Rows {
             *first = row.hash;
         }
         if rows.len() > CHUNK_ROWS {
-            // Rows that come in order fill their chunks, others halve them.
+            // An append starts a new chunk, so that sorted inserts fill chunks. Other inserts split
+            // in half.
             let cut = if at + 1 == rows.len() {
                 at
             } else {
@@ -423,7 +432,7 @@ impl Rows {
     }
 }
 
-/// Rows in order.
+/// An iterator over rows in order.
 #[derive(Clone, Debug)]
 pub(super) struct Range<'a> {
     rows: &'a Rows,
@@ -460,7 +469,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn the_first_row_of_a_hash_is_found_from_any_place(
+        fn first_row_of_a_hash_is_found_from_any_start_index(
             mut all in prop::collection::vec(0_u64..8, 0..CHUNK_ROWS),
             hash in 0_u64..9,
         ) {
@@ -473,7 +482,8 @@ mod tests {
             }
         }
 
-        /// Few hashes and many keys: chunks that start with the same hash are the hard case. Others are spread over the ring.
+        /// Few hashes with many keys cover the hard case of chunks that start with the same hash.
+        /// The other hashes are uniformly random.
         #[test]
         fn rows_behave_as_an_ordered_map(
             steps in prop::collection::vec((hashes(), 0_u16..400, 0_u8..7), 1..1500),
@@ -487,7 +497,7 @@ mod tests {
                 let object = vec![what; usize::from(what)];
                 match what {
                     0 => prop_assert_eq!(rows.remove(row).is_some(), model.remove(&(hash, key)).is_some()),
-                    // Changes nothing, whatever has become of the row since.
+                    // A prefetch must not affect results, even if the row changes afterwards.
                     5 => rows.expect(hash, Ahead::Far),
                     6 => rows.expect(hash, Ahead::Near),
                     1 => prop_assert_eq!(rows.put(row, None).is_some(), model.insert((hash, key), None).is_some()),

@@ -1,7 +1,8 @@
-//! Small text files that are replaced as a whole and carry a checksum, so that a reader sees the old text, the new text,
-//! or that the file is damaged.
+//! *Sealed* files: small text files that are replaced atomically and carry a checksum. A reader
+//! gets the old text, the new text, or an error for a damaged file.
 //!
-//! Written to a temporary file, synced, renamed, and the directory synced. The last line is a comment with the checksum.
+//! The text is written to a temporary file, which is synced and renamed, and then the directory is
+//! synced. The last line is a comment with the checksum.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,7 +11,8 @@ use std::path::Path;
 use super::error::{StoreError, io_error};
 
 const SEAL: &str = "# checksum: ";
-/// Far above any file of this kind; keeps a foreign file from filling the memory.
+/// The maximum file size. Far above any real file; it keeps an unrelated file from exhausting
+/// memory.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Replaces the file at `path`. On an error the old text is still there.
@@ -54,13 +56,14 @@ pub fn read(path: &Path) -> Result<Option<String>, StoreError> {
     Ok(Some(text.to_owned()))
 }
 
-/// Makes the names in a directory durable.
+/// Makes a directory's entries durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
     vnode_cluster::directory::sync(path).map_err(io_error("sync the directory", path))
 }
 
-/// 64 bits over `bytes`, for finding damage; no defence against somebody who means it. Each eight bytes are folded in by
-/// a 128-bit multiplication, the last ones padded with zeros, the length and `seed` at the start.
+/// A 64-bit checksum that detects accidental damage; it is not cryptographic. The state starts from
+/// `seed` and the length. Each eight bytes are folded in by a 128-bit multiplication, the last ones
+/// padded with zeros.
 pub(super) fn checksum(seed: u64, bytes: &[u8]) -> u64 {
     let fold = |state: u64, word: u64| {
         let wide = u128::from(state ^ word ^ 0x9e37_79b9_7f4a_7c15) * 0xd6e8_feb8_6659_fd93;
@@ -85,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_flipped_bit_of_a_sealed_file_is_noticed() {
+    fn any_flipped_bit_of_a_sealed_file_is_detected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         assert_eq!(read(&path).unwrap(), None);

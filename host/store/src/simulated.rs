@@ -1,4 +1,4 @@
-//! Storage that a simulator hands in, in place of a disk.
+//! A storage backend that a simulator provides instead of a disk.
 
 use std::fmt;
 
@@ -6,16 +6,16 @@ use tokio::sync::watch;
 
 use super::{Durable, Store};
 
-/// What a node keeps on a simulated disk.
+/// The callbacks of a node's simulated disk.
 #[allow(clippy::type_complexity, reason = "each field is a plain callback")]
 pub struct Simulated {
-    /// The store of a partition of the service of that name.
+    /// Opens the store of a service's partition.
     pub open: Box<dyn Fn(&str, u16) -> Box<dyn Store> + Send + Sync>,
-    /// Partitions that were opened at any time and not forgotten.
+    /// Lists the partitions that were ever opened and not forgotten.
     pub partitions: Box<dyn Fn() -> Vec<(String, u16)> + Send + Sync>,
     /// Forgets a partition whose rows were dropped.
     pub forget: Box<dyn Fn(&str, u16) + Send + Sync>,
-    /// What is on disk.
+    /// The last commit that is durable on the simulated disk.
     pub durable: watch::Receiver<Durable>,
 }
 

@@ -6,10 +6,10 @@
 //! | Free space | [`Level`] | Effect |
 //! |---|---|---|
 //! | under twice the headroom | `Tight` | garbage is reclaimed eagerly |
-//! | under the headroom | `Full` | commands cannot add data; other writes are paced |
+//! | under the headroom | `Full` | commands cannot add data; other writes are throttled |
 //! | under half of it | `Exhausted` | rows from other replicas cannot add data either |
 //!
-//! Pacing gives writers an *allowance* after each pass of the reclaimer, so that they cannot take
+//! Throttling gives writers an *allowance* after each pass of the reclaimer, so that they cannot take
 //! the space that the next pass needs.
 
 use std::path::{Path, PathBuf};
@@ -21,14 +21,15 @@ use parking_lot::{Condvar, Mutex};
 use super::reserve::{self, Reserve};
 use super::{DiskSettings, StoreError};
 
-/// A disk holds at least this many tables or write buffers, down to their smallest size.
+/// Tables and write buffers are scaled so that the disk holds at least this many, but not below
+/// [`TABLE_BYTES_MIN`].
 const TABLES_PER_DISK: u64 = 256;
 const TABLE_BYTES_MIN: u64 = 256 << 10;
-/// The headroom in tables. An ordinary merge writes about sixteen.
+/// The headroom, as a number of tables. An ordinary merge writes about sixteen.
 const HEADROOM_TABLES: u64 = 24;
-/// A store that is smaller than that needs only its own size, and this.
+/// A small store's headroom is capped at its own size plus this.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
-/// The largest reserve in tables.
+/// The largest reserve, as a number of tables.
 const RESERVE_TABLES: u64 = 4;
 /// With less free space the next write may fail, so the reserve is released.
 const LAST_BYTES: u64 = 512 << 10;
@@ -61,7 +62,7 @@ pub(super) fn fit_to_disk(settings: DiskSettings, path: &Path) -> DiskSettings {
     }
 }
 
-/// How full the disk is; see the module.
+/// How full the disk is. The module documentation defines the levels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
     #[default]
@@ -220,12 +221,13 @@ impl Space {
         reserve.resize(bytes.max(reserve::BYTES_MIN), spare / 2);
     }
 
-    /// Releases the reserve. Returns whether that freed anything.
+    /// Releases the reserve. Returns whether that freed any space.
     pub(super) fn release_reserve(&self) -> bool {
         self.state.lock().reserve.release()
     }
 
-    /// Runs a compaction, whose output does not count as used: it replaces at least as much.
+    /// Runs a compaction. Its output does not count as used space, because it replaces at least as
+    /// much.
     pub(super) fn lend<T>(&self, compact: impl FnOnce() -> T) -> T {
         self.state.lock().lent = free_bytes(&self.path);
         let result = compact();
@@ -271,7 +273,7 @@ impl Space {
         Ok(())
     }
 
-    /// Whether a full store should flush now. The caller then does so.
+    /// Whether a full store should flush now. If so, the caller must flush.
     pub(super) fn take_flush(&self) -> bool {
         let mut state = self.state.lock();
         let is_due = state.is_awaited || state.deleted > state.headroom / 256;

@@ -1,7 +1,8 @@
-//! The thread that brings the journal to disk: it alone writes, syncs and starts segments.
+//! The sync thread, the only one that writes, syncs and creates journal segments.
 //!
-//! A failed write (a full disk, say) is tried again at the same place each second, and writers are refused meanwhile. After a
-//! failed sync nobody knows what the disk has kept, so nothing is tried again until the node restarts and reads it back.
+//! A failed write, for example on a full disk, is retried at the same offset every second, and
+//! writers are refused meanwhile. After a failed sync the disk's contents are unknown, so nothing
+//! is retried until the node restarts and replays the journal.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -13,21 +14,22 @@ use super::disk::Shared;
 use super::engine::Durability;
 use super::error::{StoreError, io_error};
 use super::journal::{
-    Head, Journal, NOWHERE, SEGMENT_BYTES, SEGMENT_HEAD, WRITE_EARLY_BYTES, segment_head,
+    Head, Journal, MARKER_KEY, SEGMENT_BYTES, SEGMENT_HEAD, WRITE_EARLY_BYTES, segment_head,
     segment_path,
 };
 use super::sealed::{checksum, sync_directory};
 
-/// Between two tries on a disk that refuses to write.
+/// The delay before a failed write is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// Under `never` records reach the operating system after this time, though not the disk.
+/// With durability `never`, records are passed to the operating system after this time, without a
+/// sync.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
-/// A journal that was quiet for so long notes that its last records are durable.
+/// After this idle time, the journal appends a marker that its last records are durable.
 const QUIET: Duration = Duration::from_millis(100);
-/// A file grows by so many zeros at once, which later syncs then overwrite: to sync a file that did not grow takes a
-/// fraction of the time.
+/// A segment is extended by this many zeros at a time, which later records overwrite. Syncing a
+/// file whose size is unchanged is much faster.
 const ALLOCATE_BYTES: u64 = 256 * 1024;
-/// A buffer that grew past this for one large batch is given back.
+/// A buffer that grew beyond this for one large write batch is freed.
 const SPARE_BYTES_MAX: usize = 4 * WRITE_EARLY_BYTES;
 
 /// The segment being written.
@@ -36,23 +38,23 @@ pub(super) struct Writer {
     file: File,
     segment: u64,
     offset: u64,
-    /// Bytes that the file has, those after `offset` being zeros.
+    /// The file's size. The bytes after `offset` are zeros.
     allocated: u64,
-    /// Taken from the journal, not in the file yet.
+    /// Records taken from the journal's buffer that are not in the file yet.
     pending: Vec<u8>,
     /// Last commit in `pending` or in the file.
     target: u64,
     /// The file has bytes that were not synced.
     unsynced: bool,
-    /// When those have to be on disk.
+    /// When the pending and unsynced bytes must be on disk.
     deadline: Option<Instant>,
-    /// The file does not yet say that its last record is durable.
+    /// No marker records yet that the last record is durable.
     unmarked: bool,
 }
 
-/// What the thread woke up for.
+/// The steps that the sync thread performs after waking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Work {
+struct SyncSteps {
     sync: bool,
     seal: bool,
     mark: bool,
@@ -64,7 +66,7 @@ impl Writer {
     pub(super) fn start(journal: &Journal, segment: u64, last: u64) -> Result<Self, StoreError> {
         let path = segment_path(&journal.directory, segment);
         let file = Self::create(journal, &path, segment, last).inspect_err(|_| {
-            // The segment before goes on meanwhile, and only the last one may do that.
+            // Writes continue in the previous segment, which must therefore remain the last one.
             drop(std::fs::remove_file(&path));
         })?;
         journal
@@ -84,7 +86,7 @@ impl Writer {
     }
 
     fn create(journal: &Journal, path: &Path, segment: u64, last: u64) -> Result<File, StoreError> {
-        // An empty file of that name may stand there from a crash at this point.
+        // A crash at this point may have left an empty file with this name.
         let file = File::create(path).map_err(io_error("create the journal", path))?;
         file.write_all_at(&segment_head(segment, last + 1, journal.salt), 0)
             .map_err(io_error("write the journal", path))?;
@@ -94,31 +96,32 @@ impl Writer {
         Ok(file)
     }
 
-    /// Runs until the journal is closed and everything is on disk, or cannot be brought there.
+    /// Runs until the journal is closed and everything is on disk, or until an unrecoverable
+    /// failure.
     pub(super) fn run(mut self, shared: &Shared) {
         let journal = &shared.journal;
         loop {
             let work = self.wait(journal);
             let bytes = self.pending.len() as u64;
             let mut done = self.perform(journal, work);
-            if matches!(done, Err(Trouble::Later(_))) && shared.space.release_reserve() {
+            if matches!(done, Err(WriteError::Transient(_))) && shared.space.release_reserve() {
                 done = self.perform(journal, work);
             }
             if shared.space.note_written(bytes) || done.is_err() {
                 shared.measure_space();
             }
             match done {
-                // More may have come while an earlier write was tried again.
+                // More records may have arrived while an earlier write was retried.
                 Ok(()) if work.stop && journal.lock().buffer.is_empty() => return,
                 Ok(()) => journal.set_failure(None),
-                Err(Trouble::Later(why)) => {
+                Err(WriteError::Transient(why)) => {
                     journal.set_failure(Some(why));
                     if work.stop {
                         return;
                     }
                     std::thread::sleep(RETRY);
                 }
-                Err(Trouble::Final(why)) => {
+                Err(WriteError::Final(why)) => {
                     journal.set_failure(Some(why));
                     return;
                 }
@@ -127,7 +130,7 @@ impl Writer {
     }
 
     /// Waits for work and takes the buffer.
-    fn wait(&mut self, journal: &Journal) -> Work {
+    fn wait(&mut self, journal: &Journal) -> SyncSteps {
         let mut state = journal.lock();
         loop {
             let waiting = !state.buffer.is_empty() || !self.pending.is_empty();
@@ -160,7 +163,7 @@ impl Writer {
             let idle = state.buffer.is_empty() && self.deadline.is_none() && !state.closed;
             if timed_out && idle && self.unmarked {
                 state.asleep = false;
-                return Work {
+                return SyncSteps {
                     sync: false,
                     seal: false,
                     mark: true,
@@ -173,7 +176,7 @@ impl Writer {
             .deadline
             .is_some_and(|deadline| deadline <= Instant::now());
         let seal = state.seal_wanted || self.offset > SEGMENT_BYTES;
-        let work = Work {
+        let work = SyncSteps {
             sync: (due && journal.syncs(&state)) || seal || state.closed,
             seal,
             mark: state.closed,
@@ -190,7 +193,7 @@ impl Writer {
         work
     }
 
-    fn perform(&mut self, journal: &Journal, work: Work) -> Result<(), Trouble> {
+    fn perform(&mut self, journal: &Journal, work: SyncSteps) -> Result<(), WriteError> {
         self.write(journal)?;
         if work.sync {
             self.sync(journal)?;
@@ -207,8 +210,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Takes the zeros off: a segment that gets no more records ends with its last one.
-    fn trim(&mut self) -> Result<(), Trouble> {
+    /// Truncates the preallocated zeros, so that a finished segment ends with its last record.
+    fn trim(&mut self) -> Result<(), WriteError> {
         if self.allocated > self.offset {
             self.file
                 .set_len(self.offset)
@@ -219,7 +222,7 @@ impl Writer {
         Ok(())
     }
 
-    fn write(&mut self, journal: &Journal) -> Result<(), Trouble> {
+    fn write(&mut self, journal: &Journal) -> Result<(), WriteError> {
         if self.pending.is_empty() {
             return Ok(());
         }
@@ -233,8 +236,8 @@ impl Writer {
         let written = self.file.write_all_at(&self.pending, self.offset);
         self.pending.truncate(len);
         written.map_err(|error| {
-            Trouble::Later(format!(
-                "{error}; make room on its disk, writes go on by themselves then"
+            WriteError::Transient(format!(
+                "{error}; make room on its disk, and writes will resume automatically"
             ))
         })?;
         self.allocated = allocated;
@@ -249,7 +252,7 @@ impl Writer {
         Ok(())
     }
 
-    fn sync(&mut self, journal: &Journal) -> Result<(), Trouble> {
+    fn sync(&mut self, journal: &Journal) -> Result<(), WriteError> {
         if self.unsynced {
             let begun = Instant::now();
             self.file.sync_data().map_err(sync_failed)?;
@@ -264,29 +267,30 @@ impl Writer {
         Ok(())
     }
 
-    /// Notes that everything before is durable, for telling damage from a torn tail later. Needs no sync itself.
-    fn mark(&mut self, journal: &Journal) -> Result<(), Trouble> {
+    /// Appends a marker that all earlier records are durable, which lets recovery distinguish
+    /// damage from a torn tail. The marker itself needs no sync.
+    fn mark(&mut self, journal: &Journal) -> Result<(), WriteError> {
         let durable = journal.lock().durable;
         if durable == self.target && self.pending.is_empty() {
             let head = Head {
                 len: 0,
                 commit: durable,
                 durable,
-                place: NOWHERE,
+                place: MARKER_KEY,
             };
             self.pending
                 .extend_from_slice(&head.encode(journal.salt, checksum(journal.salt, &[])));
             self.write(journal)?;
-            // A mark alone is no reason to wake the disk.
+            // A marker alone does not justify a sync.
             self.unsynced = false;
         }
         self.unmarked = false;
         Ok(())
     }
 
-    fn seal(&mut self, journal: &Journal) -> Result<(), Trouble> {
+    fn seal(&mut self, journal: &Journal) -> Result<(), WriteError> {
         let next = Self::start(journal, self.segment + 1, self.target).map_err(|error| {
-            Trouble::Later(format!(
+            WriteError::Transient(format!(
                 "{error}: {}",
                 std::error::Error::source(&error)
                     .map(ToString::to_string)
@@ -302,17 +306,17 @@ impl Writer {
     }
 }
 
-/// Why the journal cannot go on.
-enum Trouble {
-    /// The same may work later.
-    Later(String),
-    /// It may not.
+/// A failure to write or sync the journal.
+enum WriteError {
+    /// A retry may succeed.
+    Transient(String),
+    /// The journal has failed until the node restarts.
     Final(String),
 }
 
-fn sync_failed(error: std::io::Error) -> Trouble {
-    Trouble::Final(format!(
-        "a sync failed ({error}); mend the disk and restart the node"
+fn sync_failed(error: std::io::Error) -> WriteError {
+    WriteError::Final(format!(
+        "a sync failed ({error}); repair the disk and restart the node"
     ))
 }
 

@@ -1,8 +1,9 @@
-//! Sorted tables on disk, the lowest layer of the `disk` backend. The only module that knows fjall.
+//! Sorted tables on disk, the lowest layer of the `disk` backend. The only module that calls fjall.
 //!
-//! fjall is used for what it does well: sorted runs with checksummed blocks, Bloom filters and compaction. Its journal and
-//! its memtables stay empty: rows come in as whole sorted runs, which are durable when [`Tables::ingest`] returns.
-//! Reads go through a [`Snapshot`], which is replaced after each flush and compaction.
+//! fjall provides sorted runs with checksummed blocks, Bloom filters and compaction. Its journal
+//! and memtables stay empty: rows arrive as whole sorted runs, which are durable when
+//! [`Tables::ingest`] returns. Reads go through a [`Snapshot`], which is replaced after each flush
+//! and compaction.
 
 mod blocks;
 mod cancel;
@@ -28,7 +29,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use self::cancel::Cancellation;
 use self::keys::{decode_totals, encode_key, encode_totals, prefix};
 use self::snapshot::{Snapshot, Span};
-use super::catalog::Place;
+use super::catalog::PartitionKey;
 use super::engine::DiskSettings;
 use super::rows::Rows;
 use super::{RowKey, StoreError, manifest, space};
@@ -41,10 +42,10 @@ pub(super) use self::thin::Walk;
 /// Flushed tables that are merged at once. Every merge rewrites the next level, so fjall's default
 /// of 4 writes about a third more, for one table less in each read.
 const RUNS_PER_MERGE: u8 = 8;
-/// Tables that wait to be merged; past it flushing waits for the merging.
+/// The maximum number of unmerged runs. Beyond it, flushes wait for compaction.
 const RUNS_MAX: usize = 24;
-/// The same during a full compaction, or while a merge does not fit on the disk: slower reads are
-/// better than refused writes.
+/// The maximum number of unmerged runs during a full compaction, or while a merge does not fit on
+/// the disk. Slower reads are better than refused writes.
 const RUNS_MAX_UNMERGED: usize = 128;
 /// How long a compaction waits for reads to finish with the tables that it has replaced.
 const READS_WITHIN: Duration = Duration::from_millis(200);
@@ -57,16 +58,16 @@ const GC_WATERMARK: SeqNo = SeqNo::MAX;
 pub(super) struct Tables {
     path: PathBuf,
     settings: DiskSettings,
-    /// Nothing only while they are opened again.
+    /// `None` only while the tables are being reopened.
     open: RwLock<Option<Open>>,
-    /// Writing tables has failed. What there is of them takes room until all are opened again.
-    littered: AtomicBool,
-    /// With less room on the disk than this, merging has failed.
-    tight: AtomicU64,
+    /// Writing a table has failed. Its partial file takes up space until the tables are reopened.
+    has_partial_files: AtomicBool,
+    /// The free space needed to retry a merge that failed on a full disk; otherwise 0.
+    retry_room: AtomicU64,
     /// A full compaction is running, or tables are being thinned.
     compacting: AtomicBool,
     /// The next merge may not fit on the disk.
-    cramped: AtomicBool,
+    lacks_merge_room: AtomicBool,
     /// Size of all tables.
     bytes: AtomicU64,
     cancellation: Cancellation,
@@ -74,8 +75,8 @@ pub(super) struct Tables {
 
 struct Open {
     snapshot: RwLock<Arc<Snapshot>>,
-    /// Older snapshots that are still being read. Whoever drops the last reference to a table
-    /// deletes its file, which takes too long for a reader.
+    /// Older snapshots that are still being read. Dropping the last reference to a table deletes
+    /// its file, which is too slow to leave to a reader.
     retired: Mutex<Vec<Arc<Snapshot>>>,
     /// Holds the lock on the directory.
     _database: Database,
@@ -90,16 +91,18 @@ impl Open {
     ) -> Result<Self, StoreError> {
         manifest::check(path)?;
         let filter = Arc::new(cancellation.clone());
-        contain("open", path, || {
+        catch_panics("open", path, || {
             let database = Database::builder(path)
                 .cache_size(settings.block_cache_bytes)
                 .max_cached_files(Some(open_files_max()))
                 .manual_journal_persist(true)
-                // fjall's own threads would merge on a full disk again and again; `merge` knows when to stop.
+                // fjall's own threads would retry a merge on a full disk endlessly; `merge` checks
+                // for space.
                 .worker_threads_unchecked(0)
                 .with_compaction_filter_factories(Arc::new(move |_| Some(filter.clone())))
                 .open()?;
-            // Indexes and filters in parts: what is not in the cache is then read for one place, and not for a whole table.
+            // Partitioned indexes and filters, so that a cache miss reads one partition and not the
+            // whole table's.
             let rows = database.keyspace("rows", || {
                 KeyspaceCreateOptions::default()
                     .manual_journal_persist(true)
@@ -150,8 +153,8 @@ impl Open {
         settings.table_bytes.max(largest.unwrap_or(0) / 16)
     }
 
-    /// About the most that the next merge writes: the flushed tables and the level below them, or
-    /// a table and the ten or so that it overlaps.
+    /// An estimate of the most that the next merge writes: the flushed tables and the level below
+    /// them, or a table and the ten or so that it overlaps.
     fn merge_bytes(&self, table_bytes: u64) -> u64 {
         let version = self.rows.tree.current_version();
         let mut sizes = version.iter_levels().map(|level| level.size());
@@ -179,12 +182,12 @@ impl Tables {
         let open = Open::new(path, settings, &cancellation)?;
         Ok(Self {
             bytes: AtomicU64::new(open.snapshot().disk_bytes()),
-            cramped: AtomicBool::new(false),
+            lacks_merge_room: AtomicBool::new(false),
             path: path.to_path_buf(),
             settings: *settings,
             open: RwLock::new(Some(open)),
-            littered: AtomicBool::new(false),
-            tight: AtomicU64::new(0),
+            has_partial_files: AtomicBool::new(false),
+            retry_room: AtomicU64::new(0),
             compacting: AtomicBool::new(false),
             cancellation,
         })
@@ -194,20 +197,20 @@ impl Tables {
         self.open.read()
     }
 
-    /// Calls fjall.
+    /// Calls fjall on the open tables, converting its errors and panics.
     fn call<T>(
         &self,
         action: &'static str,
         call: impl FnOnce(&Open) -> fjall::Result<T>,
     ) -> Result<T, StoreError> {
         match &*self.read() {
-            Some(open) => contain(action, &self.path, || call(open)),
+            Some(open) => catch_panics(action, &self.path, || call(open)),
             None => Err(self.not_open()),
         }
     }
 
     fn not_open(&self) -> StoreError {
-        self.failed("they could not be opened again after writing some had failed; see the log and mend the disk")
+        self.failed("the tables could not be reopened after a failed write; see the log and repair the disk")
     }
 
     fn failed(&self, why: &str) -> StoreError {
@@ -217,7 +220,7 @@ impl Tables {
         }
     }
 
-    /// Bytes that the disk has left; the most there are if it does not say.
+    /// The free bytes on the disk; `u64::MAX` if unknown.
     pub(super) fn room(&self) -> u64 {
         space::free_bytes(&self.path)
     }
@@ -225,7 +228,7 @@ impl Tables {
     fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
         match self.room() < bytes {
             true => Err(self.failed(
-                "their disk has too little room left; make some, writes go on by themselves then",
+                "the disk has too little room left; free some space, and writes will resume automatically",
             )),
             false => Ok(()),
         }
@@ -236,10 +239,10 @@ impl Tables {
         path.join("version").exists()
     }
 
-    /// The object of a row. `scratch` is for putting the key together.
+    /// Reads a row's object. `scratch` is a buffer for the encoded key.
     pub(super) fn get(
         &self,
-        (place, row): (Place, RowKey<'_>),
+        (place, row): (PartitionKey, RowKey<'_>),
         scratch: &mut Vec<u8>,
         io: Io,
     ) -> Result<Option<fjall::Slice>, StoreError> {
@@ -249,8 +252,8 @@ impl Tables {
         })
     }
 
-    /// What was known of a partition when it was last flushed.
-    pub(super) fn totals(&self, place: Place) -> Result<Totals, StoreError> {
+    /// A partition's totals as of its last flush.
+    pub(super) fn totals(&self, place: PartitionKey) -> Result<Totals, StoreError> {
         let read = |open: &Open| Ok(open.snapshot().get(&prefix(place), Io::Blocking)?);
         let Some(bytes) = self.call("read a partition from", read)? else {
             return Ok(Totals::default());
@@ -268,7 +271,7 @@ impl Tables {
     /// The rows of a partition from `from` to the end of `to_hash`, in order.
     pub(super) fn range(
         &self,
-        place: Place,
+        place: PartitionKey,
         (from, to_hash): (Bound<RowKey<'_>>, u64),
         io: Io,
     ) -> Cursor<'_> {
@@ -276,7 +279,7 @@ impl Tables {
     }
 
     /// The rows of a partition that have the hash of `before` and a lower key, highest first.
-    pub(super) fn range_back(&self, place: Place, before: RowKey<'_>, io: Io) -> Cursor<'_> {
+    pub(super) fn range_back(&self, place: PartitionKey, before: RowKey<'_>, io: Io) -> Cursor<'_> {
         Cursor {
             is_reversed: true,
             ..self.cursor(&keys::span_before(place, before), io)
@@ -293,11 +296,11 @@ impl Tables {
         }
     }
 
-    /// Adds one sorted run with the rows of several partitions, which are in ascending order. All of it is durable and
-    /// visible when this returns, none of it when it fails.
+    /// Adds one sorted run with the rows of several partitions, which must be in ascending order.
+    /// On success the whole run is durable and visible; on failure none of it is.
     pub(super) fn ingest<'a>(
         &self,
-        runs: impl Iterator<Item = (Place, Totals, &'a Rows)> + Clone,
+        runs: impl Iterator<Item = (PartitionKey, Totals, &'a Rows)> + Clone,
     ) -> Result<(), StoreError> {
         self.check_room(runs.clone().map(|(.., rows)| rows.bytes() as u64).sum())?;
         let written = self.call("write rows to", |open| {
@@ -317,7 +320,7 @@ impl Tables {
             self.publish(open);
             Ok(())
         });
-        self.littered.fetch_or(written.is_err(), Ordering::Relaxed);
+        self.has_partial_files.fetch_or(written.is_err(), Ordering::Relaxed);
         written
     }
 
@@ -330,7 +333,7 @@ impl Tables {
     /// Whether merging is so far behind that another run would slow reads down.
     pub(super) fn is_behind(&self) -> bool {
         let is_unmerged =
-            self.compacting.load(Ordering::Relaxed) || self.cramped.load(Ordering::Relaxed);
+            self.compacting.load(Ordering::Relaxed) || self.lacks_merge_room.load(Ordering::Relaxed);
         let runs_max = match is_unmerged {
             true => RUNS_MAX_UNMERGED,
             false => RUNS_MAX,
@@ -342,34 +345,38 @@ impl Tables {
 
     /// Whether merging is behind and will stay so until the disk has more room.
     pub(super) fn is_starved(&self) -> bool {
-        self.cramped.load(Ordering::Relaxed) && self.is_behind()
+        self.lacks_merge_room.load(Ordering::Relaxed) && self.is_behind()
     }
 
-    /// Merges tables one step further, after clearing up what was written in vain. False when nothing is to be merged. For one
-    /// thread alone: to open the tables again while another one merges would have reads wait for that.
+    /// Removes partial tables, then runs one step of compaction. Returns false if nothing was
+    /// merged.
+    ///
+    /// Only one thread may call this: reopening the tables during another thread's merge would
+    /// block reads until it ends.
     pub(super) fn merge(&self) -> Result<bool, StoreError> {
-        self.clear_up()?;
+        self.remove_partial_files()?;
         let (table_bytes, merge_bytes) = self.call("merge", |open| {
-            // First, because it may make the room that is lacking.
+            // Deleting replaced tables first may free the space that the merge needs.
             open.delete_retired();
             let table_bytes = open.table_bytes(&self.settings);
             Ok((table_bytes, open.merge_bytes(table_bytes)))
         })?;
         // A merge that fills the disk would make the journal fail.
-        let needed = (merge_bytes / 3 * 4).max(self.tight.load(Ordering::Relaxed));
-        let is_cramped = self.room() < needed;
-        self.cramped.store(is_cramped, Ordering::Relaxed);
-        if is_cramped {
+        let needed = (merge_bytes / 3 * 4).max(self.retry_room.load(Ordering::Relaxed));
+        let lacks_room = self.room() < needed;
+        self.lacks_merge_room.store(lacks_room, Ordering::Relaxed);
+        if lacks_room {
             return Ok(false);
         }
-        // Not the keyspace's own, which is the one that it was created with.
+        // The keyspace's own strategy has the table size from when it was created, so it is not
+        // used.
         let strategy = Arc::new(strategy(table_bytes));
         let merged = self.compact(|rows| rows.tree.compact(strategy, GC_WATERMARK));
-        let tight = match &merged {
+        let retry_room = match &merged {
             Err(error) if is_full(error) => self.room().saturating_add(self.settings.table_bytes),
             _ => 0,
         };
-        self.tight.store(tight, Ordering::Relaxed);
+        self.retry_room.store(retry_room, Ordering::Relaxed);
         merged
     }
 
@@ -402,9 +409,9 @@ impl Tables {
             return Ok(false);
         }
         if changed.is_err() {
-            self.littered.store(true, Ordering::Relaxed);
-            // At once: the journal needs the room, too.
-            self.clear_up()?;
+            self.has_partial_files.store(true, Ordering::Relaxed);
+            // Cleans up immediately, because the journal needs the space too.
+            self.remove_partial_files()?;
         }
         changed
     }
@@ -424,24 +431,25 @@ impl Tables {
         })
     }
 
-    /// Opens the tables again if writing some has failed: only that removes what there is of them. Reads wait meanwhile.
-    fn clear_up(&self) -> Result<(), StoreError> {
-        if !self.littered.load(Ordering::Relaxed) {
+    /// Reopens the tables after a failed write, which is the only way to remove the partial files.
+    /// Reads block meanwhile.
+    fn remove_partial_files(&self) -> Result<(), StoreError> {
+        if !self.has_partial_files.load(Ordering::Relaxed) {
             return Ok(());
         }
-        tracing::info!(path = %self.path.display(), "opening the tables again");
+        tracing::info!(path = %self.path.display(), "reopening the tables after a failed write");
         self.reopen(|| Ok(()))
     }
 
     /// Closes the tables, lets `change` work on their files, and opens them again.
     fn reopen(&self, change: impl FnOnce() -> Result<(), StoreError>) -> Result<(), StoreError> {
         let mut open = self.open.write();
-        // fjall holds a lock on the directory, so the old ones have to go first.
+        // fjall locks the directory, so the old instance must be dropped first.
         *open = None;
         let changed = change();
         let opened = Open::new(&self.path, &self.settings, &self.cancellation);
         // After a failure the next merge tries again.
-        self.littered.store(opened.is_err(), Ordering::Relaxed);
+        self.has_partial_files.store(opened.is_err(), Ordering::Relaxed);
         self.publish(open.insert(opened?));
         changed
     }
@@ -474,12 +482,12 @@ pub(super) struct Cursor<'t> {
 }
 
 impl Cursor<'_> {
-    /// The next row, key with its prefix and object.
+    /// The next row, as its encoded key and its object.
     pub(super) fn next(&mut self) -> Result<Option<(fjall::Slice, fjall::Slice)>, StoreError> {
         let Some(entries) = &mut self.entries else {
             return Err(self.tables.not_open());
         };
-        contain("read rows from", &self.tables.path, || {
+        catch_panics("read rows from", &self.tables.path, || {
             let entry = match self.is_reversed {
                 true => entries.next_back(),
                 false => entries.next(),
@@ -489,15 +497,15 @@ impl Cursor<'_> {
     }
 }
 
-/// Runs a call of fjall. Its parsers check most of what they read, but some damage ends in a failed assertion there,
-/// which must not end this process.
-fn contain<T>(
+/// Runs a fjall call and catches its panics. Its parsers check most input, but some damage fails an
+/// assertion, which must not abort this process.
+fn catch_panics<T>(
     action: &'static str,
     path: &Path,
     call: impl FnOnce() -> fjall::Result<T>,
 ) -> Result<T, StoreError> {
     match catch_unwind(AssertUnwindSafe(call)) {
-        Ok(result) => result.map_err(|error| explain(action, path, error)),
+        Ok(result) => result.map_err(|error| convert_error(action, path, error)),
         Err(_) => Err(StoreError::Corrupt {
             path: path.to_path_buf(),
             what: format!("cannot {action} it (an assertion failed, see the log)"),
@@ -509,8 +517,8 @@ fn is_full(error: &StoreError) -> bool {
     matches!(error, StoreError::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
 }
 
-/// Sorts what fjall reports into damage and everything else.
-fn explain(action: &'static str, path: &Path, error: fjall::Error) -> StoreError {
+/// Converts a fjall error, distinguishing corruption from other failures.
+fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> StoreError {
     let source = match error {
         fjall::Error::Io(source) | fjall::Error::Storage(fjall::LsmError::Io(source)) => source,
         fjall::Error::Locked => {
@@ -528,7 +536,7 @@ fn explain(action: &'static str, path: &Path, error: fjall::Error) -> StoreError
     };
     match source.kind() {
         io::ErrorKind::WouldBlock => StoreError::WouldBlock,
-        // These are what reading a file that was cut or overwritten ends in.
+        // Reading a truncated or overwritten file causes these errors.
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::InvalidData
         | io::ErrorKind::InvalidInput
@@ -548,7 +556,7 @@ fn explain(action: &'static str, path: &Path, error: fjall::Error) -> StoreError
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place {
+    const PLACE: PartitionKey = PartitionKey {
         service: 0,
         partition: 1,
     };
@@ -588,15 +596,15 @@ mod tests {
         tables.compact_fully().unwrap();
         assert_eq!(garbage_percent(&tables), 0);
         assert_eq!(count(scan), ROWS / 2);
-        // Even on a disk that is too full to merge.
-        tables.tight.store(u64::MAX, Ordering::Relaxed);
+        // Replaced files are deleted even if the disk is too full to merge.
+        tables.retry_room.store(u64::MAX, Ordering::Relaxed);
         assert!(!tables.merge().unwrap());
         let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
         assert_eq!(files.unwrap().count(), 1);
     }
 
     #[test]
-    fn thinning_removes_garbage_within_the_room_of_one_table() {
+    fn thinning_removes_garbage_with_free_space_for_only_one_table() {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
         let before = tables.disk_bytes();
@@ -609,7 +617,7 @@ mod tests {
         let all = || tables.range(PLACE, (Bound::Unbounded, u64::MAX), Io::Blocking);
         assert_eq!(count(all()), ROWS / 2);
 
-        // Rows that come back hide the tombstones, and are newer than the thinned table.
+        // Rewritten rows hide the tombstones, and are newer than the thinned table.
         let mut rows = Rows::default();
         for hash in 0..ROWS {
             rows.put(RowKey { hash, key: b"k" }, Some(b"new"));
@@ -645,14 +653,14 @@ mod tests {
     }
 
     #[test]
-    fn tables_that_were_not_finished_go_before_others_are_merged() {
+    fn partial_tables_are_removed_before_the_next_merge() {
         let directory = tempfile::tempdir().unwrap();
         let tables = Tables::open(directory.path(), &DiskSettings::default()).unwrap();
         let files = || {
             let files = std::fs::read_dir(directory.path().join("keyspaces/1/tables"));
             files.unwrap().count()
         };
-        let place = |partition| Place {
+        let place = |partition| PartitionKey {
             service: 0,
             partition,
         };
@@ -662,7 +670,7 @@ mod tests {
         let run = |partition| (place(partition), Totals::default(), &rows);
         tables.ingest([run(1)].into_iter()).unwrap();
         assert_eq!(files(), 1);
-        // In the wrong order, which is noticed in the middle.
+        // The partitions are out of order, so the write fails halfway and leaves a partial table.
         tables.ingest([run(2), run(1)].into_iter()).unwrap_err();
         assert_eq!(files(), 2);
         tables.merge().unwrap();

@@ -1,7 +1,7 @@
-//! Threads without which a node only looks alive.
+//! Aborts the process when a thread that the node cannot work without panics.
 
-/// Held by such a thread. When it panics the process ends at once: what was acknowledged is on disk, clients go to other
-/// nodes, and whoever watches the process starts it again.
+/// A guard held by an essential thread. If the thread panics, the process aborts: acknowledged
+/// writes are on disk, clients switch to other nodes, and the supervisor restarts the process.
 #[derive(Debug)]
 pub struct Vital(pub &'static str);
 
@@ -10,7 +10,7 @@ impl Drop for Vital {
         if std::thread::panicking() {
             tracing::error!(
                 thread = self.0,
-                "a thread that the node needs has panicked; the node ends"
+                "a thread that the node needs has panicked; aborting the process"
             );
             std::process::abort();
         }

@@ -6,56 +6,57 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-/// The words of a command, name first, as ranges of the buffer in which they arrived. The commands
-/// of one read share that buffer. The name of the user who sent them travels with them.
+/// The name and arguments of a command (its "words"), as ranges of the buffer in which they
+/// arrived. The commands of one read share that buffer. Also carries the name of the sending user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandArgs {
     buffer: Bytes,
-    /// Room for those of most commands. With one less a request would be as large as the blocks of one of the allocator's size classes,
-    /// for which mimalloc 3 always goes the long way.
+    /// Four inline ranges cover most commands. With three, a request would be exactly the block
+    /// size of a size class for which mimalloc 3 always takes its slow path.
     ranges: SmallVec<[Range<u32>; 4]>,
     caller: Option<Arc<str>>,
 }
 
 impl CommandArgs {
-    /// Words that lie at `ranges` of `buffer`; a range outside it is an empty word.
+    /// Creates arguments from `ranges` of `buffer`. An out-of-bounds range yields an empty
+    /// argument.
     pub fn new(buffer: Bytes, ranges: &[Range<usize>]) -> CommandArgs {
         CommandArgs {
             buffer,
-            ranges: ranges.iter().map(short).collect(),
+            ranges: ranges.iter().map(to_u32_range).collect(),
             caller: None,
         }
     }
 
-    /// Adds the word that lies at `range` of the buffer.
+    /// Appends the argument at `range` of the buffer.
     #[inline]
     pub fn push(&mut self, range: Range<usize>) {
-        self.ranges.push(short(&range));
+        self.ranges.push(to_u32_range(&range));
     }
 
-    /// No words, in the same buffer.
+    /// An empty argument list that shares this buffer.
     #[inline]
     #[must_use]
     pub fn without_words(&self) -> CommandArgs {
         CommandArgs::new(self.buffer.clone(), &[])
     }
 
-    /// Whether the words of both lie in one buffer.
+    /// Whether `self` and `other` point into the same buffer.
     #[inline]
     pub fn shares_buffer(&self, other: &CommandArgs) -> bool {
         std::ptr::eq(&*self.buffer, &*other.buffer)
     }
 
-    /// Adds up to `count` words of a command that [shares its buffer](Self::shares_buffer).
+    /// Appends up to `count` arguments of a command that [shares this buffer](Self::shares_buffer).
     #[inline]
     pub fn append(&mut self, other: &CommandArgs, count: usize) {
-        debug_assert!(self.shares_buffer(other), "ranges of another buffer");
+        debug_assert!(self.shares_buffer(other), "the arguments are in different buffers");
         self.ranges.extend(other.ranges.iter().take(count).cloned());
     }
 
-    /// A single word.
+    /// A list with a single argument.
     pub fn one(word: Bytes) -> CommandArgs {
-        let ranges = std::iter::once(short(&(0..word.len()))).collect();
+        let ranges = std::iter::once(to_u32_range(&(0..word.len()))).collect();
         CommandArgs {
             buffer: word,
             ranges,
@@ -63,7 +64,7 @@ impl CommandArgs {
         }
     }
 
-    /// Words with a buffer of their own.
+    /// Copies `words` into a new buffer.
     pub fn copy<'a>(words: impl IntoIterator<Item = &'a [u8], IntoIter: Clone>) -> CommandArgs {
         let words = words.into_iter();
         let mut buffer = Vec::with_capacity(words.clone().map(<[u8]>::len).sum());
@@ -71,7 +72,7 @@ impl CommandArgs {
         for word in words {
             let start = buffer.len();
             buffer.extend_from_slice(word);
-            ranges.push(short(&(start..buffer.len())));
+            ranges.push(to_u32_range(&(start..buffer.len())));
         }
         CommandArgs {
             buffer: buffer.into(),
@@ -80,7 +81,7 @@ impl CommandArgs {
         }
     }
 
-    /// The same words as sent by this user.
+    /// Sets the user who sent the command.
     #[must_use]
     #[inline]
     pub fn sent_by(mut self, caller: Option<&Arc<str>>) -> CommandArgs {
@@ -88,24 +89,25 @@ impl CommandArgs {
         self
     }
 
-    /// The user who sent them; `None` without access control, and for the host's own commands.
+    /// The user who sent the command; `None` without access control, and for the host's own
+    /// commands.
     #[inline]
     pub fn caller(&self) -> Option<&Arc<str>> {
         self.caller.as_ref()
     }
 
-    /// How many words, the name included.
+    /// The number of arguments, including the command name.
     #[inline]
     pub fn len(&self) -> usize {
         self.ranges.len()
     }
 
-    /// Whether there is no word at all.
+    /// Whether the list is empty, without even a command name.
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// The word at `position`, 0 being the name; empty past the end.
+    /// The argument at `position`, where 0 is the command name; empty past the end.
     #[inline]
     pub fn get(&self, position: usize) -> &[u8] {
         self.ranges
@@ -113,17 +115,17 @@ impl CommandArgs {
             .map_or(b"", |range| self.slice(range))
     }
 
-    /// The words after the name.
+    /// The arguments after the command name.
     pub fn args(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.ranges.iter().skip(1).map(|range| self.slice(range))
     }
 
-    /// Every word.
+    /// The command name and all arguments.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
         self.ranges.iter().map(|range| self.slice(range))
     }
 
-    /// Bytes of all words.
+    /// The total size of the command name and arguments, in bytes.
     pub fn bytes(&self) -> usize {
         self.iter().map(<[u8]>::len).sum()
     }
@@ -136,9 +138,10 @@ impl CommandArgs {
     }
 }
 
-/// Half the size: requests are moved often, and their buffers stay far below 4 GiB.
+/// Narrows a range to `u32` to halve its size: requests are moved often, and their buffers stay far
+/// below 4 GiB.
 #[inline]
-fn short(range: &Range<usize>) -> Range<u32> {
+fn to_u32_range(range: &Range<usize>) -> Range<u32> {
     let bound = |at: usize| u32::try_from(at).unwrap_or(u32::MAX);
     bound(range.start)..bound(range.end)
 }

@@ -15,29 +15,29 @@ use crate::Vnode;
 use crate::failure::Failure;
 use crate::replica::DONE;
 use crate::request::{Replies, Request, Work};
-use crate::strong::Terms;
+use crate::strong::ReplyDeadline;
 
-/// The word of both kinds of work. Variant order is wire format.
+/// The argument of [`Work::Backup`] and [`Work::Rows`]. Variant order is wire format.
 #[derive(Debug, Encode, Decode)]
 pub enum BackupRequest {
-    /// For a page of rows.
+    /// Reads a page of rows.
     Read(Read),
-    /// To end the watch of this reader.
+    /// Ends the watch of the reader with this id.
     Unwatch(u64),
-    /// For a step of the hold with this id.
+    /// Applies a step to the hold with this id.
     Hold(u64, HoldStep),
-    /// To store these rows of a backup, each of which occurs once.
+    /// Stores these rows from a backup. No row occurs twice.
     Restore(Vec<u8>),
-    /// To write the values of these rows, each of which occurs once.
+    /// Writes the values of these rows. No row occurs twice.
     Import(Vec<u8>),
 }
 
-/// What a vnode answers. Variant order is wire format.
+/// A vnode's reply to a [`BackupRequest`]. Variant order is wire format.
 #[derive(Debug, Encode, Decode)]
 pub enum BackupAnswer {
-    /// It has done what was asked.
+    /// The request succeeded.
     Done,
-    /// It does not have the watch or the hold.
+    /// The vnode does not have the requested watch or hold.
     Lost,
     /// A page, and whether the replica is complete.
     Page(RowPage, bool),
@@ -53,28 +53,28 @@ impl BackupAnswer {
 
 impl Vnode {
     pub(crate) fn serve_backup(&mut self, request: Request, replies: &mut Replies) {
-        let (terms, mut answer) = (Terms::of(&request, replies), BackupAnswer::Done);
-        let asked = decode(request.words.get(0)).filter(|asked| {
+        let (reply_deadline, mut answer) = (ReplyDeadline::of(&request, replies), BackupAnswer::Done);
+        let operation = decode(request.words.get(0)).filter(|operation| {
             request.work == Work::Backup
-                || matches!(asked, BackupRequest::Read(_) | BackupRequest::Unwatch(_))
+                || matches!(operation, BackupRequest::Read(_) | BackupRequest::Unwatch(_))
         });
-        if let Some(BackupRequest::Restore(_) | BackupRequest::Import(_)) = asked {
+        if let Some(BackupRequest::Restore(_) | BackupRequest::Import(_)) = operation {
             // The instance may have cached rows that are about to change.
-            self.end();
+            self.stop_instance();
             self.resting = true;
         }
         let policy = self.guest_version.guest.descriptor().merge;
         let is_complete = !self.service.gaps.contains(self.partition, request.range);
         let committed = self.commit_staged(|replica| {
-            let asked = asked.ok_or(Refusal::BadRows)?;
-            answer = serve(replica, &request, asked, (policy, is_complete))?;
+            let operation = operation.ok_or(Refusal::BadRows)?;
+            answer = serve(replica, &request, operation, (policy, is_complete))?;
             Ok(())
         });
         let answer = [DONE, &encode(&answer)].concat();
         let work = request.work;
         self.answer_committed(request, committed, &answer, replies);
         if work == Work::Backup {
-            self.hold(terms, replies);
+            self.hold(reply_deadline, replies);
         }
     }
 }
@@ -82,11 +82,11 @@ impl Vnode {
 fn serve(
     replica: &mut Replica,
     request: &Request,
-    asked: BackupRequest,
+    operation: BackupRequest,
     (policy, is_complete): (MergePolicy, bool),
 ) -> Result<BackupAnswer, Refusal> {
     let (range, now_ms) = (request.range, request.now_ms);
-    match &asked {
+    match &operation {
         BackupRequest::Read(read) => {
             let page = replica.read_rows(read)?;
             return Ok(page.map_or(BackupAnswer::Lost, |page| {
@@ -105,7 +105,7 @@ fn serve(
                 if replica.ring_size().range_of(change.row.hash) != range {
                     return Err(Refusal::BadRows);
                 }
-                match (&asked, change.object) {
+                match (&operation, change.object) {
                     (BackupRequest::Import(_), Some(object)) => {
                         replica.stage_imported(change.row, object, now_ms)?;
                     }

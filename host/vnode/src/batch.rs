@@ -1,7 +1,9 @@
-//! Many commands in one call: frames out of the mailbox, answers into effects and replies.
+//! Runs many commands in one guest call: encodes queued commands as frames, and turns the guest's
+//! answers into effects and replies.
 //!
-//! First every answer is judged and its effects staged, then one commit, then the replies. Until the commit nothing has
-//! happened, so whatever goes wrong before it leaves all commands that the vnode had in the call to be run again.
+//! All answers are validated and their effects staged, then committed together, and then the
+//! replies are sent. Nothing is applied before the commit, so after an earlier failure all of the
+//! vnode's commands in the call can run again.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,20 +23,20 @@ use super::call::{Call, Part, scope};
 use super::failure::Failure;
 use super::request::{Replies, Request, Work};
 use super::service::{CommandStats, Ended};
-use super::strong::Terms;
-use super::touched::Meeting;
+use super::strong::ReplyDeadline;
+use super::touched::Conflict;
 use super::{Guest, Ran, Vnode, fail, finish, seeds};
 
-/// Commands of one call through the batch interface.
+/// The maximum number of commands in one call through the batch interface.
 pub(super) const BATCH_COMMANDS_MAX: usize = 128;
-/// Bytes of one call through the batch interface, arguments and values. A command begins only below
-/// it, and may go beyond by its arguments or a value.
+/// The size limit of one call through the batch interface, counting arguments and values. A command
+/// is added only below the limit, but may exceed it by its arguments or by one value.
 pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 impl Vnode {
-    /// Takes commands from the mailbox into `call`, behind those of other vnodes, and writes their
-    /// frames. Stops at a command that needs the typed interface, at one whose keys meet those of a
-    /// writer of this vnode, and at the limits. Says whether it took any.
+    /// Moves commands from the mailbox into `call`, after those of other vnodes, and writes their
+    /// frames. Stops at a command that needs the typed interface, at one whose keys conflict with
+    /// an earlier write of this vnode, and at the size limits. Returns whether it moved any.
     pub(super) fn fill(
         &mut self,
         call: &mut Call,
@@ -72,9 +74,9 @@ impl Vnode {
             }
             let placement = &self.service.placement;
             match call.touched.add(&self.guest_version, placement, request) {
-                Meeting::None => {}
-                Meeting::Replaced => part.replaces = true,
-                Meeting::Apart => break,
+                Conflict::None => {}
+                Conflict::Replaced => part.replaces = true,
+                Conflict::MustWait => break,
             }
             let Some(request) = mailbox.pop_front() else {
                 break;
@@ -87,7 +89,7 @@ impl Vnode {
                     }
                     call.staged.push_back(request);
                 }
-                // Frames of earlier commands are not touched: nothing was written before the values could be read.
+                // `write_frame` has removed its partial frame, so earlier frames are intact.
                 Err(failure) => finish(&self.guest_version, replies, stats, request, Err(failure)),
             }
         }
@@ -100,7 +102,7 @@ impl Vnode {
         true
     }
 
-    /// Says whether all values could be read that the command may want.
+    /// Writes a command's frame. Returns whether it includes every value that the command may need.
     fn write_frame(
         &mut self,
         frames: &mut FrameWriter,
@@ -114,7 +116,7 @@ impl Vnode {
             serving.command(request.command),
             serving.position(request.command),
         ) else {
-            return Err(self.lacks());
+            return Err(self.missing_command());
         };
         let Guest::Running(instance) = &mut self.guest else {
             return Err(Failure::Usage("vnode is down".into()));
@@ -122,16 +124,18 @@ impl Vnode {
         write_frame(instance.state(), None, (spec, command), frames, request)
     }
 
-    /// Nothing of what this vnode had in a call has happened: the instance goes, and the commands are to be run otherwise.
-    pub(super) fn give_up(&mut self, call: &mut Call, error: &GuestError, budget: Duration) -> Ran {
+    /// Handles a failed guest call: drops the instance and returns this vnode's commands, none of
+    /// which was applied, for a retry.
+    pub(super) fn abort_call(&mut self, call: &mut Call, error: &GuestError, budget: Duration) -> Ran {
         call.shared_instances.forget(self.serving());
         self.drop_instance(error, budget);
-        self.run_apart(call, error)
+        self.retry_one_by_one(call, error)
     }
 
-    /// Has this vnode's commands of a call run one by one, on an instance that has not seen them.
-    pub(super) fn run_apart(&mut self, call: &mut Call, error: &GuestError) -> Ran {
-        self.end();
+    /// Stops the instance and returns this vnode's commands of the call, to be run one by one on a
+    /// new instance.
+    pub(super) fn retry_one_by_one(&mut self, call: &mut Call, error: &GuestError) -> Ran {
+        self.stop_instance();
         let requests = std::mem::take(&mut call.requests);
         match error {
             GuestError::Deadline => Ran::Overran(requests),
@@ -139,7 +143,8 @@ impl Vnode {
         }
     }
 
-    /// Applies what the guest answered to this vnode's commands, which are next in `call`: first every effect, then one commit, then the replies.
+    /// Applies the guest's answers to this vnode's commands, which are next in `call`: stages all
+    /// effects, commits once, and then replies.
     pub(super) fn settle(
         &mut self,
         call: &mut Call,
@@ -150,10 +155,10 @@ impl Vnode {
         budget: Duration,
     ) -> Ran {
         let part = call.next_part();
-        debug_assert_eq!(answers.len(), call.requests.len(), "each has its own");
+        debug_assert_eq!(answers.len(), call.requests.len(), "expected one answer per command");
         let answered = match self.stage(call, part, answers, budget) {
             Ok(answered) => answered,
-            Err(error) => return self.give_up(call, &error, budget),
+            Err(error) => return self.abort_call(call, &error, budget),
         };
         let Guest::Running(instance) = &mut self.guest else {
             return Ran::All;
@@ -162,11 +167,11 @@ impl Vnode {
             .state()
             .commit()
             .map_err(|error| Failure::of_store(&error, self.partition));
-        // What a command has seen must not be gone after a crash either.
+        // Writes that a command has read must also be durable before it replies.
         let seen = instance.state().replica().last_commit();
         let rest = call.requests.split_off(answered);
         let last = call.requests.last().filter(|_| self.strong.is_some());
-        let terms = last.map(|last| Terms::of(last, replies));
+        let reply_deadline = last.map(|last| ReplyDeadline::of(last, replies));
         let mut written = match (call.requests.first(), &committed) {
             (Some(first), Ok(Some(commit))) if first.replicates() => {
                 let first = (first.range, first.consistency, first.arrived);
@@ -224,19 +229,19 @@ impl Vnode {
         if let Some(written) = written {
             replies.push_written(written);
         }
-        if let Some(terms) = terms {
-            self.hold(terms, replies);
+        if let Some(reply_deadline) = reply_deadline {
+            self.hold(reply_deadline, replies);
         }
         if undone {
-            // The instance must not remember it.
-            self.end();
+            // The instance may have cached a write that was not applied.
+            self.stop_instance();
         }
         self.defer(rest, mailbox, part.unread);
         Ran::All
     }
 
-    /// Stages the effects of all answers up to the first deferred one, but for what is refused. Returns how many commands are
-    /// answered.
+    /// Stages the effects of the answers before the first deferred one, except those that are
+    /// refused. Returns the number of answered commands.
     fn stage(
         &mut self,
         call: &mut Call,
@@ -249,7 +254,7 @@ impl Vnode {
         };
         let reply_limits = self.guest_version.guest.reply_limits();
         let state = instance.state();
-        // The guest may have used up its own time, and a shadow took some too.
+        // The guest call may have used up the budget, and a shadow also takes time.
         state.allow_values(budget);
         call.refused.clear();
         for ((nth, request), answer) in call.requests.iter().enumerate().zip(answers) {
@@ -285,9 +290,9 @@ impl Vnode {
         Ok(call.requests.len())
     }
 
-    /// Puts commands back at the front of the mailbox, the first of which asked for the typed
-    /// interface. The instance may have run what followed it, so it goes: it must not remember what
-    /// did not happen.
+    /// Puts commands back at the front of the mailbox; the first of them requested the typed
+    /// interface. Stops the instance, which may have run the later commands and cached their
+    /// unapplied effects.
     fn defer(
         &mut self,
         mut rest: Vec<Box<Request>>,
@@ -299,7 +304,7 @@ impl Vnode {
         };
         first.alone = true;
         if self.has_read_quorum(first) {
-            // Its quorum read covered only its keys.
+            // The command's quorum read covered only its keys.
             first.work = Work::Look;
         }
         if !unread {
@@ -308,14 +313,14 @@ impl Vnode {
         for request in rest.into_iter().rev() {
             mailbox.push_front(request);
         }
-        self.end();
+        self.stop_instance();
     }
 }
 
-/// Writes the frame of a command, which has that place in the guest's descriptor, with the values under its keys. Says whether all
-/// could be read that the command may want.
+/// Writes a command's frame with the values of its keys. `command` is its position in the guest's
+/// descriptor. Returns whether the frame includes every value that the command may need.
 ///
-/// A `reader` reads the values in place of the state's own guest.
+/// If `reader` is set, its guest decodes the values instead of the guest of `state`.
 pub(super) fn write_frame(
     state: &mut VnodeState,
     mut reader: Option<&mut VnodeState>,
@@ -356,7 +361,7 @@ pub(super) fn write_frame(
         });
         match read {
             Ok(()) => {}
-            // Whoever only writes does not have to suffer from what cannot be read.
+            // An unreadable value must not fail a command that only overwrites it.
             Err(Refusal::Join(_) | Refusal::Schema { .. } | Refusal::Migrate { .. }) => {
                 frames.truncate(before);
                 frames.unsent();
@@ -371,11 +376,12 @@ pub(super) fn write_frame(
     Ok(whole)
 }
 
-/// Checks and stages the effects of one answer; of several on one key the last one counts. A failure means that none of
-/// them is staged. If the answer `replaces` what an earlier command of the call wrote, that is forgotten: no batch has a row twice.
+/// Validates and stages the effects of one answer; the last effect on each key wins. On a failure,
+/// none is staged. If the answer `replaces` writes of an earlier command in the call, those are
+/// unstaged, because a write batch may not contain a row twice.
 ///
 /// # Errors
-/// When there was not time enough to put the values into their schema.
+/// If converting the values to their schema runs out of time.
 fn stage_effects(
     state: &mut VnodeState,
     (spec, request): (Option<&CommandSpec>, &Request),
@@ -406,7 +412,7 @@ fn stage_effects(
         .filter_map(|(effect, lifetime)| Some((key_of(&effect)?, effect, lifetime)))
         .collect();
     if last.len() > 1 {
-        // The sort is stable, so of equal keys the first from behind is the last one.
+        // The sort is stable, so after reversing, `dedup` keeps the last effect on each key.
         last.sort_by_key(|(key, ..)| *key);
         last.reverse();
         last.dedup_by_key(|(key, ..)| *key);

@@ -1,5 +1,5 @@
-//! One call through the batch interface: the commands in it, of one vnode or of several that share
-//! an instance.
+//! One guest call through the batch interface, with the commands of one vnode or of several that
+//! share an instance.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -17,30 +17,31 @@ use super::shared_instances::{SharedInstances, is};
 use super::touched::Touched;
 use super::{Guest, Ran, Vnode};
 
-/// Vnodes whose commands together took too long have calls of their own for so long.
-const APART_FOR: Duration = Duration::from_secs(1);
+/// After a shared guest call times out, its version's vnodes make separate calls for this long.
+const UNSHARED_FOR: Duration = Duration::from_secs(1);
 
-/// The commands of one call on their way, and memory for them. Whoever runs vnodes has one for all of them.
+/// The commands of the guest call in progress, and reusable buffers. Each thread that runs vnodes
+/// uses one `Call` for all of them.
 #[derive(Default)]
 pub struct Call {
     pub(super) frames: FrameWriter,
     /// The same commands for the new version of a guarded rollout.
     pub(super) mirror: Mirror,
-    /// The commands whose frames these are.
+    /// The commands encoded in `frames`.
     pub(super) staged: VecDeque<Box<Request>>,
-    /// To whom they belong, in the same order.
+    /// Each vnode's share of `staged`, in the same order.
     pub(super) parts: VecDeque<Part>,
     pub(super) touched: Touched,
     pub(super) shared_instances: SharedInstances,
     /// Guest versions whose vnodes share no calls, each until the given time.
-    apart: Vec<(Weak<GuestVersion>, Instant)>,
-    /// The commands of the vnode that settles what was answered.
+    unshared: Vec<(Weak<GuestVersion>, Instant)>,
+    /// The commands of the vnode that is currently applying its answers.
     pub(super) requests: Vec<Box<Request>>,
-    /// What is refused of what the guest answered to them, by the command's place.
+    /// The answers that the host refused, by index in `requests`.
     pub(super) refused: VecDeque<(usize, Failure)>,
 }
 
-/// The frames of a call as a [candidate](crate::guard) gets them.
+/// The frames of a guest call, encoded for a [candidate](crate::guard).
 #[derive(Default)]
 pub(super) struct Mirror {
     pub(super) frames: FrameWriter,
@@ -51,13 +52,14 @@ pub(super) struct Mirror {
     pub(super) agreed: Vec<u16>,
 }
 
-/// What one vnode has in a call.
+/// One vnode's share of a guest call.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Part {
     pub(super) commands: usize,
-    /// Some command writes what an earlier one has written.
+    /// A command overwrites a key that an earlier command wrote.
     pub(super) replaces: bool,
-    /// Some value could not be read, so that a deferral says nothing about the command.
+    /// A value could not be sent, so a deferral does not prove that the command needs the typed
+    /// interface.
     pub(super) unread: bool,
 }
 
@@ -67,7 +69,7 @@ impl Call {
         self.staged.len() >= BATCH_COMMANDS_MAX || self.frames.bytes().len() > BATCH_BYTES_MAX
     }
 
-    /// Starts a new one if the last one is over.
+    /// Resets the buffers for a new guest call, unless one is being assembled.
     pub(super) fn open(&mut self) {
         if self.parts.is_empty() {
             self.frames.clear();
@@ -79,7 +81,7 @@ impl Call {
         }
     }
 
-    /// Takes out what the next vnode has in it: to `requests`.
+    /// Moves the next vnode's commands from `staged` to `requests`.
     pub(super) fn next_part(&mut self) -> Part {
         let part = self.parts.pop_front().unwrap_or_default();
         self.requests.clear();
@@ -88,23 +90,24 @@ impl Call {
         part
     }
 
-    /// Has vnodes of that version share no calls for a while: together they took too long.
-    fn keep_apart(&mut self, guest_version: &Arc<GuestVersion>) {
+    /// Stops the vnodes of this version from sharing guest calls for a while, after a shared call
+    /// timed out.
+    fn suspend_sharing(&mut self, guest_version: &Arc<GuestVersion>) {
         let now = Instant::now();
-        self.apart.retain(|(_, until)| now < *until);
-        self.apart
-            .push((Arc::downgrade(guest_version), now + APART_FOR));
+        self.unshared.retain(|(_, until)| now < *until);
+        self.unshared
+            .push((Arc::downgrade(guest_version), now + UNSHARED_FOR));
     }
 
-    fn keeps_apart(&self, guest_version: &Arc<GuestVersion>) -> bool {
-        let mut apart = self.apart.iter();
-        apart.any(|(of, until)| is(of, guest_version) && Instant::now() < *until)
+    fn is_sharing_suspended(&self, guest_version: &Arc<GuestVersion>) -> bool {
+        let mut unshared = self.unshared.iter();
+        unshared.any(|(of, until)| is(of, guest_version) && Instant::now() < *until)
     }
 }
 
 impl Vnode {
-    /// Whether its next commands can be in one call with those of other vnodes that run the same.
-    /// Those that need the typed interface cannot.
+    /// Whether this vnode's next commands can share a guest call with other vnodes of the same
+    /// version. Commands that need the typed interface cannot.
     pub fn shares(&self, call: &Call, mailbox: &VecDeque<Box<Request>>) -> bool {
         let serves_any = matches!(&self.guest, Guest::Running(own) if own.serves_any())
             && self
@@ -112,16 +115,16 @@ impl Vnode {
                 .as_ref()
                 .is_none_or(|candidate| candidate.serves_any());
         let typed = mailbox.front().is_some_and(|front| self.runs_typed(front));
-        serves_any && self.shadow.is_none() && !typed && !call.keeps_apart(&self.guest_version)
+        serves_any && self.shadow.is_none() && !typed && !call.is_sharing_suspended(&self.guest_version)
     }
 
-    /// Whether it runs the same version of the same guest.
+    /// Whether both vnodes run the same guest version under the same guard.
     pub fn runs_like(&self, other: &Vnode) -> bool {
         Arc::ptr_eq(&self.guest_version, &other.guest_version)
             && self.guard_state() == other.guard_state()
     }
 
-    /// Has the guest run all commands of the call. Nothing of what it answers has happened yet.
+    /// Calls the guest with all staged commands and returns its answers, without applying them.
     pub(super) fn call(
         &mut self,
         call: &mut Call,
@@ -164,14 +167,14 @@ impl Vnode {
                 .record_call(commands, begun.elapsed());
         }
         if is_own && answers.is_err() {
-            // It is of no use any more, whoever's command that was.
-            self.end();
+            // The instance is unusable, regardless of which command failed.
+            self.stop_instance();
         }
         answers
     }
 }
 
-/// In what a call runs that begins with this command.
+/// The scope of a guest call that starts with the command `first`.
 pub(super) fn scope(first: &Request) -> Scope {
     Scope {
         range: first.range,
@@ -183,18 +186,20 @@ pub(super) fn scope(first: &Request) -> Scope {
 
 /// A vnode that takes part in a shared call, with its mailbox.
 pub struct BatchMember {
-    /// The index of its cell in the scheduler's vnode table.
+    /// The index of the vnode's cell in the scheduler's vnode table.
     pub seat: usize,
-    /// Itself.
+    /// The vnode.
     pub vnode: Box<Vnode>,
-    /// Its commands that are in no call yet.
+    /// The vnode's commands that are not in a guest call yet.
     pub mailbox: VecDeque<Box<Request>>,
-    /// What its last run has left undone.
+    /// The commands that the vnode's last run left unfinished.
     pub ran: Ran,
 }
 
-/// Runs a call that these vnodes have joined, and has each of them settle its part. False if the guest failed with the commands of several:
-/// then each has its own back, to run them by itself, so that none answers for what another one's have done.
+/// Runs a guest call that these vnodes have joined, and has each apply its own answers.
+///
+/// Returns false if a call with commands of several vnodes failed. The commands are then back in
+/// their mailboxes to be run separately, so that no vnode is blamed for another's commands.
 pub fn run_together(
     call: &mut Call,
     members: &mut [BatchMember],
@@ -237,10 +242,10 @@ pub fn run_together(
         }
         Err(error) => {
             let guest_version = &first.vnode.guest_version;
-            tracing::debug!(service = first.vnode.service.name(), %error, "a call of several vnodes failed; each runs its commands by itself");
+            tracing::debug!(service = first.vnode.service.name(), %error, "shared guest call failed; retrying each vnode's commands separately");
             call.shared_instances.forget(first.vnode.serving());
             if error == GuestError::Deadline {
-                call.keep_apart(guest_version);
+                call.suspend_sharing(guest_version);
             }
             for member in members {
                 call.next_part();

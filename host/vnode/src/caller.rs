@@ -1,19 +1,19 @@
-//! Carries the caller of a coverage command to its vnodes.
+//! Passes the calling user of a coverage command to the vnodes.
 //!
-//! A page travels as a [`TypedCommand`], whose fields and wire format are released. So the caller
-//! follows the command's name there, after a space, which no name has.
+//! A page request is sent as a [`TypedCommand`], whose fields and wire format cannot change. The
+//! user is therefore appended to the command's name after a space, which no name contains.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use vnode_wasm::TypedCommand;
 
-/// The name of a command with its caller.
+/// Appends the calling user, if any, to a command's name.
 pub fn attach(name: &str, caller: Option<&Arc<str>>) -> String {
     caller.map_or_else(|| name.to_owned(), |caller| format!("{name} {caller}"))
 }
 
-/// The command as its guest knows it, and its caller.
+/// Splits the calling user off the command's name.
 pub(crate) fn detach(command: &TypedCommand) -> (Cow<'_, TypedCommand>, Option<Arc<str>>) {
     let Some((name, caller)) = command.name.split_once(' ') else {
         return (Cow::Borrowed(command), None);

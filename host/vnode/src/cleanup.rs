@@ -11,7 +11,7 @@ use super::Vnode;
 use super::failure::Failure;
 
 impl Vnode {
-    /// Removes those of these rows that are still as given.
+    /// Removes each of these rows unless it has changed since it was read.
     pub fn discard(&mut self, rows: &Batch) -> Result<(), Failure> {
         if self.service.is_strong() {
             return Err(Failure::Moving {
@@ -25,7 +25,7 @@ impl Vnode {
                 None => Ok(()),
             })
         });
-        self.retell(actor);
+        self.stop_if_actor_changed(actor);
         done.map(drop)
     }
 
@@ -47,12 +47,12 @@ impl Vnode {
         Ok(self.replica().ok_or(Failure::Draining)?.digest(row)?)
     }
 
-    /// Whether it may hold rows of ranges that it does not replicate.
+    /// Whether the vnode may hold rows of ranges that it does not replicate.
     pub fn has_surplus(&mut self) -> bool {
         self.replica().is_some_and(|replica| replica.has_surplus())
     }
 
-    /// Checks that again after a trim, or after the service's aliases have changed.
+    /// Rechecks for surplus rows after a trim, or after the service's aliases have changed.
     pub fn check_surplus(&mut self) {
         let (service, partition) = (Arc::clone(&self.service), self.partition);
         if let Some(replica) = self.replica() {

@@ -1,11 +1,11 @@
 //! Keeps an executor from waiting for the disk.
 //!
-//! Each kind of request that may need a *cold* row, one that is only on disk, has its way around:
+//! A *cold* row is only on disk. Requests that may need one are handled by kind:
 //!
-//! - One that names its rows stays in the mailbox while another thread loads them. Requests for
-//!   other tags pass it.
-//! - A typed command finds out while it runs. It is interrupted and runs again on a disk thread,
-//!   and so do the vnode's other typed commands for a second.
+//! - A request that names its rows stays in the mailbox while another thread loads them. Requests
+//!   for other tags overtake it.
+//! - A typed command discovers the cold row while it runs. It is interrupted and rerun on a disk
+//!   thread, where the vnode's other typed commands also run for the next second.
 //! - A scan always runs on a disk thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,7 +32,7 @@ const TYPED_ON_DISK_FOR: Duration = Duration::from_secs(1);
 
 type IsDone = Arc<AtomicBool>;
 
-/// What a vnode remembers about its cold rows.
+/// A vnode's pending loads and recent interruptions for cold rows.
 #[derive(Default)]
 pub(crate) struct Cold {
     /// The loads that waiting requests depend on, by [`Need::id`]. A request runs once its loads
@@ -55,16 +55,16 @@ impl Load {
     }
 }
 
-/// The requests that were taken out of a mailbox.
+/// The requests that were taken out of a mailbox to wait for cold rows.
 #[derive(Default)]
 pub struct Waiting {
-    /// In their order. They belong behind the other requests of that mailbox.
+    /// The requests, in their original order. They go after the rest of the mailbox.
     pub requests: VecDeque<Box<Request>>,
-    /// What they need, apart from earlier loads.
+    /// The reads that they need and that no earlier load covers.
     pub load: Option<Load>,
 }
 
-/// Something that a request is known to read.
+/// A row or digest that a request is known to read.
 #[derive(Clone, Copy)]
 enum Need<'a> {
     Row(RowKey<'a>),
@@ -85,7 +85,7 @@ impl Need<'_> {
         }
     }
 
-    /// Reads it if that needs no disk, and returns whether it does.
+    /// Reads the row or digest if it is in memory. Returns true if it needs the disk.
     fn is_cold(self, replica: &mut Replica) -> bool {
         let before = replica.count_misses();
         match self {
@@ -96,7 +96,7 @@ impl Need<'_> {
     }
 }
 
-/// Visits what a request is known to read. `actor` is set if that includes its tag's digest.
+/// Visits the rows that a request is known to read, and its tag's digest if `actor` is set.
 fn visit_needs(
     request: &Request,
     (version, placement): (&GuestVersion, &Placement),
@@ -137,14 +137,15 @@ fn visit_needs(
     }
 }
 
-/// Keeps the order that matters when requests pass waiting ones.
+/// Decides which requests may overtake those that wait for cold rows.
 #[derive(Default)]
 struct Order {
     /// The [atomic groups](Placement::atomic_group) of the waiting requests.
     groups: BTreeSet<u64>,
-    /// A waiting request names no row, so it may concern any.
+    /// A waiting request names no rows, so it may conflict with any later request.
     is_closed: bool,
-    /// A request of a strong range's primary waits. Those keep their order only among themselves.
+    /// A request from a strong range's primary is waiting. Such requests are ordered only among
+    /// themselves.
     has_replication: bool,
 }
 
@@ -153,7 +154,7 @@ impl Order {
         self.groups.is_empty() && !self.has_replication
     }
 
-    /// Whether a request must wait: because it `is_cold` itself, or for an earlier one.
+    /// Whether a request must wait, because it `is_cold` itself or must follow an earlier one.
     fn holds(&mut self, work: Work, groups: &[u64], is_cold: bool) -> bool {
         if work.is_protocol() {
             self.has_replication |= is_cold;
@@ -169,8 +170,8 @@ impl Order {
 }
 
 impl Vnode {
-    /// Takes the requests out of a mailbox that would wait for the disk, and those that must not
-    /// pass them. The first `checked` are known to be ready.
+    /// Removes from a mailbox the requests that would wait for the disk, and those that must not
+    /// overtake them. The first `checked` requests are known to be ready.
     pub fn set_aside_cold(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,
@@ -197,7 +198,8 @@ impl Vnode {
         waiting
     }
 
-    /// Reads what a request needs. Cold rows that no `earlier` load has join the `next` one.
+    /// Whether a request must wait. Its cold rows join the `next` load, unless an `earlier` load
+    /// covers them.
     fn must_wait(
         &mut self,
         request: &Request,
@@ -247,7 +249,8 @@ impl Vnode {
         until.is_some() && request.work.runs() && self.runs_typed(request)
     }
 
-    /// A typed command has needed a cold row, and must run again on an instance without its traces.
+    /// Stops the guest after a typed command needed a cold row, so that the command can run again
+    /// on a clean instance.
     pub(crate) fn interrupt_for_disk(&mut self) {
         self.cold.typed_on_disk_until = Some(Instant::now() + TYPED_ON_DISK_FOR);
         self.rest();

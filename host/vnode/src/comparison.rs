@@ -1,6 +1,7 @@
-//! What vnodes of this node saw of a version that runs beside their own: counts, times, and a few examples of what differs.
+//! This node's results of a shadow run: counts, timings and examples of differences.
 //!
-//! Shared by the vnodes that have the shadow and by whoever reports. Everything in it is bounded: examples are few and cut.
+//! Shared by the vnodes that run the shadow and by the code that reports on it. Memory is bounded:
+//! examples are limited in number and truncated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,82 +14,82 @@ use vnode_ring::rollout::shadow::{Compared, Difference, Side, Tally};
 
 use super::guest_version::GuestVersion;
 
-/// Examples of one command that are kept.
+/// The maximum number of example differences kept per command.
 const EXAMPLES_MAX: usize = 3;
 
-/// A version that runs beside others, and what was seen of it.
+/// A shadow version and the results of comparing it with the serving versions.
 pub struct Comparison {
-    /// The version.
+    /// The shadow's guest version.
     pub edition: Arc<GuestVersion>,
-    /// Commands that one vnode gives it in a second.
+    /// The maximum number of commands per second that each vnode gives the shadow.
     pub per_second: u32,
-    /// Until when it gets any.
+    /// When the shadow run ends, if it has a time limit.
     pub until: Option<Instant>,
-    /// When it began.
+    /// When the shadow run began.
     pub since: Instant,
     seen: Mutex<Seen>,
 }
 
-/// What was seen.
+/// The results of a shadow run so far.
 #[derive(Clone, Default)]
 pub struct Seen {
-    /// By the name of the command.
+    /// The results by command name.
     pub commands: BTreeMap<String, Command>,
-    /// Failures in calls of several commands: nobody knows whose.
+    /// Failures in guest calls with several commands, which cannot be attributed to one of them.
     pub together: Tally,
-    /// The most memory of one instance of the running version, bytes.
+    /// The peak memory of one instance of the serving version, in bytes.
     pub running_memory_bytes: usize,
-    /// And of its shadow.
+    /// The peak memory of one shadow instance, in bytes.
     pub shadow_memory_bytes: usize,
-    /// Where the vnodes stand that have, or had, the shadow.
+    /// The shadow's state on each vnode that has or had it.
     pub vnodes: BTreeMap<PartitionId, Standing>,
 }
 
-/// Where the shadow of a vnode stands.
+/// The state of a vnode's shadow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It runs.
+    /// The shadow is running.
     Runs,
-    /// It has to be made again; why, if it failed.
+    /// The shadow must be restarted. Holds the reason if it failed.
     Ended(Option<String>),
-    /// It has failed too often.
+    /// The shadow has failed too often and is not restarted.
     GivenUp(String),
 }
 
-/// What was seen of one command.
+/// The shadow results for one command.
 #[derive(Clone, Default)]
 pub struct Command {
-    /// What became of it, and the first example.
+    /// Counts, timings and the first example of a difference.
     pub compared: Compared,
-    /// More of those that did not end alike.
+    /// The first few examples of differences.
     pub examples: Vec<Difference>,
 }
 
-/// One command that both versions finished.
+/// The comparison of one command that both versions finished.
 pub(super) struct Verdict {
-    /// Its name.
+    /// The command's name.
     pub(super) command: String,
-    /// What differs, if anything does.
+    /// The differences; empty if the versions agree.
     pub(super) differences: Vec<Difference>,
-    /// The shadow refused it.
+    /// The shadow refused the command.
     pub(super) refused: bool,
-    /// Time of the running version.
+    /// How long the serving version took.
     pub(super) running: Duration,
-    /// Time of the shadow.
+    /// How long the shadow took.
     pub(super) shadow: Duration,
 }
 
 /// How a call of the shadow failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
-    /// It trapped or broke the contract.
+    /// The shadow trapped or broke the contract.
     Trap,
-    /// It ran out of its time.
+    /// The shadow exceeded its time budget.
     Overrun,
 }
 
 impl Comparison {
-    /// A comparison of which nothing was seen yet.
+    /// Starts a comparison with no results.
     pub fn new(
         guest_version: Arc<GuestVersion>,
         per_second: u32,
@@ -104,26 +105,26 @@ impl Comparison {
         }
     }
 
-    /// Whether its time is over.
+    /// Whether the shadow run has reached its time limit.
     pub fn is_over(&self) -> bool {
         self.until.is_some_and(|until| Instant::now() >= until)
     }
 
-    /// A copy of what was seen so far.
+    /// A copy of the results so far.
     pub fn seen(&self) -> Seen {
         self.lock().clone()
     }
 
-    /// Where the shadow of a vnode stands, if it ever had one.
+    /// The state of a vnode's shadow, or `None` if the vnode never had one.
     pub fn standing(&self, partition: PartitionId) -> Option<Standing> {
         self.lock().vnodes.get(&partition).cloned()
     }
 
-    pub(super) fn stands(&self, partition: PartitionId, standing: Standing) {
+    pub(super) fn set_standing(&self, partition: PartitionId, standing: Standing) {
         self.lock().vnodes.insert(partition, standing);
     }
 
-    /// Takes down commands that both versions finished, and the memory of both.
+    /// Records commands that both versions finished, and the memory use of both.
     pub(super) fn add(
         &self,
         verdicts: impl IntoIterator<Item = Verdict>,
@@ -140,7 +141,8 @@ impl Comparison {
         }
     }
 
-    /// Takes down a failure of the shadow, in commands of that name alone or of several.
+    /// Records a failure of the shadow. `command` is `None` if the guest call had several different
+    /// commands.
     pub(super) fn fail(&self, command: Option<&str>, failed: Failed) {
         let mut seen = self.lock();
         let tally = match command {
@@ -182,7 +184,7 @@ impl Command {
 }
 
 impl Seen {
-    /// All commands together, and what could not be told apart.
+    /// The totals over all commands, including unattributed failures.
     pub fn total(&self) -> Tally {
         let each = self
             .commands

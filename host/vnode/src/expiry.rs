@@ -9,8 +9,8 @@ use crate::Vnode;
 use crate::request::Replies;
 
 impl Vnode {
-    /// Takes one step of a sweep for the rows that have expired by `now_ms`. Returns `None` if it
-    /// cannot now, as in a strong range of which this node is not the primary.
+    /// Runs one step of a sweep for the rows that have expired by `now_ms`. Returns `None` if the
+    /// vnode cannot sweep now, for example because it is not the primary of its strong range.
     pub fn sweep_expired(&mut self, now_ms: u64, replies: &mut Replies) -> Option<Page> {
         let is_converting = self.service.mode() == Mode::Converting;
         if is_converting || !self.admit(&mut VecDeque::new(), replies) {
@@ -20,7 +20,7 @@ impl Vnode {
         self.advance(replies);
         let (service, partition) = (self.service.name(), self.partition);
         swept
-            .inspect_err(|error| tracing::debug!(service, %partition, %error, "expired rows stay"))
+            .inspect_err(|error| tracing::debug!(service, %partition, %error, "cannot remove expired rows"))
             .ok()
     }
 }

@@ -1,4 +1,4 @@
-//! Why a command has no reply of its guest.
+//! The errors with which a command can fail.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use vnode_wasm::{GuestError, Refusal};
 
 use super::service::Ended;
 
-/// Why a command has no reply of its guest. The display is the text after the first word of the error.
+/// The reason that a command failed. `Display` gives the message that follows the error code.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Failure {
-    /// The guest refused it.
+    /// The guest refused the command.
     #[error("{message}")]
     Refused {
-        /// First word.
+        /// The error code.
         code: String,
-        /// The rest.
+        /// The error message.
         message: String,
     },
     /// The guest trapped or broke the contract.
@@ -28,10 +28,10 @@ pub enum Failure {
     Trap {
         /// The vnode.
         partition: PartitionId,
-        /// What the guest said, or the trap.
+        /// The guest's panic message, or the trap.
         why: String,
     },
-    /// The guest used up its time.
+    /// The guest exceeded its time budget.
     #[error(
         "guest used {} on '{command}' (command_budget); its changes were dropped",
         humantime::format_duration(*.budget)
@@ -39,27 +39,27 @@ pub enum Failure {
     Deadline {
         /// The command.
         command: String,
-        /// The time it had.
+        /// The budget that was exceeded.
         budget: Duration,
     },
-    /// Too much is waiting for this vnode.
+    /// The vnode's mailbox is full.
     #[error(
         "vnode {partition} has {queued} commands queued (mailbox_commands_max); retry with backoff"
     )]
     Busy {
         /// The vnode.
         partition: PartitionId,
-        /// What waits there.
+        /// The number of queued commands.
         queued: usize,
     },
-    /// The vnode's guest does not start.
+    /// The vnode's guest failed to start.
     #[error("vnode {partition} of {service} does not start: {why}")]
     Down {
         /// The vnode.
         partition: PartitionId,
-        /// Its service.
+        /// The vnode's service.
         service: Arc<str>,
-        /// What `init` said.
+        /// The error from the guest's start.
         why: String,
     },
     /// The store refused or failed.
@@ -67,53 +67,53 @@ pub enum Failure {
     Store {
         /// The vnode.
         partition: PartitionId,
-        /// What the store said.
+        /// The store's error message.
         why: String,
     },
-    /// The store cannot take more for now.
+    /// The store is temporarily overloaded.
     #[error("vnode {partition}: {why}")]
     Full {
         /// The vnode.
         partition: PartitionId,
-        /// What the store said.
+        /// The store's error message.
         why: String,
     },
-    /// A limit on sizes.
+    /// A size limit was exceeded.
     #[error("{0}")]
     TooBig(String),
-    /// The caller's mistake.
+    /// The request is invalid.
     #[error("{0}")]
     Usage(String),
-    /// The version of the guest that is to run it does not have it, or not everywhere.
+    /// The active guest version does not have the command, on some or all partitions.
     #[error("{0}")]
     NotActive(String),
-    /// The disk failed after the write was applied and before it was safe.
+    /// The disk failed after the write was applied but before it was durable.
     #[error("the write is applied but not on disk, since the disk failed; it may be lost")]
     NotDurable,
-    /// The partition is changing its owner, and no node has it for now.
+    /// The partition is changing owner, and no node serves it at the moment.
     #[error("partition {partition} is changing owner; retry")]
     Moving {
         /// The partition.
         partition: PartitionId,
     },
-    /// The ring was resized while a command wrote all over it.
+    /// The ring was resized during a coverage command that writes.
     #[error(
         "the ring was resized while the command ran, so the command may have happened in part; retry if repeating it is safe"
     )]
     Resized,
-    /// The node that had the command went away.
+    /// The node that was running the command disconnected.
     #[error("{node} disconnected before it replied; the command may have happened")]
     PeerGone {
         /// The node.
         node: String,
     },
-    /// The node that should have the command does not take it.
+    /// The node that should run the command is unreachable.
     #[error("{node} cannot be reached; retry")]
     Unreachable {
         /// The node.
         node: String,
     },
-    /// Nobody can serve the partition.
+    /// No node that can serve the partition is up.
     #[error("no node that could serve partition {partition} is up")]
     NobodyUp {
         /// The partition.
@@ -122,40 +122,40 @@ pub enum Failure {
     /// Too few replicas answered.
     #[error("{0}")]
     NoReplicas(String),
-    /// Some of the ring cannot be asked.
+    /// A coverage command cannot reach part of the ring.
     #[error("coverage incomplete: {0}")]
     Incomplete(String),
-    /// Another node did not do what this one asked of it.
+    /// An RPC to another node failed.
     #[error("{0}")]
     Unanswered(String),
-    /// Another node's failure, in its words.
+    /// An error relayed from another node.
     #[error("{message}")]
     Elsewhere {
-        /// First word.
+        /// The error code.
         code: String,
-        /// The rest.
+        /// The error message.
         message: String,
     },
-    /// Too much is on its way to another node.
-    #[error("{waiting} commands wait for {node} already; retry with backoff")]
+    /// Too many commands to another node are in flight.
+    #[error("{waiting} commands are already in flight to {node}; retry with backoff")]
     PeerBusy {
         /// The node.
         node: String,
-        /// What is under way.
+        /// The number of commands in flight.
         waiting: usize,
     },
-    /// The node drains, or its executor is gone.
-    #[error("the node is draining; retry at another one")]
+    /// The node is draining, or its executor has stopped.
+    #[error("the node is draining; retry on another node")]
     Draining,
-    /// No answer in time.
+    /// No reply arrived in time.
     #[error("no answer within {} ({limit})", humantime::format_duration(*.within))]
     Timeout {
-        /// How long the coordinator waited.
+        /// How long the node waited.
         within: Duration,
-        /// The setting that says so.
+        /// The name of the setting that defines the timeout.
         limit: &'static str,
     },
-    /// A strong range does not serve, and the command has had no effect.
+    /// A strong range is unavailable, and the command had no effect.
     #[error(
         "range {partition} has no primary that reaches its in-sync set; a majority of the cluster must be up and connected; this attempt wrote nothing"
     )]
@@ -163,7 +163,7 @@ pub enum Failure {
         /// The range.
         partition: PartitionId,
     },
-    /// A write to a strong range is on its way to the in-sync set.
+    /// A write to a strong range was sent to the in-sync set but is not confirmed yet.
     #[error(
         "the in-sync set of range {partition} has not confirmed the write, which may still take effect; read to find out, or retry if it had an idempotency token"
     )]
@@ -189,7 +189,7 @@ impl From<Refusal> for Failure {
 }
 
 impl Failure {
-    /// What became of a call of `command` on `partition` that did not come back.
+    /// Converts the error of a failed guest call for `command` on `partition`.
     pub fn of_guest(
         error: GuestError,
         partition: PartitionId,
@@ -209,7 +209,7 @@ impl Failure {
         }
     }
 
-    /// The error in another vnode's answer.
+    /// Parses the error in another vnode's reply.
     pub fn of_answer(answer: &[u8]) -> Failure {
         match Value::parse(answer, &ReplyLimits::default()) {
             Ok(Value::Error { code, message }) => Failure::Elsewhere { code, message },
@@ -217,7 +217,7 @@ impl Failure {
         }
     }
 
-    /// What became of a batch that the store did not take.
+    /// Converts the store's error for a rejected write batch.
     pub fn of_store(error: &StoreError, partition: PartitionId) -> Failure {
         let why = error.to_string();
         match error {
@@ -230,12 +230,13 @@ impl Failure {
         }
     }
 
-    /// Whether nothing has happened and it may be over in a moment, because partitions or nodes come and go.
+    /// Whether the command had no effect and the failure is transient, caused by partitions moving
+    /// or nodes going up or down.
     pub fn passes(&self) -> bool {
         matches!(self.code(), "TRYAGAIN" | "CLUSTERDOWN") && !matches!(self, Failure::Draining)
     }
 
-    /// How the counters see it.
+    /// The outcome under which the failure is counted.
     pub fn ended(&self) -> Ended {
         match self {
             Failure::Trap { .. } => Ended::Trap,
@@ -254,12 +255,12 @@ impl Failure {
         )
     }
 
-    /// First word of the client's error.
+    /// The error code, which is the first word of the RESP error.
     pub fn code(&self) -> &str {
         match self {
             Failure::Refused { code, .. } | Failure::Elsewhere { code, .. } => code,
             Failure::Trap { .. } => "GUESTTRAP",
-            // Client libraries send a command again by themselves that was refused with `TRYAGAIN`.
+            // Not `TRYAGAIN`: client libraries retry that automatically, which is unsafe here.
             Failure::Deadline { .. }
             | Failure::Timeout { .. }
             | Failure::Resized
@@ -281,7 +282,7 @@ impl Failure {
         }
     }
 
-    /// Appends it as a RESP error.
+    /// Appends the failure to `out` as a RESP error.
     pub fn write(&self, out: &mut Vec<u8>) {
         vnode_protocol::resp::write::error(out, self.code(), &self.to_string());
     }

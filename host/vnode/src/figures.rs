@@ -8,26 +8,26 @@ use vnode_ring::PartitionId;
 use crate::guest_version::GuestVersion;
 use crate::{Guest, Vnode};
 
-/// What can be seen of a vnode.
+/// A snapshot of a vnode's status and counters.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
-    /// The version of its guest, for people.
+    /// The human-readable version of the guest.
     pub version: Arc<str>,
-    /// Its digest.
+    /// The digest of the guest's component.
     pub digest: Arc<str>,
-    /// Whether it waits for another version.
+    /// Whether the vnode refuses commands until it is assigned another guest version.
     pub withheld: bool,
-    /// Why its guest does not run, if it does not.
+    /// Why the guest is down, if it is.
     pub down: Option<Arc<str>>,
-    /// Memory of the guest, bytes.
+    /// The guest's memory, in bytes.
     pub memory_bytes: usize,
-    /// How much its store holds.
+    /// The size of the vnode's store.
     pub store: vnode_store::Stats,
-    /// Times that the guest trapped, ran out of time or broke the contract.
+    /// How often the guest trapped, timed out or broke the contract.
     pub traps: u64,
-    /// Times that its instance was made again.
+    /// How often the instance was restarted.
     pub restarts: u64,
-    /// Times that a call was stopped on a data thread and its commands went to a slow one.
+    /// How often a guest call was interrupted on an executor and retried on the blocking pool.
     pub overruns: u64,
 }
 
@@ -49,14 +49,14 @@ impl Vnode {
             .ok()
     }
 
-    /// How it stands now.
+    /// Takes a snapshot of the vnode.
     pub fn figures(&mut self) -> Figures {
         let mut figures = Figures::default();
         self.note(&mut figures);
         figures
     }
 
-    /// Takes down how it stands now, over what it was.
+    /// Overwrites `figures` with the vnode's current status.
     pub fn note(&mut self, figures: &mut Figures) {
         let (down, memory_bytes, store) = match &mut self.guest {
             Guest::Running(instance) => {
@@ -74,8 +74,8 @@ impl Vnode {
         let (down, memory_bytes) =
             candidate.map_or((down, memory_bytes), |one| (None, one.memory_bytes()));
         let (version, digest) = (self.guest_version.version(), self.guest_version.digest());
-        // All vnodes share these, and all threads would have to count who has them, after each
-        // call.
+        // All vnodes share these `Arc`s, so cloning them after every call would make the threads
+        // contend on their reference counts.
         if !Arc::ptr_eq(&figures.digest, digest) {
             figures.version = Arc::clone(version);
             figures.digest = Arc::clone(digest);

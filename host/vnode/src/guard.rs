@@ -26,10 +26,10 @@ pub(crate) use self::candidate::Candidate;
 use self::undo::UndoLog;
 use crate::guest_version::GuestVersion;
 
-/// What a vnode is to run.
+/// The guest version and guard that a vnode must run.
 #[derive(Clone)]
 pub struct Assignment {
-    /// The version of its partition.
+    /// The guest version assigned to the partition.
     pub version: Arc<GuestVersion>,
     /// The guard of the unfinished rollout that has moved the partition, if it has one.
     pub guard: Option<Arc<Guard>>,
@@ -41,7 +41,7 @@ pub struct Assignment {
 pub type GuardState = Option<(u64, bool)>;
 
 impl Assignment {
-    /// A version that runs alone.
+    /// An assignment without a guard.
     pub fn plain(version: Arc<GuestVersion>) -> Assignment {
         Assignment {
             version,
@@ -60,30 +60,31 @@ impl Assignment {
 /// Which version serves a command. A transaction has the greatest role among its commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
-    /// The old one, and the new one must agree.
+    /// The old version serves, and the new one must agree.
     Compared,
-    /// The new one, since it is declared to differ. The old one steps in if it fails.
+    /// The new version serves, since the command is declared to differ. The old one takes over if
+    /// it fails.
     Declared,
-    /// The new one: the old one lacks the command, or describes it otherwise.
+    /// The new version serves: the old one lacks the command, or describes it differently.
     New,
 }
 
-/// What the vnodes of this node have seen of one rollout.
+/// The findings of this node's vnodes for one guarded rollout.
 pub struct Guard {
     rollout: u64,
-    /// By command number.
+    /// The role of each command, by command number.
     roles: Vec<Role>,
     /// The names of the compared commands that write.
     writes: BTreeSet<String>,
-    /// The new version has overrun. It is not run again where the old one can serve, since clients
-    /// would wait for it.
+    /// The new version has timed out. It is not run again where the old one can serve, since
+    /// clients would have to wait for it.
     overran: AtomicBool,
     seen: Mutex<Seen>,
     undo: Mutex<UndoLog>,
 }
 
 struct Seen {
-    /// By command number.
+    /// The findings for each command, by command number.
     commands: Vec<CommandRecord>,
     failure: Option<String>,
 }
@@ -92,12 +93,12 @@ struct Seen {
 struct CommandRecord {
     name: String,
     compared: Compared,
-    /// How far the old version has been seen to differ from itself.
+    /// The largest difference observed between two runs of the old version.
     noise: Distance,
 }
 
 impl Guard {
-    /// The guard of the rollout with this id.
+    /// Creates the guard of the rollout with this id.
     pub fn new(rollout: u64, old: &GuestVersion, new: &GuestVersion, expected: &Expected) -> Guard {
         let (mut roles, mut commands, mut writes) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (number, comparable) in (0..).zip(new.comparable(old)) {
@@ -130,7 +131,7 @@ impl Guard {
         }
     }
 
-    /// The id of its rollout.
+    /// The id of the guarded rollout.
     pub fn rollout(&self) -> u64 {
         self.rollout
     }
@@ -140,7 +141,7 @@ impl Guard {
         &self.writes
     }
 
-    /// What has been seen so far.
+    /// The comparison results so far.
     pub fn findings(&self) -> Findings {
         let seen = self.seen.lock();
         let mut findings = Findings {
@@ -181,8 +182,8 @@ impl Guard {
             .map(act)
     }
 
-    /// Counts commands on which the versions agreed. The times, of the new version and the old one,
-    /// are a sample for the first of them.
+    /// Counts commands on which the versions agreed. `times` holds the durations of the new and the
+    /// old version, and is recorded for the first command only.
     fn agreed(&self, commands: impl IntoIterator<Item = u16>, mut times: Option<[Duration; 2]>) {
         let mut seen = self.seen.lock();
         for command in commands {
@@ -232,12 +233,12 @@ impl Guard {
         }
     }
 
-    /// Notes that the old version differs from itself on a command.
+    /// Records that the old version is nondeterministic on a command.
     fn tolerate(&self, command: u16, noise: Distance) {
         self.with_record(command, |record| record.noise = record.noise.max(noise));
     }
 
-    /// The noise that a command is known to have, and whether the versions are known to differ on
+    /// Returns a command's known nondeterminism, and whether the versions are known to differ on
     /// it.
     fn known(&self, command: u16) -> (Distance, bool) {
         let known = |record: &mut CommandRecord| (record.noise, record.compared.tally.differ > 0);

@@ -22,30 +22,30 @@ pub struct GuestVersion {
     pub guest: Arc<Guest>,
     version: Arc<str>,
     digest: Arc<str>,
-    /// By the number of the command; none for one that other versions have.
-    commands: Vec<Option<Own>>,
+    /// Indexed by command number; `None` for a command that only other versions have.
+    commands: Vec<Option<CommandInfo>>,
     counters: Arc<Counters>,
 }
 
-/// What the commands of a version did. Outlives it: counters never go back.
+/// A guest version's command counters. They outlive the version, so that metrics never decrease.
 pub struct Counters {
-    /// By executor, and last for what has the whole ring as its place; then by the number of the command.
+    /// Indexed by executor, with a last entry for coverage commands; then by command number.
     stats: Vec<Arc<Vec<CommandStats>>>,
 }
 
-/// What is to be known of a command.
-struct Own {
-    /// Its position in the guest's descriptor.
+/// A command's metadata in one guest version.
+struct CommandInfo {
+    /// The command's position in the guest's descriptor.
     position: u16,
     consistency: Consistency,
-    /// It was seen to need the typed interface.
+    /// The command is known to need the typed interface.
     typed: AtomicBool,
     may_wait: bool,
     details: Details,
 }
 
 impl GuestVersion {
-    /// The guest as a version of a service that has these commands, by their numbers.
+    /// Creates a version of a service whose commands are `known`, indexed by command number.
     pub(super) fn new(
         guest: Arc<Guest>,
         known: &[CommandSpec],
@@ -55,7 +55,7 @@ impl GuestVersion {
     ) -> GuestVersion {
         let own = |known: &CommandSpec| {
             let (position, spec) = guest.descriptor().command(&known.name)?;
-            Some(Own {
+            Some(CommandInfo {
                 position: u16::try_from(position).ok()?,
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(!guest.has_batch()),
@@ -63,7 +63,7 @@ impl GuestVersion {
                 details: guest.details(&spec.name),
             })
         };
-        let commands: Vec<Option<Own>> = known.iter().map(own).collect();
+        let commands: Vec<Option<CommandInfo>> = known.iter().map(own).collect();
         let stats = || {
             let each = std::iter::repeat_with(CommandStats::default);
             Arc::new(each.take(commands.len()).collect())
@@ -86,10 +86,10 @@ impl GuestVersion {
         replication: Replication,
         within: Duration,
     ) -> GuestVersion {
-        let own = |own: &Option<Own>| {
+        let own = |own: &Option<CommandInfo>| {
             let own = own.as_ref()?;
             let spec = guest.descriptor().commands.get(usize::from(own.position))?;
-            Some(Own {
+            Some(CommandInfo {
                 position: own.position,
                 consistency: consistency(replication, spec.quorum, within),
                 typed: AtomicBool::new(own.typed.load(Ordering::Relaxed)),
@@ -107,7 +107,7 @@ impl GuestVersion {
         }
     }
 
-    /// The version that the guest says it is, for people.
+    /// The human-readable version from the guest's descriptor.
     pub fn version(&self) -> &Arc<str> {
         &self.version
     }
@@ -117,23 +117,23 @@ impl GuestVersion {
         &self.digest
     }
 
-    fn own(&self, command: u16) -> Option<&Own> {
+    fn own(&self, command: u16) -> Option<&CommandInfo> {
         self.commands.get(usize::from(command))?.as_ref()
     }
 
-    /// The command of a number, if this version has it.
+    /// The command with this number, if this version has it.
     pub fn command(&self, command: u16) -> Option<&CommandSpec> {
         let position = self.own(command)?.position;
         let commands = &self.guest.descriptor().commands;
         commands.get(usize::from(position))
     }
 
-    /// Where the command of a number stands in the guest's descriptor.
+    /// The position in the guest's descriptor of the command with this number.
     pub fn position(&self, command: u16) -> Option<u16> {
         self.own(command).map(|own| own.position)
     }
 
-    /// By the number of the command: whether the other version has it, too, and says the same of it.
+    /// For each command number, whether both versions have the command with the same spec.
     pub fn comparable(&self, other: &GuestVersion) -> Vec<bool> {
         let numbers = 0..u16::try_from(self.commands.len()).unwrap_or(u16::MAX);
         let alike = numbers.map(
@@ -145,7 +145,7 @@ impl GuestVersion {
         alike.collect()
     }
 
-    /// How many replicas a command has and waits for, unless its client wishes otherwise.
+    /// A command's replica count and quorums, unless request options override them.
     pub fn consistency(&self, command: u16) -> Consistency {
         match self.own(command) {
             Some(own) => own.consistency,
@@ -159,7 +159,8 @@ impl GuestVersion {
         self.own(command).is_some_and(|own| own.may_wait)
     }
 
-    /// What the guest says of a command beyond its spec, if this version has it.
+    /// The details that the guest declares for a command beyond its spec, if this version has the
+    /// command.
     #[inline]
     pub fn details(&self, command: u16) -> Option<Details> {
         self.own(command).map(|own| own.details)
@@ -178,12 +179,12 @@ impl GuestVersion {
         }
     }
 
-    /// What its commands did.
+    /// This version's command counters.
     pub fn counters(&self) -> &Arc<Counters> {
         &self.counters
     }
 
-    /// What an executor has counted, by the number of the command.
+    /// One executor's counters, indexed by command number.
     pub fn stats(&self, executor: usize) -> Arc<Vec<CommandStats>> {
         let stats = self.counters.stats.get(executor);
         stats.cloned().unwrap_or_default()
@@ -191,18 +192,18 @@ impl GuestVersion {
 }
 
 impl Counters {
-    /// What was counted of commands for the whole ring, which no executor runs as such.
+    /// The counters of coverage commands, which belong to no single executor.
     pub fn coverage(&self) -> &[CommandStats] {
         self.stats.last().map_or(&[], |stats| stats)
     }
 
-    /// What was counted of a command, by all who count.
+    /// All counters of one command: each executor's and the coverage counter.
     pub fn of(&self, command: u16) -> impl Iterator<Item = &CommandStats> {
         let command = usize::from(command);
         self.stats.iter().filter_map(move |all| all.get(command))
     }
 
-    /// What was counted of all commands but those for the whole ring and those that never had their turn.
+    /// The totals over all commands, except coverage commands and those rejected before they ran.
     pub fn sample(&self) -> Sample {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut sample = Sample::default();
@@ -222,7 +223,7 @@ impl Counters {
 
 pub(crate) fn consistency(service: Replication, command: Quorum, within: Duration) -> Consistency {
     let requested = service.narrowed(command);
-    // Where the replicas are is a matter of the whole service.
+    // Replica placement is per service, so a command cannot raise `n`.
     let n = requested.n.min(service.n);
     let few = |count: u32| u8::try_from(count.min(n)).unwrap_or(u8::MAX);
     Consistency {

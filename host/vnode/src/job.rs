@@ -13,30 +13,31 @@ use crate::guest_version::GuestVersion;
 use crate::origin::Origin;
 use crate::transaction::{self, Step};
 
-/// What to run. The reply to a command is treated as a page with one item.
+/// A command, transaction or coverage page to run. A command's reply is treated as a page with one
+/// item.
 pub(crate) struct Job<'a> {
     /// The command's number in its service.
     pub(crate) number: u16,
     pub(crate) command: &'a TypedCommand,
-    /// The user who sent it.
+    /// The user who sent the command.
     pub(crate) caller: Option<&'a Arc<str>>,
     /// For a page of a coverage command: its cursor.
     pub(crate) page: Option<Option<&'a [u8]>>,
-    /// Where its reply is stored, in the same commit as its writes.
+    /// Where the reply is stored, in the same commit as the writes.
     pub(crate) memo: Option<Memo>,
-    /// Why it runs, with the hash of its first key, unless it is an ordinary command.
+    /// The command's origin, cause and first key's hash; `None` for an ordinary command.
     pub(crate) origin: Option<(Origin, Option<Cause>, u64)>,
-    /// For a transaction: what runs in place of `command`, which is its lead.
+    /// For a transaction: the commands to run instead of `command`, which is only its lead.
     pub(crate) steps: Option<&'a [Step]>,
 }
 
 /// Why a job has no result.
 pub(crate) enum Stopped {
-    /// No instance could run it.
+    /// No instance is available to run the job.
     Down(Failure),
     /// The guest failed, and its instance must be dropped.
     Guest(GuestError),
-    /// It would have waited for the disk on an executor, and had no effect.
+    /// The job would have waited for the disk on an executor, and had no effect.
     Cold,
 }
 
@@ -53,7 +54,7 @@ impl From<GuestError> for Stopped {
 }
 
 impl<'a> Job<'a> {
-    /// Runs it without committing its writes.
+    /// Runs the job without committing its writes.
     pub(crate) fn prepare(
         &self,
         instance: &mut Instance,
@@ -104,13 +105,13 @@ impl<'a> Job<'a> {
         }))
     }
 
-    /// The numbers of the commands that it runs.
+    /// The numbers of the job's commands.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> {
         let steps = self.steps.unwrap_or_default().iter();
         steps.map(|step| step.number).chain([self.number])
     }
 
-    /// Its first key; empty if it has none.
+    /// The job's first key; empty if it has none.
     pub(crate) fn first_key(&self, version: &GuestVersion) -> &'a [u8] {
         let (spec, args) = (version.command(self.number), &self.command.args);
         let position = spec.and_then(|spec| spec.key_positions(args.len() + 1).next());
@@ -133,21 +134,21 @@ impl Vnode {
         }
     }
 
-    /// The same on the serving instance alone.
+    /// Like [`execute`](Self::execute), but only on the serving instance.
     pub(crate) fn execute_serving(
         &mut self,
         job: &Job<'_>,
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
         let is_timed = self.sampler.is_due();
-        // A guard or a shadow would take the interruption for a failure of its guest.
+        // A guard or a shadow would mistake the interruption for a failure of its guest.
         let is_watched = self.guard.is_some() || self.shadow.is_some();
         let is_inline = budget < self.budget() && job.page.is_none() && !is_watched;
         let instance = self.instance()?;
         let defers = is_inline && instance.state().replica_mut().defer_misses();
         let begun = is_timed.then(tokio::time::Instant::now);
         let prepared = job.prepare(instance, budget);
-        // Whatever the command has made of a failed read, its result does not count.
+        // A read missed the cache, so the command's result is invalid however it handled the error.
         if defers && !instance.state().replica_mut().take_misses().is_empty() {
             self.interrupt_for_disk();
             return Err(Stopped::Cold);

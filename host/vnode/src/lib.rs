@@ -12,10 +12,10 @@
 //! - [`guard`] runs the old and the new version of a rollout on every command.
 //! - [`tag`] extends a quorum read to the rows that a command does not declare.
 //! - [`strong`] replicates the range of a strong service.
-//! - [`tasks`] hands out timers and messages, and [`origin`] marks the commands that they run.
+//! - [`tasks`] dispatches timers and messages, and [`origin`] marks the commands that they run.
 //! - [`backup`] reads rows for a backup, and stores those of a restore.
 //! - [`transaction`] runs several commands in one commit.
-//! - `life` starts, restarts, upgrades and stops the guest.
+//! - `lifecycle` starts, restarts, upgrades and stops the guest.
 //! - [`replica`] serves other replicas, `resize` copies rows to the vnodes of a resized ring, and
 //!   `cleanup` removes surplus rows. These work on the vnode's [`Replica`] and run no guest code.
 //!
@@ -40,7 +40,7 @@ mod golden;
 pub mod guard;
 pub mod guest_version;
 mod job;
-mod life;
+mod lifecycle;
 #[doc(hidden)]
 pub mod order;
 pub mod origin;
@@ -81,7 +81,7 @@ use self::origin::Origin;
 use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Work, Written};
 use self::service::{CallSampler, CommandStats, Ended, Service};
 use self::shadow::Shadow;
-use self::strong::{Strong, Terms};
+use self::strong::{Strong, ReplyDeadline};
 use self::transaction::Transaction;
 use crate::request::Given;
 
@@ -89,18 +89,18 @@ pub use self::call::Call;
 pub use self::figures::Figures;
 pub use vnode_wasm::random::seed;
 
-/// Time of an old version for its end.
+/// Time limit for the `terminate` hook of a guest that is being replaced or is idle.
 const TERMINATE_WITHIN: Duration = Duration::from_millis(20);
-/// After a start that failed, commands are refused for so long before the next try.
+/// After a failed start, commands are refused for this long before the next attempt.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
-/// Where the guest of a vnode stands.
+/// The run state of a vnode's guest.
 enum Guest {
-    /// It runs.
+    /// The instance is running.
     Running(Box<Instance>),
-    /// It ended and has to be started. That may take long, so no executor does it.
+    /// The instance is stopped. Starting it may be slow, so that never happens on an executor.
     Ended(Box<VnodeState>),
-    /// It did not start; the next command after a pause tries again.
+    /// The start failed. The first command after [`RESTART_PAUSE`] retries it.
     Down {
         state: Option<Box<VnodeState>>,
         why: String,
@@ -109,7 +109,7 @@ enum Guest {
 }
 
 impl Guest {
-    /// Its state, unless the vnode is shutting down.
+    /// The guest's state, or `None` if the vnode is shutting down.
     fn state(&mut self) -> Option<&mut VnodeState> {
         match self {
             Guest::Running(instance) => Some(instance.state()),
@@ -119,27 +119,28 @@ impl Guest {
     }
 }
 
-/// A partition of a service.
+/// One partition of a service.
 pub struct Vnode {
     service: Arc<Service>,
     guest_version: Arc<GuestVersion>,
     partition: PartitionId,
     guest: Guest,
-    /// Another version beside the guest, whose effects are thrown away.
+    /// Another guest version that dry-runs commands; its effects are discarded.
     shadow: Option<Box<Shadow>>,
-    /// The guard of the rollout that has brought its version, until that rollout is over.
+    /// The guard of the rollout that deployed this guest version, until the rollout finishes.
     guard: Option<Arc<Guard>>,
     /// While this is set, `guest` is an instance of the old version.
     candidate: Option<Box<Candidate>>,
-    /// Set while it takes part in the protocol of a strong service.
+    /// Set while the vnode takes part in the protocol of a strong service.
     strong: Option<Box<Strong>>,
-    /// Its replica is in strong mode, which may outlast `strong`.
+    /// The replica is in strong mode, which may outlast `strong`.
     has_log: bool,
-    /// Its guest has run since the last check for idleness.
+    /// The guest has run since the last idle check.
     used: bool,
-    /// Its guest was stopped in good order or never started, so the next start is no restart.
+    /// The guest was stopped cleanly or never started, so the next start does not count as a
+    /// restart.
     resting: bool,
-    /// It waits for another version.
+    /// The vnode refuses commands until it is assigned another guest version.
     withheld: bool,
     traps: u64,
     restarts: u64,
@@ -149,19 +150,20 @@ pub struct Vnode {
     order: Order,
 }
 
-/// What a run left undone.
+/// The commands that a run left unfinished.
 pub enum Ran {
-    /// Nothing; more may wait in the mailbox.
+    /// None. More commands may still be queued in the mailbox.
     All,
-    /// These, none of which was applied. Each has to run alone, where it may take long.
+    /// These commands were not applied. Each must run alone on the blocking pool.
     Left(Vec<Box<Request>>),
-    /// These, because the guest ran out of time. It should be kept apart for a while.
+    /// The guest ran out of time on these commands. The vnode should be offloaded to the blocking
+    /// pool for a while.
     Overran(Vec<Box<Request>>),
 }
 
 impl Vnode {
-    /// A vnode around its rows, which belong to this version's guest. It starts now; when it does not, commands are refused with
-    /// the reason.
+    /// Creates a vnode from `state`, which must belong to `guest_version`, and starts its guest. If
+    /// the start fails, commands are refused with the reason.
     pub fn start(
         service: Arc<Service>,
         guest_version: Arc<GuestVersion>,
@@ -172,7 +174,7 @@ impl Vnode {
         vnode
     }
 
-    /// A vnode around its rows whose guest starts with the first command.
+    /// Creates a vnode whose guest is started by the first command.
     pub fn resting(
         service: Arc<Service>,
         guest_version: Arc<GuestVersion>,
@@ -207,24 +209,24 @@ impl Vnode {
         }
     }
 
-    /// Ends the guest; the next command starts it again.
+    /// Stops the guest. The next command starts it again.
     pub fn rest(&mut self) {
         self.end_shadow();
-        self.end();
+        self.stop_instance();
         self.resting = true;
     }
 
-    /// Its service.
+    /// The service that the vnode belongs to.
     pub fn service(&self) -> &Arc<Service> {
         &self.service
     }
 
-    /// The version that it runs.
+    /// The guest version that the vnode runs.
     pub fn guest_version(&self) -> &Arc<GuestVersion> {
         &self.guest_version
     }
 
-    /// Runs commands from the front of the mailbox: one call of the guest, with as many commands as fit together.
+    /// Runs as many commands from the front of the mailbox as fit into one guest call.
     pub fn run(
         &mut self,
         call: &mut Call,
@@ -239,7 +241,7 @@ impl Vnode {
         }
     }
 
-    /// Runs a call that has nobody else's commands.
+    /// Runs a guest call that contains only this vnode's commands.
     fn run_call(
         &mut self,
         call: &mut Call,
@@ -258,7 +260,7 @@ impl Vnode {
                     let took = begun.elapsed();
                     if let Err(error) = self.guard_batch(call, &answers, took, budget) {
                         call.next_part();
-                        return self.run_apart(call, &error);
+                        return self.retry_one_by_one(call, &error);
                     }
                     let requests = call.staged.make_contiguous();
                     self.dry_run_batch(requests, &answers, took, budget);
@@ -267,12 +269,13 @@ impl Vnode {
             }
             Err(error) => {
                 call.next_part();
-                self.give_up(call, &error, budget)
+                self.abort_call(call, &error, budget)
             }
         }
     }
 
-    /// Puts commands from the front of the mailbox into the call, as many as fit together; `None` if there are any. Others run at once.
+    /// Moves as many commands as fit from the front of the mailbox into `call`, and returns `None`
+    /// if it moved any. Requests that cannot join a guest call run immediately.
     pub fn join(
         &mut self,
         call: &mut Call,
@@ -284,7 +287,7 @@ impl Vnode {
         if !self.admit(mailbox, replies) {
             return Some(Ran::All);
         }
-        self.attend_inline(mailbox, replies);
+        self.serve_replicas_inline(mailbox, replies);
         if mailbox.is_empty() {
             return Some(Ran::All);
         }
@@ -314,7 +317,7 @@ impl Vnode {
             });
         }
         if let Err(failure) = self.instance() {
-            // What follows them may need no guest.
+            // Later requests in the mailbox may not need the guest.
             while let Some(request) = mailbox.pop_front_if(|front| front.work.runs()) {
                 finish(
                     &self.guest_version,
@@ -345,7 +348,7 @@ impl Vnode {
             || self.guard_needs_typed(request.command)
     }
 
-    /// Whether the guest has to be started before the next command, and now is the time to try.
+    /// Whether the guest is not running and a start attempt is due.
     fn needs_start(&self) -> bool {
         match &self.guest {
             Guest::Running(_) => false,
@@ -354,8 +357,8 @@ impl Vnode {
         }
     }
 
-    /// Runs one command through the typed interface. With a budget that is smaller than the command's
-    /// own, gives it back if the guest runs out of that or would wait for the disk.
+    /// Runs one command through the typed interface. If `budget` is less than the command's full
+    /// budget, returns the request when the guest exceeds it or would wait for the disk.
     pub fn run_one(
         &mut self,
         mut request: Box<Request>,
@@ -364,11 +367,11 @@ impl Vnode {
         budget: Duration,
     ) -> Option<Box<Request>> {
         if !request.alone && self.has_read_quorum(&request) {
-            // It was expected to run in a batch, so its quorum read covered only its keys.
+            // The command was expected to run in a batch, so its quorum read covered only its keys.
             (request.work, request.alone) = (Work::Look, true);
         }
         if !request.work.runs() {
-            self.attend(&mut VecDeque::from([request]), replies);
+            self.serve_replicas(&mut VecDeque::from([request]), replies);
             return None;
         }
         if request.work == Work::Tasks {
@@ -389,14 +392,14 @@ impl Vnode {
         }
     }
 
-    /// Takes down for one who traces to which version a command came.
+    /// Records the guest version in a traced request.
     fn note_version(&self, request: &mut Request) {
         if let Some(trace) = &mut request.trace {
             trace.version = Some(Arc::clone(self.guest_version.version()));
         }
     }
 
-    /// The last commit as the other replicas of the range get it.
+    /// Packages the last commit for the other replicas of the range.
     fn written(
         &mut self,
         (range, consistency, arrived): (PartitionId, Consistency, Instant),
@@ -449,11 +452,11 @@ impl Vnode {
                 if self.candidate.is_some() {
                     page.version = self.guest_version.version().to_string();
                 }
-                let said = match self.strong {
+                let ack = match self.strong {
                     Some(_) => Some(self.confirm(replies)),
                     None => commit.and_then(|commit| self.replicate_page(command, commit, replies)),
                 };
-                Ok((page, commit, said))
+                Ok((page, commit, ack))
             }
             Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
             Ok(Done::Store(error)) => Err(Failure::of_store(&error, partition)),
@@ -466,17 +469,18 @@ impl Vnode {
         }
     }
 
-    /// Returns where it is said that the in-sync set of a strong range has all that was just
-    /// written or read.
+    /// Returns a receiver that is notified once the in-sync set of a strong range has everything
+    /// that was just written or read.
     pub fn confirm(&mut self, replies: &mut Replies) -> oneshot::Receiver<Vec<u8>> {
-        let terms = Terms::within(self.service.request_timeout(), replies);
-        let (said, heard) = oneshot::channel();
-        replies.answer(ReplyTo::Task(said), None, false, b"+OK\r\n");
-        self.hold(terms, replies);
-        heard
+        let reply_deadline = ReplyDeadline::within(self.service.request_timeout(), replies);
+        let (ack, ack_rx) = oneshot::channel();
+        replies.answer(ReplyTo::Task(ack), None, false, b"+OK\r\n");
+        self.hold(reply_deadline, replies);
+        ack_rx
     }
 
-    /// Has other replicas hear of what a page wrote. Returns where it is said that they have.
+    /// Replicates the writes of a coverage page. Returns a receiver for the replicas'
+    /// acknowledgement.
     fn replicate_page(
         &mut self,
         command: &TypedCommand,
@@ -490,10 +494,10 @@ impl Vnode {
         }
         let of = (command.scope.range, consistency, Instant::now());
         let mut written = self.written(of, commit);
-        let (said, heard) = oneshot::channel();
-        written.replies.add(ReplyTo::Task(said), b"+OK\r\n");
+        let (ack, ack_rx) = oneshot::channel();
+        written.replies.add(ReplyTo::Task(ack), b"+OK\r\n");
         replies.written.push(written);
-        Some(heard)
+        Some(ack_rx)
     }
 
     /// The guest's state, unless the vnode is shutting down.
@@ -506,8 +510,8 @@ impl Vnode {
         self.state().map(VnodeState::replica_mut)
     }
 
-    /// Why a command is refused that other versions have.
-    fn lacks(&self) -> Failure {
+    /// The error for a command that only other guest versions have.
+    fn missing_command(&self) -> Failure {
         let version = &self.guest_version.guest.descriptor().version;
         let partition = self.partition;
         Failure::NotActive(format!(
@@ -516,7 +520,7 @@ impl Vnode {
     }
 }
 
-/// The command as the typed interface takes it.
+/// Converts a request to a command of the typed interface.
 fn typed_command(
     spec: &vnode_protocol::descriptor::CommandSpec,
     request: &Request,
@@ -535,7 +539,7 @@ fn typed_command(
     }
 }
 
-/// Refuses a command whose time was over before it had its turn with this version.
+/// Refuses a command that timed out in the queue, before this guest version could run it.
 pub fn refuse_late(
     guest_version: &GuestVersion,
     request: Box<Request>,
@@ -546,7 +550,7 @@ pub fn refuse_late(
         within: request.consistency.within(),
         limit: "request_timeout",
     };
-    // It says nothing of the guest.
+    // Counted as busy, because the guest did not cause the timeout.
     count(stats, &request, Ended::Busy);
     fail(guest_version, replies, request, &failure);
 }
@@ -585,19 +589,20 @@ fn finish(
     }
 }
 
-/// Answers a command with an error, or leaves it for another replica when nothing but the store here is against it.
+/// Replies with an error. If only the local store failed, hands the command back to be retried on
+/// another replica.
 fn fail(
     guest_version: &GuestVersion,
     replies: &mut Replies,
     request: Box<Request>,
     failure: &Failure,
 ) {
-    // Who traces wants to hear of this very replica.
+    // A traced command must report on this replica, so it is not retried elsewhere.
     if matches!(failure, Failure::Store { .. }) && request.replicates() && request.trace.is_none() {
         return replies.unstored.push((request, failure.clone()));
     }
     if let Failure::Refused { code, message } = failure {
-        // Nothing is wrong with the node, but who writes the guest wants to see it.
+        // A refusal is not a fault of the node, but the guest's author may want to see it.
         tracing::debug!(
             target: "guest",
             service = guest_version.guest.descriptor().name,

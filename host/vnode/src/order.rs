@@ -14,11 +14,11 @@ use tokio::time::Instant;
 
 use crate::request::{ReplyTo, Request};
 
-/// Entries of commands that never returned are not swept from a smaller table.
+/// The minimum table size at which entries of commands that never returned are swept.
 const SWEEP_MIN: usize = 64;
 
-/// Commands that keep their order. Another quorum makes another lane, so that a read which waits
-/// for a stalled replica delays none that can do without it.
+/// A group of commands that keep their order. Each read quorum has its own lane, so that a read
+/// that waits for a stalled replica does not delay reads that do not need that replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lane {
     hash: u64,
@@ -33,7 +33,7 @@ enum Sender {
     Link(u16, u64),
 }
 
-/// Sorts the commands of one connection as it has sent them.
+/// Sorts the commands of one connection in the order in which they were sent.
 type Rank = (Instant, u64);
 
 /// A command's key in [`Order::away`]. A rank of `None` is the start of the lane.
@@ -43,7 +43,8 @@ fn rank(request: &Request) -> Rank {
     (request.arrived, request.id)
 }
 
-/// `None` for a task, which awaits each reply before it sends a command that depends on it.
+/// A command's position in its lane. `None` for an internal task, which awaits each reply before it
+/// sends a dependent command.
 fn place(request: &Request) -> Option<Place> {
     let sender = match *request.reply_to.sender() {
         ReplyTo::Connection {
@@ -71,7 +72,7 @@ fn carries(request: &Request, token: &Weak<()>) -> bool {
     matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token.as_ptr())
 }
 
-/// The commands of one vnode that are away.
+/// The commands of one vnode that are waiting for a quorum read.
 #[derive(Default)]
 pub(crate) struct Order {
     away: BTreeMap<Place, Weak<()>>,
@@ -79,7 +80,7 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// Keeps the place of a command that leaves the vnode without having run.
+    /// Reserves the position of a command that leaves the vnode without having run.
     pub(crate) fn leave(&mut self, request: &mut Request) {
         let Some(place) = place(request) else { return };
         if self.away.len() >= self.sweep_at {
@@ -142,7 +143,7 @@ impl Postponed {
         self.0.is_empty()
     }
 
-    /// Takes over the commands of `other`.
+    /// Moves all commands of `other` into `self`.
     #[inline]
     pub fn append(&mut self, other: &mut Postponed) {
         self.0.append(&mut other.0);
@@ -196,13 +197,13 @@ mod tests {
 
     /// A vnode and its executor.
     #[derive(Default)]
-    struct Rig {
+    struct Fixture {
         order: Order,
         postponed: Postponed,
         ran: Vec<u64>,
     }
 
-    impl Rig {
+    impl Fixture {
         fn offer(&mut self, mut request: Box<Request>) {
             match self.order.enter(&mut request) {
                 Ok(()) => {
@@ -226,47 +227,47 @@ mod tests {
         #[test]
         fn commands_run_in_order_however_their_quorum_reads_end(
             // For each command: whether it has a quorum read, when that ends, and whether it fails.
-            fates in prop::collection::vec(any::<(bool, u8, bool)>(), 0..100),
+            plans in prop::collection::vec(any::<(bool, u8, bool)>(), 0..100),
         ) {
-            let (mut rig, now) = (Rig::default(), Instant::now());
+            let (mut fixture, now) = (Fixture::default(), Instant::now());
             let (mut away, mut expected) = (Vec::new(), Vec::new());
-            for (id, (reads, ends, fails)) in (0..).zip(fates) {
+            for (id, (reads, ends, fails)) in (0..).zip(plans) {
                 let mut request = command(id, now);
                 expected.extend((!reads || !fails).then_some(id));
                 if reads {
-                    rig.order.leave(&mut request);
+                    fixture.order.leave(&mut request);
                     away.push((ends, fails, request));
                 } else {
-                    rig.offer(request);
+                    fixture.offer(request);
                 }
             }
             away.sort_by_key(|(ends, ..)| *ends);
             for (ends, fails, request) in away {
                 match fails {
                     true => drop(request),
-                    false => rig.offer(request),
+                    false => fixture.offer(request),
                 }
                 if ends % 2 == 0 {
-                    rig.pass();
+                    fixture.pass();
                 }
             }
-            rig.pass();
-            prop_assert_eq!(rig.ran, expected);
+            fixture.pass();
+            prop_assert_eq!(fixture.ran, expected);
         }
     }
 
     #[test]
     fn a_command_that_repeats_its_quorum_read_stays_first() {
-        let (mut rig, now) = (Rig::default(), Instant::now());
+        let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut first, mut third) = (command(1, now), command(3, now));
-        rig.order.leave(&mut third);
-        rig.order.leave(&mut first);
-        rig.order.leave(&mut first);
+        fixture.order.leave(&mut third);
+        fixture.order.leave(&mut first);
+        fixture.order.leave(&mut first);
         for request in [command(2, now), third, first] {
-            rig.offer(request);
+            fixture.offer(request);
         }
-        rig.pass();
-        assert_eq!(rig.ran, [1, 2, 3]);
+        fixture.pass();
+        assert_eq!(fixture.ran, [1, 2, 3]);
     }
 
     #[test]

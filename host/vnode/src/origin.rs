@@ -1,7 +1,7 @@
-//! Commands that the host runs on its own, or runs again: what marks them, and what they answer.
+//! Marks commands that the host runs on its own or runs again, and encodes their replies.
 //!
-//! Such a command is routed, queued and replicated like a client's. Its [`Origin`] takes the place
-//! of its name, which no vnode needs because a request also has the command's number.
+//! Such a command is routed, queued and replicated like a client's. Its [`Origin`] replaces its
+//! name, which the vnode does not need because a request also carries the command number.
 
 use bincode::{Decode, Encode};
 use vnode_protocol::resp::value::Value;
@@ -16,29 +16,32 @@ use crate::args::CommandArgs;
 use crate::failure::Failure;
 use crate::request::{Replies, Request};
 
-/// No name of a command starts with this byte.
+/// Marks an encoded [`Origin`]. No command name starts with this byte.
 const MARK: u8 = 0xff;
-/// The start of the reply to a command that waits. No valid simple string is like it.
+/// The prefix of the reply to a blocking command that must wait. No valid simple string has it.
 const WAITS: &[u8] = b"+\r";
 
 /// Why a command runs. Variant order is wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Origin {
-    /// A client sent it, and can keep waiting.
+    /// A client sent the command and can block on it.
     Waiter,
-    /// For a task of its own tag, which its commit completes. It answers with a [`Receipt`].
+    /// The command runs a task of its own tag, and its commit completes the task. The reply is a
+    /// [`Receipt`].
     Task(TaskVersion),
-    /// It is a message, which may run more than once without a ticket. It answers likewise.
+    /// The command is a message. Without a ticket it may run more than once. The reply is a
+    /// [`Receipt`].
     Message(Option<Ticket>),
 }
 
 impl Origin {
-    /// The words of a command with this origin.
+    /// Builds the argument list of a command with this origin.
     pub fn words<'a>(self, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
         marked(&encode(&self), args)
     }
 
-    /// The words of a message without a ticket that has this identity. Needs feature level 3.
+    /// Builds the argument list of a message that has no ticket but this identity. Needs feature
+    /// level 3.
     #[doc(hidden)]
     pub fn of_identity<'a>(identity: u64, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
         marked(&encode(&(Origin::Message(None), identity)), args)
@@ -50,7 +53,7 @@ impl Origin {
         Origin::with_cause(request).map(|(origin, _)| origin)
     }
 
-    /// The same with the cause of its effects, if it is a message.
+    /// The origin of a command and, for a message, the cause of its effects.
     #[inline]
     pub(crate) fn with_cause(request: &Request) -> Option<(Origin, Option<Cause>)> {
         Origin::parse(request.words.get(0).strip_prefix(&[MARK])?)
@@ -107,13 +110,13 @@ fn marked<'a>(origin: &[u8], args: impl Iterator<Item = &'a [u8]>) -> CommandArg
     CommandArgs::copy(words)
 }
 
-/// The timeout of a command, if its reply says that it waits.
+/// Returns the timeout if `reply` indicates that a blocking command must wait.
 pub fn timeout_of_wait(reply: &[u8]) -> Option<u64> {
     let timeout_ms = reply.strip_prefix(WAITS)?.try_into().ok()?;
     Some(u64::from_le_bytes(timeout_ms))
 }
 
-/// A receipt is never a RESP error, so errors are left to mean that the outcome is unknown.
+/// Encodes a receipt. It is never a RESP error, because errors mean that the outcome is unknown.
 fn encode_receipt(receipt: &Receipt) -> Vec<u8> {
     let mut reply = Vec::new();
     match receipt {
@@ -133,7 +136,7 @@ pub fn receipt_of(reply: &[u8]) -> Result<Receipt, Failure> {
 }
 
 impl Vnode {
-    /// The reply to a command that must not run, because it has already or its task has changed.
+    /// The reply to a command that must not run, because it already has or its task has changed.
     pub(crate) fn earlier_receipt(
         &mut self,
         request: &Request,
@@ -149,7 +152,7 @@ impl Vnode {
         Ok(receipt.as_ref().map(encode_receipt))
     }
 
-    /// Answers a task's command that the guest has failed. Returns any other request.
+    /// Replies to a task's command that failed in the guest. Returns any other request unanswered.
     pub(crate) fn reject_task(
         &mut self,
         request: Box<Request>,
@@ -179,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_identity_of_a_message_follows_the_released_form() {
+    fn message_identity_is_appended_to_the_released_encoding() {
         let (origin, words) = (
             Origin::Message(None),
             Origin::of_identity(7, [].into_iter()),

@@ -1,4 +1,4 @@
-//! What a version made of a command, and in what two of them differ.
+//! One guest version's result for a command, and the differences between two such results.
 
 use std::collections::BTreeMap;
 
@@ -14,27 +14,27 @@ use vnode_wasm::{Answer, Lifetime, Lifetimes, VnodeState, sanitize_refusal};
 
 use super::request::Request;
 
-/// Letters of an example that are shown.
+/// The maximum number of characters shown of an example.
 const SHOWN_MAX: usize = 100;
 
-/// Bytes of a reply that is shown as the value that it is, not as it stands on the wire.
+/// The size of the largest reply that is shown decoded instead of as raw RESP.
 const READ_MAX: usize = 4096;
-/// Letters that are shown of what two texts have in common before they part.
-const ALIKE_SHOWN: usize = 10;
+/// The number of common characters shown before the first difference of two texts.
+const CONTEXT_SHOWN: usize = 10;
 
-/// One RESP3 value, or first word and rest of an error.
+/// One RESP3 value, or an error's code and message.
 type Reply = Result<Vec<u8>, (String, String)>;
 
-/// What a version made of a command.
+/// One guest version's result for a command.
 #[derive(Debug, PartialEq)]
 pub(super) struct Outcome {
-    /// What the client gets.
+    /// The reply to the client.
     pub(super) reply: Reply,
-    /// The keys that it writes, with the values that are there then; none if the key is deleted.
+    /// The written keys with their resulting values; no values if the key is deleted.
     pub(super) effects: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
-    /// How long those values last, where that is limited.
+    /// The lifetimes of the written values that expire.
     pub(super) lifetimes: Lifetimes,
-    /// Its timers, messages and publications.
+    /// The command's timers, messages and publications.
     pub(super) deferred: Vec<Deferred>,
 }
 
@@ -49,7 +49,7 @@ impl Outcome {
         }
     }
 
-    /// What a command of the typed interface would commit. None if its writes cannot be read.
+    /// The uncommitted outcome of a typed command. `None` if its writes cannot be read.
     pub(super) fn of_pending(state: &VnodeState, reply: Reply) -> Option<Outcome> {
         if reply.is_err() {
             return Some(Outcome::of_reply(reply));
@@ -62,8 +62,9 @@ impl Outcome {
         })
     }
 
-    /// What an answer of the batch interface says. Its values are as its vnode would store them:
-    /// two versions may write different schemas and leave the same. None if that cannot be told.
+    /// The outcome of an answer from the batch interface. Values are converted to their stored
+    /// form, because two versions may write different schemas and still store the same bytes.
+    /// `None` if a conversion fails.
     pub(super) fn of_answer(
         vnode: &mut VnodeState,
         spec: &CommandSpec,
@@ -100,8 +101,8 @@ impl Outcome {
         Some(outcome)
     }
 
-    /// Without the deletions of what is not there: they do nothing, and the typed interface does
-    /// not even mention them. Unchanged lifetimes become deadlines, as in the typed interface.
+    /// Normalizes the outcome to match the typed interface: drops deletions of absent keys, and
+    /// turns unchanged lifetimes into deadlines.
     pub(super) fn on_rows_of(mut self, vnode: &mut VnodeState) -> Outcome {
         self.effects.retain(|key, values| {
             let hash = vnode.placement().hash_of(key);
@@ -119,7 +120,7 @@ impl Outcome {
         self
     }
 
-    /// In what the shadow's outcome differs from this one.
+    /// Lists how the shadow's outcome differs from this one.
     pub(super) fn differences(
         &self,
         shadow: &Outcome,
@@ -170,7 +171,7 @@ impl Outcome {
         let mut found = Vec::new();
         let key = shown(key);
         let mut differ = |what, running: String, shadow: String| {
-            let from = parting(&running, &shadow);
+            let from = excerpt_start(&running, &shadow);
             let (running, shadow) = (cut_from(&running, from), cut_from(&shadow, from));
             found.push(Difference {
                 command: command.to_owned(),
@@ -191,7 +192,7 @@ impl Outcome {
         if let Some(key) = keys.find(|key| self.effect(key) != shadow.effect(key)) {
             let of = |outcome: &Outcome| {
                 let (values, lifetime) = outcome.effect(key);
-                // First, because a long text is cut.
+                // The lifetime comes first, because a long text is truncated.
                 lifetime_text(lifetime) + &effect_text(key, values)
             };
             differ(Side::Effects, of(self), of(shadow));
@@ -212,7 +213,7 @@ impl Outcome {
     }
 }
 
-/// Whether both have each byte equally often.
+/// Whether both slices contain the same bytes, in any order.
 fn is_reordering(one: &[u8], other: &[u8]) -> bool {
     let counts = |bytes: &[u8]| {
         let mut counts = [0_usize; 256];
@@ -226,7 +227,7 @@ fn is_reordering(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && counts(one) == counts(other)
 }
 
-/// Whether two replies mean the same: the two interfaces may write one value in more than one way.
+/// Whether two replies are equivalent. The two interfaces may encode one value differently.
 fn same_reply(one: &Reply, other: &Reply) -> bool {
     let value = |reply: &[u8]| Value::parse(reply, &ReplyLimits::default()).ok();
     match (one, other) {
@@ -240,11 +241,11 @@ fn same_reply(one: &Reply, other: &Reply) -> bool {
 
 fn reply_text(reply: &Reply) -> String {
     match reply {
-        // To read it is not worth the time, since hardly any of it is shown.
+        // Parsing a long reply is not worth the time, since little of it is shown.
         Ok(reply) if reply.len() > READ_MAX => escaped(reply),
         Ok(reply) => match Value::parse(reply, &ReplyLimits::default()) {
             Ok(value) => value.to_json().to_string(),
-            Err(_) => "what is no reply".into(),
+            Err(_) => "an invalid reply".into(),
         },
         Err((code, message)) => format!("{code} {message}"),
     }
@@ -269,19 +270,20 @@ fn lifetime_text(lifetime: Option<Lifetime>) -> String {
     }
 }
 
-/// Foreign bytes for people, as far as they are looked at.
+/// Escapes untrusted bytes for display, up to [`READ_MAX`] characters.
 fn escaped(bytes: &[u8]) -> String {
     let escaped = bytes.escape_ascii().map(char::from);
     escaped.take(READ_MAX).collect()
 }
 
-/// The same, cut to what is shown.
+/// Escapes untrusted bytes and truncates them to [`SHOWN_MAX`] characters.
 fn shown(bytes: &[u8]) -> String {
     cut(&escaped(bytes))
 }
 
-/// From which letter on two texts are worth showing: a few before they part, or the first if they part soon.
-fn parting(one: &str, other: &str) -> usize {
+/// The character offset from which to show two texts: shortly before their first difference, or 0
+/// if that is near the start.
+fn excerpt_start(one: &str, other: &str) -> usize {
     let same = one
         .chars()
         .zip(other.chars())
@@ -289,11 +291,11 @@ fn parting(one: &str, other: &str) -> usize {
     let same = same.count();
     match same < SHOWN_MAX / 2 {
         true => 0,
-        false => same - ALIKE_SHOWN,
+        false => same - CONTEXT_SHOWN,
     }
 }
 
-/// A text from that letter on, cut to what is shown.
+/// The text from character `from` on, truncated for display.
 fn cut_from(text: &str, from: usize) -> String {
     let rest: String = text.chars().skip(from).collect();
     match from {
@@ -323,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_compared_by_what_they_mean() {
+    fn replies_are_compared_by_value_not_by_encoding() {
         assert!(same_reply(&reply(":5\r\n"), &reply(":5\r\n")));
         assert!(same_reply(&reply(",5\r\n"), &reply(",5.0\r\n")));
         assert!(!same_reply(&reply(":5\r\n"), &reply(":6\r\n")));
@@ -335,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reordered_map_is_nearer_than_a_changed_one() {
+    fn distance_distinguishes_a_reordered_value_from_a_changed_one() {
         let writing = |value: &str| Outcome {
             effects: BTreeMap::from([(b"k".to_vec(), vec![value.as_bytes().to_vec()])]),
             ..Outcome::of_reply(reply("+OK\r\n"))
@@ -352,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_foreign_is_escaped_and_cut() {
+    fn untrusted_bytes_are_escaped_and_truncated() {
         assert_eq!(shown(b"k\n\xff"), "k\\n\\xff");
         let long = "x".repeat(1000);
         assert_eq!(shown(long.as_bytes()).chars().count(), SHOWN_MAX + 1);
@@ -364,9 +366,9 @@ mod tests {
     }
 
     #[test]
-    fn two_texts_are_shown_from_where_they_part() {
+    fn long_texts_are_shown_from_their_first_difference() {
         let shown = |one: &str, other: &str| {
-            let from = parting(one, other);
+            let from = excerpt_start(one, other);
             (cut_from(one, from), cut_from(other, from))
         };
         assert_eq!(shown("left", "right"), ("left".into(), "right".into()));

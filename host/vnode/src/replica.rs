@@ -1,6 +1,7 @@
-//! What a vnode does as one replica of several: takes in objects of the others, gives its own, and says what it holds.
+//! Serves requests from other replicas: merges their objects, and returns local objects and
+//! digests.
 //!
-//! None of this needs the guest: objects are merged by their histories alone.
+//! None of this needs the guest: objects are merged by their causal histories alone.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -19,49 +20,55 @@ use super::{Guest, Vnode};
 use crate::tag;
 use crate::trace::sign;
 
-/// Rows that are merged in one batch, unless a single request has more.
+/// The maximum number of rows merged in one write batch, unless a single request has more.
 const MERGE_ROWS_MAX: usize = 256;
-/// Bytes of requests that are merged in one batch, unless a single one has more. The journal takes far more, but not without end.
+/// The maximum size of the requests merged in one write batch, unless a single one is larger. This
+/// stays well below the journal's limit.
 const MERGE_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Rows of one request that are fetched in advance: more would push each other out of the cache.
-const EXPECTED_MAX: usize = 64;
-/// Bytes of the rows of one leaf that are listed at once. Most leaves have fewer, and what differs of so many fits in one answer.
+/// The maximum number of rows prefetched per request. More would evict each other from the CPU
+/// cache.
+const PREFETCH_MAX: usize = 64;
+/// The maximum size of the rows listed in one page of a leaf. Most leaves are smaller, and the
+/// differing rows of such a page fit into one reply.
 const LEAF_BYTES: usize = 1024 * 1024;
-/// Bytes of rows of one page: what an executor reads or merges without a look at anything else.
+/// The maximum size of a page of rows, which an executor reads or merges without yielding.
 const PAGE_BYTES: usize = 64 * 1024;
-/// In the answer to a [`Work::Fetch`], in place of a length: the asking replica has what is here.
+/// Replaces a length in the reply to a [`Work::Fetch`] when the requester already has the same
+/// object.
 const SAME: u32 = u32::MAX;
-/// What most answers to a [`Work::Fetch`] take: those that say that this replica has the same.
+/// The inline buffer size for a reply to a [`Work::Fetch`]. Most replies fit, as they only report
+/// equal digests.
 const FETCHED_BYTES: usize = 128;
-/// What a replica answers that has done what it was asked; whatever else it says comes after.
+/// The prefix of a replica's successful reply. Any payload follows it.
 pub const DONE: &[u8] = b"+";
 /// Replaces [`DONE`] when an incomplete replica answers a [`Work::Fetch`]. Releases that do not
 /// know it count the answer as failed, which is safe.
 pub const INCOMPLETE: &[u8] = b"?";
 
-/// What another replica answered to a [`Work::Fetch`] about one key.
+/// Another replica's reply to a [`Work::Fetch`] for one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fetched<'a> {
-    /// It holds the same.
+    /// The replica has the same object as the requester.
     Same,
-    /// It holds nothing.
+    /// The replica has no object under the key.
     Nothing,
-    /// It holds this object.
+    /// The replica has this different object.
     Object(&'a [u8]),
 }
 
-/// The answers of one replica, one for each key; `None` when it failed or what it said is not whole.
+/// Decodes a replica's reply to a fetch, one entry per key. `None` if it is an error or malformed.
 pub fn fetched(answer: &[u8], keys: usize) -> Option<SmallVec<[Fetched<'_>; 8]>> {
     let (all, rest) = split_fetched(answer, keys)?;
     rest.is_empty().then_some(all)
 }
 
-/// The digests of tags that follow those answers. Release 0.1.0 sends none.
+/// The tag digests that follow the per-key entries in the reply to a fetch. Release 0.1.0 sends
+/// none.
 pub fn fetched_tags(answer: &[u8], keys: usize) -> impl Iterator<Item = u64> {
     tag::numbers(split_fetched(answer, keys).unwrap_or_default().1)
 }
 
-/// The answers for the keys, and what follows them.
+/// Splits the reply to a fetch into its per-key entries and the remaining bytes.
 pub fn split_fetched(answer: &[u8], keys: usize) -> Option<(SmallVec<[Fetched<'_>; 8]>, &[u8])> {
     let mut rest = is_done(answer)?;
     let mut all = SmallVec::with_capacity(keys);
@@ -83,18 +90,18 @@ pub fn split_fetched(answer: &[u8], keys: usize) -> Option<(SmallVec<[Fetched<'_
     Some((all, rest))
 }
 
-/// What a replica says of a whole range.
+/// A replica's hash tree summary of a range.
 #[derive(Debug)]
 pub enum Summed {
-    /// It is still counting.
+    /// The replica is still building the tree.
     NotYet,
-    /// It has what the asker has.
+    /// The replica's root equals the requester's.
     Same,
-    /// It has this.
+    /// The roots differ, and these are the replica's leaves.
     Leaves(Leaves),
 }
 
-/// The answer to a [`Work::Leaves`].
+/// Decodes the reply to a [`Work::Leaves`].
 pub fn leaves(answer: &[u8]) -> Option<Summed> {
     Some(match is_done(answer)? {
         [] => Summed::NotYet,
@@ -103,7 +110,8 @@ pub fn leaves(answer: &[u8]) -> Option<Summed> {
     })
 }
 
-/// The answer to a [`Work::Leaf`] or a [`Work::Tombstones`]: some of the rows, and where the next ones begin; empty after the last.
+/// Decodes the reply to a [`Work::Leaf`] or [`Work::Tombstones`] into a page of digests and the
+/// next cursor, which is empty after the last page.
 pub fn listed(answer: &[u8]) -> Option<(Digests, &[u8])> {
     let (mut rest, next) = page(answer)?;
     let mut rows = Digests::new();
@@ -117,31 +125,33 @@ pub fn listed(answer: &[u8]) -> Option<(Digests, &[u8])> {
     Some((rows, next))
 }
 
-/// The rows of a [`Work::Page`], and where the next page begins; empty after the last one.
+/// Decodes the reply to a [`Work::Page`] into rows and the next cursor, which is empty after the
+/// last page.
 pub fn page(answer: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = is_done(answer)?.split_first_chunk()?;
     let (next, rows) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
     Some((rows, next))
 }
 
-/// Of rows that go from node to node in bulk: the second word of a [`Work::Merge`], little-endian, which may be left out.
+/// The checksum of rows in a bulk transfer. It is the optional second argument of a
+/// [`Work::Merge`], little-endian.
 pub fn page_checksum(rows: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(rows)
 }
 
-/// What follows if a replica did what it was asked; `None` when it failed.
+/// The payload of a replica's successful reply; `None` for an error.
 pub fn is_done(answer: &[u8]) -> Option<&[u8]> {
     answer
         .strip_prefix(DONE)
         .or_else(|| answer.strip_prefix(INCOMPLETE))
 }
 
-/// What a replica of that version answers to one who traces that it has done what it was asked; [`DONE`] alone without one.
+/// A replica's success reply: [`DONE`], preceded by its guest version if the request is traced.
 pub fn done(version: Option<&str>) -> Cow<'static, [u8]> {
     marked(version, DONE)
 }
 
-/// How the answer to a [`Work::Fetch`] begins.
+/// The header of the reply to a [`Work::Fetch`].
 pub fn fetch_header(version: Option<&str>, incomplete: bool) -> Cow<'static, [u8]> {
     marked(version, if incomplete { INCOMPLETE } else { DONE })
 }
@@ -157,21 +167,22 @@ fn marked(version: Option<&str>, mark: &'static [u8]) -> Cow<'static, [u8]> {
 }
 
 impl Vnode {
-    /// Does what replicas do, from the front of the mailbox, up to the first command.
-    pub(super) fn attend(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) {
-        self.attend_until(mailbox, replies, |_, _| false);
+    /// Serves replica requests from the front of the mailbox, up to the first command.
+    pub(super) fn serve_replicas(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) {
+        self.serve_replicas_until(mailbox, replies, |_, _| false);
     }
 
-    /// The same on an executor, which also stops at a scan that may need the disk.
-    pub(super) fn attend_inline(
+    /// Like [`serve_replicas`](Self::serve_replicas), but for an executor: also stops at a scan
+    /// that may need the disk.
+    pub(super) fn serve_replicas_inline(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,
         replies: &mut Replies,
     ) {
-        self.attend_until(mailbox, replies, Vnode::needs_disk_thread);
+        self.serve_replicas_until(mailbox, replies, Vnode::needs_disk_thread);
     }
 
-    fn attend_until(
+    fn serve_replicas_until(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,
         replies: &mut Replies,
@@ -180,7 +191,7 @@ impl Vnode {
         if mailbox.front().is_none_or(|front| front.work.runs()) {
             return;
         }
-        let told = self.actor();
+        let old_actor = self.actor();
         while let Some(front) =
             mailbox.pop_front_if(|front| !front.work.runs() && !stops(self, front))
         {
@@ -197,29 +208,29 @@ impl Vnode {
                     mailbox.push_front(front);
                     self.merge(mailbox, replies);
                 }
-                Work::Look => self.look(front, replies),
+                Work::Look => self.read_digests(front, replies),
                 Work::Fetch => self.fetch(front, replies),
-                Work::Page => self.give_page(front, replies),
+                Work::Page => self.serve_page(front, replies),
                 Work::Forget | Work::Reap => self.remove(front, replies),
-                Work::Leaves | Work::Leaf | Work::Tombstones => self.sum_up(front, replies),
+                Work::Leaves | Work::Leaf | Work::Tombstones => self.serve_summary(front, replies),
             }
         }
-        self.retell(told);
+        self.stop_if_actor_changed(old_actor);
     }
 
-    /// Under which name it writes.
+    /// The actor id under which the vnode writes.
     pub(super) fn actor(&mut self) -> Option<u64> {
         self.replica().map(|replica| replica.actor())
     }
 
-    /// Has the guest start again if it was told a name that is not the vnode's any more.
-    pub(super) fn retell(&mut self, told: Option<u64>) {
-        if self.actor() != told {
-            self.end();
+    /// Stops the guest if the actor id has changed, so that it restarts with the new one.
+    pub(super) fn stop_if_actor_changed(&mut self, old_actor: Option<u64>) {
+        if self.actor() != old_actor {
+            self.stop_instance();
         }
     }
 
-    /// Takes in the objects of the requests at the front of the mailbox, in one batch.
+    /// Merges the objects of the requests at the front of the mailbox, in one write batch.
     fn merge(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) {
         let partition = self.partition;
         let mut merged: SmallVec<[(ReplyTo, bool, bool); 8]> = SmallVec::new();
@@ -233,15 +244,16 @@ impl Vnode {
         };
         state.roll_back();
         while let Some(request) = mailbox.pop_front_if(|front| front.work == Work::Merge) {
-            if !is_sound(&request.words) {
+            if !checksum_matches(&request.words) {
                 replies.fail(request.reply_to, &Refusal::BadRows.into());
                 continue;
             }
             let rows = Changes::new(request.words.get(0));
             let full = hashes.len() >= MERGE_ROWS_MAX || bytes >= MERGE_BYTES_MAX;
-            // Only if it is not full: between two large requests this search would be quadratic.
+            // Checks `full` first: between two large requests this search would be quadratic.
             if full || rows.clone().any(|change| hashes.contains(&change.row.hash)) {
-                // What is read for the merge has to be what was merged before.
+                // A second merge of a row must read the result of the first, so it waits for the
+                // next write batch.
                 mailbox.push_front(request);
                 break;
             }
@@ -267,7 +279,7 @@ impl Vnode {
                 if bulk {
                     vnode_cluster::failpoint("page-merged");
                 }
-                // What was there already may not be on disk yet.
+                // Objects that were already stored may not be on disk yet.
                 let commit = commit.or(state.replica().last_commit());
                 for (to, on_disk, traced) in merged {
                     replies.answer(to, commit, on_disk, &self.done(traced));
@@ -282,12 +294,13 @@ impl Vnode {
         }
     }
 
-    /// Says that it has done what it was asked, and which version it has if that is asked for, too.
+    /// The success reply, with the guest version if the request is `traced`.
     fn done(&self, traced: bool) -> Cow<'static, [u8]> {
         done(traced.then(|| &**self.guest_version.version()))
     }
 
-    /// Answers with its objects, one after the other, each behind its length (u32, little-endian); see [`fetched`].
+    /// Replies with the requested objects, each preceded by its length (u32, little-endian); see
+    /// [`fetched`].
     fn fetch(&mut self, request: Box<Request>, replies: &mut Replies) {
         let version = request
             .trace
@@ -309,8 +322,8 @@ impl Vnode {
         }
     }
 
-    /// Answers with its next rows.
-    fn give_page(&mut self, request: Box<Request>, replies: &mut Replies) {
+    /// Replies with the next page of rows.
+    fn serve_page(&mut self, request: Box<Request>, replies: &mut Replies) {
         let from = request.words.get(0);
         let given = match self.replica() {
             None => Err(Failure::Draining),
@@ -344,13 +357,13 @@ impl Vnode {
         }
     }
 
-    /// Answers with the leaves of a range, the rows of one of them, or its tombstones.
-    fn sum_up(&mut self, request: Box<Request>, replies: &mut Replies) {
+    /// Replies with the leaves of a range, the rows of one leaf, or the range's tombstones.
+    fn serve_summary(&mut self, request: Box<Request>, replies: &mut Replies) {
         let mut out = DONE.to_vec();
         let summed = match self.replica() {
             None => Err(Failure::Draining),
             Some(replica) => match request.work {
-                Work::Leaves => give_leaves(replica, &request, &mut out),
+                Work::Leaves => write_leaves(replica, &request, &mut out),
                 _ => list(replica, &request, &mut out),
             }
             .map_err(Failure::from),
@@ -363,8 +376,8 @@ impl Vnode {
         }
     }
 
-    /// Says what is held under the keys of a command that is to run once others have been heard.
-    fn look(&mut self, mut request: Box<Request>, replies: &mut Replies) {
+    /// Reads the local digests of a command's keys, to start its quorum read.
+    fn read_digests(&mut self, mut request: Box<Request>, replies: &mut Replies) {
         self.note_version(&mut request);
         self.order.leave(&mut request);
         let mut held = SmallVec::new();
@@ -400,8 +413,8 @@ impl Vnode {
         Ok(())
     }
 
-    /// What a fetch would find under the key of a command of the batch interface. `None` if it has
-    /// several keys, this replica is incomplete, or the row is not cached.
+    /// The digest that a fetch would find under the key of a batch interface command. `None` if the
+    /// command has several keys, this replica is incomplete, or the row is not cached.
     pub fn peek_digest(&mut self, request: &Request) -> Option<u64> {
         let spec = self.guest_version.command(request.command)?;
         let mut positions = spec.key_positions(request.words.len());
@@ -419,21 +432,21 @@ impl Vnode {
             .then(|| replica.digest(row).ok())?
     }
 
-    /// Has the rows come nearer that these commands want.
+    /// Prefetches the rows that these commands need into the CPU cache.
     pub fn expect(&self, commands: &VecDeque<Box<Request>>, ahead: Ahead) {
         let store = match &self.guest {
             Guest::Running(instance) => instance.rows(),
-            // It has to start first.
+            // The guest must start first, so prefetching would be too early.
             Guest::Ended(_) | Guest::Down { .. } => return,
         };
         for request in commands {
             match request.work {
                 Work::Command | Work::Each | Work::Look => store.expect(request.hash, ahead),
                 Work::Merge => Changes::new(request.words.get(0))
-                    .take(EXPECTED_MAX)
+                    .take(PREFETCH_MAX)
                     .for_each(|change| store.expect(change.row.hash, ahead)),
                 Work::Fetch => pairs(&request.words)
-                    .take(EXPECTED_MAX)
+                    .take(PREFETCH_MAX)
                     .flatten()
                     .for_each(|(row, _)| store.expect(row.hash, ahead)),
                 _ => {}
@@ -442,14 +455,15 @@ impl Vnode {
     }
 }
 
-/// Whether rows are as they were sent, as far as their sender has said.
-fn is_sound(words: &CommandArgs) -> bool {
+/// Whether the rows of a merge match their checksum, if the sender included one.
+fn checksum_matches(words: &CommandArgs) -> bool {
     let checksum = words.get(1);
     checksum.is_empty() || *checksum == page_checksum(words.get(0)).to_le_bytes()
 }
 
-/// Nothing while the tree is being built; its root if the asker has the same; otherwise its leaves.
-fn give_leaves(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
+/// Appends nothing while the tree is being built, the root if it equals the requester's, and
+/// otherwise the leaves.
+fn write_leaves(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
     if let Some(leaves) = replica.leaves(request.range)? {
         let own = leaves.root().to_le_bytes();
         match request.words.get(0) == own {
@@ -460,8 +474,8 @@ fn give_leaves(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> R
     Ok(())
 }
 
-/// The length of the next place (u32) and the next place; then for each row of a leaf, or each tombstone, its digest, the length of
-/// its place (u32) and its place.
+/// Appends a page of a leaf's rows or of tombstones: the next cursor's length (u32) and bytes, then
+/// for each row its digest, and the length (u32) and bytes of its position.
 fn list(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let (range, from, of) = (request.range, request.words.get(0), request.words.get(1));
     let (rows, next) = match request.work {
@@ -484,7 +498,7 @@ fn list(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(
     Ok(())
 }
 
-/// Stages a merge with each row, and notes their hashes.
+/// Stages a merge of each row, and appends the rows' hashes to `hashes`.
 fn stage(
     state: &mut VnodeState,
     mut rows: Changes<'_>,
@@ -502,7 +516,7 @@ fn stage(
     }
 }
 
-/// The rows that pairs of words name, each with a digest.
+/// Parses argument pairs into a row key and a digest each.
 pub(crate) fn pairs(
     words: &CommandArgs,
 ) -> impl Iterator<Item = Result<(RowKey<'_>, u64), Refusal>> {

@@ -1,4 +1,4 @@
-//! One command on its way to a vnode, and what comes back.
+//! Requests to a vnode, and their replies.
 
 mod replies;
 
@@ -20,7 +20,7 @@ use crate::trace::Trace;
 
 pub use self::replies::{HeldReplies, Looked, Replies, Reply, Written};
 
-/// How many replicas a command has and waits for, and for how long. The names are riak's.
+/// A command's replica count, quorums and timeout. The names follow Riak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consistency {
     /// Replicas of each key.
@@ -29,21 +29,21 @@ pub struct Consistency {
     pub r: u8,
     /// Replicas that a write waits for.
     pub w: u8,
-    /// How many of `r` have to be primaries.
+    /// How many of the `r` replicas must be owners rather than fallbacks.
     pub pr: u8,
-    /// How many of `w` have to be primaries.
+    /// How many of the `w` replicas must be owners rather than fallbacks.
     pub pw: u8,
-    /// How many of `w` have to have it on disk, whatever `sync` says.
+    /// How many of the `w` replicas must have the write on disk, regardless of the `sync` setting.
     pub dw: u8,
-    /// On how many different nodes the replicas that are waited for have to be. 0: as many as `r` or `w`, or
-    /// all that can be reached where those are fewer.
+    /// The number of distinct nodes that must answer. 0 means `r` or `w` nodes, or all reachable
+    /// ones if there are fewer.
     pub node_confirms: u8,
-    /// Time for the reply, milliseconds.
+    /// The request timeout, in milliseconds.
     pub timeout_ms: u32,
 }
 
 impl Consistency {
-    /// One replica, and no longer than that.
+    /// A single replica, with this timeout.
     pub fn single(within: Duration) -> Consistency {
         Consistency {
             n: 1,
@@ -57,12 +57,12 @@ impl Consistency {
         }
     }
 
-    /// Time for the reply.
+    /// The request timeout.
     pub fn within(&self) -> Duration {
         Duration::from_millis(self.timeout_ms.into())
     }
 
-    /// What a write waits for.
+    /// The write quorum.
     pub fn of_write(&self) -> Quorum {
         Quorum {
             n: self.n,
@@ -74,7 +74,7 @@ impl Consistency {
         }
     }
 
-    /// What a read waits for.
+    /// The read quorum.
     pub fn of_read(&self) -> Quorum {
         Quorum {
             n: self.n,
@@ -86,14 +86,14 @@ impl Consistency {
         }
     }
 
-    /// The largest number that a read asks for.
+    /// The largest of `r`, `pr` and `node_confirms`.
     #[doc(hidden)]
     #[inline]
     pub fn read_quorum(&self) -> u8 {
         self.r.max(self.pr).max(self.node_confirms)
     }
 
-    /// What a write waits for, in words: `w=2 pw=1`.
+    /// The write quorum as text, such as `w=2 pw=1`.
     pub fn write_words(&self) -> String {
         words(&[
             ("w", self.w),
@@ -103,7 +103,7 @@ impl Consistency {
         ])
     }
 
-    /// What a read waits for, in words.
+    /// The read quorum as text, such as `r=2 pr=1`.
     pub fn read_words(&self) -> String {
         words(&[
             ("r", self.r),
@@ -112,7 +112,7 @@ impl Consistency {
         ])
     }
 
-    /// Whether a read has to hear of other replicas than the one that runs it.
+    /// Whether a read needs digests from replicas other than the coordinating one.
     pub fn looks(&self) -> bool {
         self.n > 1 && (self.r > 1 || self.pr > 1 || self.node_confirms > 1)
     }
@@ -126,57 +126,64 @@ fn words(parts: &[(&str, u8)]) -> String {
     named.join(" ")
 }
 
-/// What a vnode is asked to do.
+/// The kind of a request to a vnode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Run the command, and bring what it writes to the other replicas.
+    /// Runs the command and replicates its writes.
     Command,
-    /// Run the command, as every replica does.
+    /// Runs the command locally; every replica runs it itself.
     Each,
-    /// Say what it holds under the command's keys, before the others are asked and the command runs.
+    /// A digest read: reads the local digests of the command's keys, to start its quorum read.
     Look,
-    /// Take in these objects: one word, the rows of a [`Batch`](vnode_store::Batch), and maybe their
+    /// Merges objects. Arguments: the rows of a [`Batch`](vnode_store::Batch), and optionally their
     /// [checksum](super::replica::page_checksum).
     Merge,
-    /// Give its objects under these keys: pairs of words, a key and what is held there already
-    /// ([`Held`]). An odd last word is a [query](crate::tag::query) for digests of tags.
+    /// Returns the objects under some keys. Arguments: pairs of a key and the requester's digest
+    /// ([`Held`]). An odd last argument is a [query](crate::tag::query) for tag digests.
     Fetch,
-    /// Give its next rows, whatever their range: one word, where to go on, empty at first. See
+    /// Returns the next page of rows, from all ranges. Argument: the cursor, empty at first. See
     /// [`page`](super::replica::page).
     Page,
-    /// Remove these rows if they are still as said: pairs of words as in a fetch.
+    /// Removes rows that still have the given digests. Arguments: pairs as in [`Work::Fetch`].
     Forget,
-    /// Sum up the rows of the range: one word, the root of the asker's hash tree, or none. See
+    /// Returns the leaves of the range's hash tree. Optional argument: the requester's root. See
     /// [`leaves`](super::replica::leaves).
     Leaves,
-    /// List the next rows of one leaf of the range's hash tree: two words, where to go on, empty at first, and the leaf's number (u16).
-    /// See [`listed`](super::replica::listed).
+    /// Lists the next rows of one leaf of the range's hash tree. Arguments: the cursor, empty at
+    /// first, and the leaf number (u16). See [`listed`](super::replica::listed).
     Leaf,
-    /// List the next tombstones of the range: two words, where to go on, empty at first, and the wall clock (milliseconds, u64) before
-    /// which they were written. See [`listed`](super::replica::listed).
+    /// Lists the range's next tombstones that were written before a given time. Arguments: the
+    /// cursor, empty at first, and the wall-clock time (milliseconds, u64). See
+    /// [`listed`](super::replica::listed).
     Tombstones,
-    /// Remove these tombstones, which nobody needs any more: pairs of words as in a fetch.
+    /// Tombstone GC: removes tombstones that are no longer needed. Arguments: pairs as in
+    /// [`Work::Fetch`].
     Reap,
-    /// Run the command unless a request with the same id has, and repeat that one's reply then.
+    /// Runs the command unless a request with the same id already ran, in which case it returns the
+    /// stored reply.
     Once,
-    /// Store the only word as the reply for this id, unless there is one, and answer with that.
+    /// A token reservation: stores the argument as the reply for this id unless one exists, and
+    /// returns the stored reply.
     Claim,
-    /// Serve the primary of a strong range: one word, a [`vnode_ring::strong::Request`].
+    /// Serves a request from the primary of a strong range. Argument: a
+    /// [`vnode_ring::strong::Request`].
     Replicate,
-    /// Take an [`Event`](super::strong::Event) from the vnode's own node: one word.
+    /// Delivers an event from the vnode's own node. Argument: an [`Event`](super::strong::Event).
     Notify,
-    /// Serve a [`TaskRequest`](super::tasks::TaskRequest): one word.
+    /// Serves a task request. Argument: a [`TaskRequest`](super::tasks::TaskRequest).
     Tasks,
-    /// Give the stamp of a key, for a [`Transaction`](super::transaction::Transaction): one word.
+    /// Returns a key's watch version, for a [`Transaction`](super::transaction::Transaction).
+    /// Argument: the key.
     Watch,
-    /// Serve a [`BackupRequest`](super::backup::BackupRequest) for the range: one word.
+    /// Serves a backup request for the range. Argument: a
+    /// [`BackupRequest`](super::backup::BackupRequest).
     Backup,
-    /// The same for a read of this very replica.
+    /// Like [`Work::Backup`], but only reads, and from this particular replica.
     Rows,
 }
 
 impl Work {
-    /// Whether it changes nothing and needs no guest.
+    /// Whether the request is read-only and needs no guest.
     pub fn only_shows(self) -> bool {
         match self {
             Work::Fetch | Work::Page | Work::Leaves | Work::Leaf | Work::Tombstones => true,
@@ -188,7 +195,7 @@ impl Work {
         }
     }
 
-    /// Whether it is background work that reads many rows without naming them.
+    /// Whether the request is background work that reads many rows without naming them.
     pub fn scans(self) -> bool {
         match self {
             Work::Page | Work::Leaves | Work::Leaf | Work::Tombstones => true,
@@ -199,27 +206,28 @@ impl Work {
         }
     }
 
-    /// Whether it belongs to the protocol of strong services, which bounds its own messages.
+    /// Whether the request belongs to the protocol of strong services, which bounds its own
+    /// messages.
     pub fn is_protocol(self) -> bool {
         matches!(self, Work::Replicate | Work::Notify)
     }
 
-    /// Whether doing it twice is the same as doing it once.
+    /// Whether the request is idempotent.
     pub fn may_repeat(self) -> bool {
         !self.is_named()
     }
 
-    /// Whether it may leave something that was not there before.
+    /// Whether the request may add rows.
     pub fn brings(self) -> bool {
         self.runs() || self == Work::Merge
     }
 
-    /// Whether it is about one of the guest's commands.
+    /// Whether the request names one of the guest's commands.
     pub fn is_named(self) -> bool {
         matches!(self, Work::Command | Work::Each | Work::Once | Work::Look)
     }
 
-    /// Whether it takes its turn among the commands, and may run the guest.
+    /// Whether the request is ordered with the commands, and may run the guest.
     pub fn runs(self) -> bool {
         matches!(
             self,
@@ -234,27 +242,27 @@ impl Work {
     }
 }
 
-/// What the asking replica holds under a key, on its way in a [`Work::Fetch`].
+/// The requester's digest of a key, as sent in a [`Work::Fetch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
     /// Hash prefix of the key.
     pub hash: u64,
-    /// Digest of the object; 0 without one.
+    /// Digest of the object; 0 if there is none.
     pub digest: u64,
 }
 
 impl Held {
-    /// As a word.
+    /// Encodes the hash and digest as one argument.
     pub fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.hash) << 64 | u128::from(self.digest)).to_le_bytes()
     }
 
-    /// From a word.
+    /// Decodes the result of [`to_bytes`](Self::to_bytes).
     pub fn from_bytes(word: &[u8]) -> Option<Held> {
         let both = u128::from_le_bytes(word.try_into().ok()?);
         #[allow(
             clippy::cast_possible_truncation,
-            reason = "the halves are what they were"
+            reason = "each half was a u64"
         )]
         Some(Held {
             hash: (both >> 64) as u64,
@@ -266,43 +274,43 @@ impl Held {
 /// A command for one vnode.
 #[derive(Debug)]
 pub struct Request {
-    /// Which service.
+    /// The service's index.
     pub service: u16,
-    /// What to do. The command is looked at for [`Work::Command`] and [`Work::Look`] only.
+    /// The kind of request. `command` is valid only if [`Work::is_named`].
     pub work: Work,
-    /// Position of the command in its descriptor.
+    /// The command's number in its service.
     pub command: u16,
     /// The vnode's partition.
     pub partition: PartitionId,
-    /// Part of the ring that the command belongs to, named by its first replica.
+    /// The range that the command belongs to, identified by its first replica's partition.
     pub range: PartitionId,
-    /// Hash prefix of its first key as it is stored; 0 without a key.
+    /// Hash prefix of the first key, as it is stored; 0 without a key.
     pub hash: u64,
     /// Name and arguments.
     pub words: CommandArgs,
-    /// Wall clock of the coordinator, milliseconds.
+    /// The wall-clock time on the receiving node, in milliseconds.
     pub now_ms: u64,
-    /// Name of the command in the cluster.
+    /// The command's cluster-wide id.
     pub id: u64,
-    /// It runs through the typed interface, whatever others of its kind do. Its quorum read, if it
-    /// has one, therefore covers its tag.
+    /// Forces this request through the typed interface. Its quorum read, if any, therefore covers
+    /// its tag.
     pub alone: bool,
-    /// As what the vnode serves it.
+    /// Whether the vnode serves the request as owner or as fallback.
     pub role: Role,
-    /// How many replicas it has and waits for.
+    /// The request's replica count, quorums and timeout.
     pub consistency: Consistency,
-    /// What is known of it so far, if somebody wants to hear of that.
+    /// The trace so far, if the client requested one.
     pub trace: Option<Box<Trace>>,
-    /// How often it went to a node that was not the right one any more.
+    /// How often the request was sent to a node that was no longer responsible for it.
     pub tries: u8,
-    /// When it arrived.
+    /// When the request arrived.
     pub arrived: Instant,
-    /// Who waits for the reply.
+    /// Where the reply goes.
     pub reply_to: ReplyTo,
 }
 
 impl Request {
-    /// The same request for somebody else. Nobody waits for its reply.
+    /// A copy of the request without a reply address or trace.
     pub fn copy(&self) -> Request {
         Request {
             words: self.words.clone(),
@@ -312,7 +320,7 @@ impl Request {
         }
     }
 
-    /// Hash prefix of the key that is the `nth` of its keys: that of the first is known.
+    /// The hash prefix of the request's `nth` key. That of the first key is precomputed.
     pub fn hash_of(&self, nth: usize, key: &[u8], placement: &Placement) -> u64 {
         match nth {
             0 => self.hash,
@@ -320,19 +328,19 @@ impl Request {
         }
     }
 
-    /// Whether what it writes goes to other replicas.
+    /// Whether the request's writes are sent to other replicas.
     pub fn replicates(&self) -> bool {
         self.work == Work::Command && self.consistency.n > 1
     }
 
-    /// Whether nobody waits for it any more, at `now`.
+    /// Whether the request has timed out at `now`, or its sender has stopped waiting.
     pub fn is_late(&self, now: Instant) -> bool {
         let closed = matches!(self.reply_to.sender(), ReplyTo::Task(task) if task.is_closed());
         closed || now.saturating_duration_since(self.arrived) > self.consistency.within()
     }
 
-    /// Takes the time that it has waited off its timeout, for the node that gets it next. False if
-    /// it is late.
+    /// Subtracts the time spent waiting from the timeout, before the request is forwarded. Returns
+    /// false if the request is already late.
     pub fn deduct_wait(&mut self, now: Instant) -> bool {
         if self.is_late(now) {
             return false;
@@ -344,7 +352,7 @@ impl Request {
         true
     }
 
-    /// Has the command hold `token` until it is answered or routed again.
+    /// Makes the command hold `token` until it is answered or routed again.
     #[doc(hidden)]
     pub fn begin_detour(&mut self, token: Arc<()>) {
         let to = std::mem::replace(&mut self.reply_to, ReplyTo::Nobody);
@@ -360,91 +368,92 @@ impl Request {
     }
 }
 
-/// The end of a link at the node that sends commands over it.
+/// Identifies a peer link on the node that sends commands over it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkEnd {
-    /// The executor that has the link.
+    /// The executor that owns the link.
     pub executor: u16,
-    /// What it calls the connection. No other one of that node ever has the same name.
+    /// The link's id, which that node never reuses.
     pub link: u64,
 }
 
-/// The reply to a command that a node has sent on, left to that node to give out.
+/// A delegated reply: the node that forwarded a command sends this reply to the client itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entrusted {
-    /// Over which link it was sent on.
+    /// The link over which the command was forwarded.
     pub end: LinkEnd,
-    /// The command's name there.
+    /// The command's id on that link.
     pub id: u64,
     /// A RESP3 value.
     pub reply: Bytes,
 }
 
-/// A coordinator that has left replies to this node.
+/// A coordinating replica that has delegated replies to this node.
 #[derive(Debug)]
 pub struct Entruster {
-    /// Where it hears how it went.
+    /// Where the outcome of the replicated write is reported.
     pub to: ReplyTo,
-    /// They go out if it went well.
+    /// The delegated replies, which are sent if the write succeeds.
     pub entrusted: Vec<Entrusted>,
 }
 
-/// A command that others wait for: a later replica coordinates it in place of an earlier one, or it
+/// A command that others wait for: a later replica coordinates it instead of an earlier one, or it
 /// has left its vnode for a quorum read.
 #[derive(Debug)]
 pub struct Detour {
-    /// Who waits for its reply.
+    /// The command's original reply address.
     pub to: ReplyTo,
-    /// Shows that it has none yet.
+    /// Stays alive until the command is answered or routed again.
     pub token: Arc<()>,
 }
 
-/// Who waits for a reply.
+/// The destination of a reply.
 #[derive(Debug)]
 pub enum ReplyTo {
-    /// A place in the pipeline of a client's connection.
+    /// A slot in the pipeline of a client's connection.
     Connection {
         /// The executor that serves the connection.
         executor: u16,
-        /// The connection there.
+        /// The connection's id on that executor.
         connection: u64,
-        /// The place.
+        /// The slot's sequence number.
         seq: u32,
     },
-    /// A node that sent the command on, by its link.
+    /// The node that forwarded the command, identified by its link.
     Peer {
         /// The executor that serves the link.
         executor: u16,
-        /// The link there.
+        /// The link's id on that executor.
         link: u64,
-        /// The command's name on that link.
+        /// The command's id on that link.
         id: u64,
     },
-    /// A task of the coordinator. Gets the RESP3 value, errors included.
+    /// An async task on this node. It receives the RESP3 value, which may be an error.
     Task(oneshot::Sender<Vec<u8>>),
-    /// A coordinator on another node that has left replies to this one.
+    /// A coordinating replica on another node that has delegated replies to this node.
     Entruster(Box<Entruster>),
-    /// A request that waits for several replicas.
+    /// A quorum request that waits for several replicas.
     Flight {
-        /// The executor that holds it.
+        /// The executor that owns the quorum request.
         executor: u16,
-        /// The flight there.
+        /// The quorum request's id on that executor.
         flight: u64,
-        /// Position of the replica among those that were asked.
+        /// The replica's position among those that the request was sent to.
         holder: u8,
     },
-    /// Nobody.
+    /// The reply is discarded.
     Nobody,
     /// The vnode of a strong range on this node.
     Primary(Box<Exchange>),
     /// The sender of a command that was routed around a node.
     Detour(Box<Detour>),
-    /// The subscribers of what a command has published, who get it unless the reply is an error.
+    /// The subscribers of a command's publications, which are delivered unless the reply is an
+    /// error.
     Subscribers(Box<[Publication]>),
 }
 
 impl ReplyTo {
-    /// Whoever has sent the request.
+    /// The original sender of the request, behind any detours and delegation.
     pub fn sender(&self) -> &ReplyTo {
         match self {
             ReplyTo::Entruster(entruster) => &entruster.to,
@@ -454,8 +463,8 @@ impl ReplyTo {
     }
 }
 
-/// A page, the commit that it has to wait for, and, if other replicas have to hear of what it wrote, where it is said that they
-/// have: an error, or anything else.
+/// A coverage page, the commit that it must wait for, and, if its writes are replicated, a receiver
+/// for the outcome. Any reply other than an error means success.
 pub type Given = (
     CoveragePage,
     Option<Commit>,

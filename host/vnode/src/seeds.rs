@@ -4,7 +4,7 @@ use vnode_wasm::random::seed;
 
 use super::request::{Request, Work};
 
-/// Unpredictable, and the same each time this node runs the request.
+/// A request's seed: unpredictable, but the same each time this node runs the request.
 pub(super) fn of(request: &Request) -> u64 {
     match request.work {
         Work::Each => mix(request.id),
@@ -12,8 +12,8 @@ pub(super) fn of(request: &Request) -> u64 {
     }
 }
 
-/// Turns a command into one that every replica runs with the same seed. The replicas share no key,
-/// so the coordinator sends the randomness as the request's id.
+/// Makes every replica run a command with the same seed. The replicas share no secret, so the
+/// receiving node sends the randomness as the request's id.
 pub fn share_among_replicas(request: &mut Request) {
     request.id = seed(request.id);
     request.work = Work::Each;

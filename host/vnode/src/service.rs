@@ -1,7 +1,8 @@
-//! One service on this node: where its keys live, the versions of its guest that are here, and what its commands did.
+//! One service on this node: its key placement, loaded guest versions and counters.
 //!
-//! A service outlives the versions of its guest. Its commands have numbers that never change: those of a later version that an
-//! earlier one did not have get the next ones. So a command that waits somewhere means the same whatever version runs it.
+//! A service outlives the versions of its guest. Command numbers never change: commands that a
+//! later version adds get the next free numbers. A queued command therefore means the same
+//! whichever version runs it.
 
 mod guest_stats;
 pub mod settings;
@@ -35,84 +36,87 @@ use super::strong::coordination::Coordination;
 
 /// A service that this node serves. Shared by all its vnodes.
 pub struct Service {
-    /// Position among the node's services. It is not reused while the node runs.
+    /// The service's index on this node. It is not reused while the node runs.
     pub index: u16,
-    /// Where its keys live. The current number of replicas is [`n`](Self::n).
+    /// How keys map to ranges. The current number of replicas is [`n`](Self::n).
     pub placement: Placement,
-    /// Its replication when this node began to serve it; see [`settings`](Self::settings).
+    /// The replication settings when this node began to serve the service; see
+    /// [`settings`](Self::settings).
     pub replication: Replication,
-    /// In which schema values may be stored now; set by who follows the versions in the cluster map.
+    /// The schemas in which values may currently be stored. Set from the versions in the cluster
+    /// map.
     pub schemas: Arc<Schemas>,
-    /// What the clients of this node got from it.
+    /// Counts the replies to this node's clients.
     pub traffic: Traffic,
-    /// Its replicas on this node that may lack rows.
+    /// The service's replicas on this node that may lack rows.
     pub gaps: Gaps,
-    /// When its partitions on this node have expired rows to free.
+    /// When the service's partitions on this node have expired rows to free.
     pub expiry: Arc<ExpirySchedule>,
-    /// Its range reads and deletes on this node.
+    /// Counts the service's range reads and deletes on this node.
     pub ranges: Arc<RangeCounters>,
-    /// When its ranges have timers and messages due.
+    /// The timer schedule: when the service's ranges have timers and messages due.
     pub agenda: Arc<Agenda>,
-    /// What became of those that this node has dispatched.
+    /// Counts the outcomes of the tasks that this node has dispatched.
     pub tasks: TaskCounters,
-    /// Used while it is strong.
+    /// State shared with the control task while the service is strong.
     pub coordination: Coordination,
-    /// The recent log lines and traps of its guest on this node.
+    /// The guest's recent log lines and traps on this node.
     pub log: Arc<GuestLog>,
-    /// The failures and call times of its guest on this node.
+    /// The guest's failures and call times on this node.
     pub guest_stats: GuestStats,
     generation: u32,
     storage_name: String,
     flags: Option<Settings>,
-    /// Mirrors the settings for the data threads.
+    /// `n` and `mode` mirror the settings, so that executors can read them without a lock.
     n: AtomicU16,
     mode: AtomicU8,
-    /// It has run a command or taken rows in since this was last asked.
+    /// The service has run a command or merged rows since the last `take_activity`.
     active: AtomicBool,
     retired: AtomicBool,
-    /// A restore is loading it, and it goes by its storage name.
+    /// A restore is loading the service, which goes by its storage name until then.
     staged: AtomicBool,
     first: Arc<GuestVersion>,
     known: RwLock<Known>,
     guard: Mutex<Option<Arc<Guard>>>,
 }
 
-/// What a [`Service`] is made from, besides its guest.
+/// The parameters of a [`Service`], besides its guest.
 pub struct ServiceSpec {
-    /// Its name.
+    /// The service's name.
     pub name: String,
     /// See [`Entry::generation`].
     pub generation: u32,
     /// How the ring hashes keys.
     pub hash: HashId,
-    /// Its settings.
+    /// The service's settings.
     pub settings: Settings,
-    /// The settings that the node's flags give it, if `--vnode` names it.
+    /// The settings from the node's flags, if `--vnode` names the service.
     pub flags: Option<Settings>,
-    /// The node's limit on the time for a reply.
+    /// The node's maximum request timeout.
     pub request_timeout: Duration,
     /// The number of executors.
     pub executors: usize,
 }
 
-/// What changes while the node runs.
+/// The parts of a service that change while the node runs.
 struct Known {
     name: String,
     settings: Settings,
     request_timeout: Duration,
     executors: usize,
-    /// All commands that any version has had, by their numbers, as the first one had them.
+    /// Every command of any version, indexed by command number, as first declared.
     commands: Vec<CommandSpec>,
-    /// The versions that were loaded, the first one first.
+    /// The loaded versions, oldest first.
     guest_versions: Vec<Arc<GuestVersion>>,
     /// The digest of [`Service::base_version`].
     base: Arc<str>,
-    /// What they did, and those that are forgotten.
+    /// The counters of all versions, including those that were unloaded.
     counters: Vec<Arc<Counters>>,
 }
 
 impl Service {
-    /// The service at position `index`, as this guest has it at first, on so many executors.
+    /// Creates the service at position `index` with `guest` as its first version and otherwise
+    /// default settings.
     pub fn new(
         index: u16,
         guest: Arc<Guest>,
@@ -180,7 +184,7 @@ impl Service {
         }
     }
 
-    /// Its name. While a restore loads it, that is its [storage name](Self::storage_name).
+    /// The service's name, or its [storage name](Self::storage_name) while a restore loads it.
     #[inline]
     pub fn name(&self) -> &str {
         match self.is_staged() {
@@ -189,15 +193,15 @@ impl Service {
         }
     }
 
-    /// Its name in a map that may be outdated. Before the switch of its restore, its present
-    /// [name](Self::name) is that of the service which it has replaced.
+    /// The service's name in a map that may be outdated. In a map from before its restore's switch,
+    /// its current [name](Self::name) still belongs to the service that it replaced.
     #[doc(hidden)]
     pub fn name_in(&self, map: &ClusterMap) -> &str {
         let name = map.services().name_stored_as(&self.storage_name);
         name.unwrap_or_else(|| self.name())
     }
 
-    /// Whether a restore is loading it beside the service that it will replace.
+    /// Whether a restore is loading this service beside the one that it will replace.
     #[doc(hidden)]
     #[inline]
     pub fn is_staged(&self) -> bool {
@@ -217,12 +221,12 @@ impl Service {
         self.generation
     }
 
-    /// The name of its rows in the store and between nodes.
+    /// The name that identifies the service's rows in the store and between nodes.
     pub fn storage_name(&self) -> &str {
         &self.storage_name
     }
 
-    /// The version that this node began to serve it with, under the settings of that time.
+    /// The first guest version that this node served, with the settings of that time.
     pub fn first(&self) -> &Arc<GuestVersion> {
         &self.first
     }
@@ -235,17 +239,17 @@ impl Service {
         version.unwrap_or_else(|| Arc::clone(&self.first))
     }
 
-    /// Makes a version that is here the [base version](Self::base_version).
+    /// Makes a loaded version the [base version](Self::base_version).
     pub fn set_base_version(&self, version: &GuestVersion) {
         self.known.write().base = Arc::clone(version.digest());
     }
 
-    /// Its settings on this node.
+    /// The service's settings on this node.
     pub fn settings(&self) -> Settings {
         self.known().settings.clone()
     }
 
-    /// The time for a command's reply, unless its client asks for another.
+    /// The default request timeout, which a client may override.
     pub fn request_timeout(&self) -> Duration {
         self.known().timeout()
     }
@@ -257,13 +261,14 @@ impl Service {
         consistency(replication, Quorum::default(), known.timeout())
     }
 
-    /// The settings that the node's flags give it, if `--vnode` names it.
+    /// The settings from the node's flags, if `--vnode` names the service.
     pub fn flags(&self) -> Option<&Settings> {
         self.flags.as_ref()
     }
 
-    /// Adopts the settings of its entry in the cluster map, or those of the flags unless the entry
-    /// is pinned. If they change, every version is replaced by one that vnodes have to switch to.
+    /// Adopts the settings of the service's entry in the cluster map, or those of the flags unless
+    /// the entry is pinned. If they change, every version is replaced by one that vnodes have to
+    /// switch to.
     pub fn follow(&self, entry: &Entry) {
         let flags = self.flags.as_ref().filter(|_| !entry.pinned);
         let Settings {
@@ -289,7 +294,7 @@ impl Service {
         }
     }
 
-    /// How it is replicated.
+    /// The replication mode.
     #[inline]
     pub fn mode(&self) -> Mode {
         match self.mode.load(Ordering::Acquire) {
@@ -299,15 +304,15 @@ impl Service {
         }
     }
 
-    /// Whether its ranges are replicated by their primaries, and causal replication must leave its
-    /// rows alone.
+    /// Whether the service is strong: primaries replicate its ranges, and causal replication must
+    /// not touch its rows.
     #[inline]
     pub fn is_strong(&self) -> bool {
         self.mode() == Mode::Strong
     }
 
-    /// Whether it is the service that an entry of the cluster map describes. One that started from
-    /// flags with another placement is not, and has run no command.
+    /// Whether this is the service that an entry of the cluster map describes. A service started
+    /// from flags with another placement is not, and has run no command.
     pub fn is_of(&self, entry: &Entry) -> bool {
         entry.is_hosted()
             && entry.generation == self.generation
@@ -319,20 +324,20 @@ impl Service {
         self.placement.atomic_group(hash) == self.placement.atomic_group(other)
     }
 
-    /// Has a service that its flags make strong wait for the cluster map, in which it may turn out
-    /// to have causal rows on other nodes.
+    /// Makes a service that is strong by its flags wait for the cluster map, which may show that
+    /// other nodes have causal rows of it.
     pub fn await_adoption(&self) {
         if self.is_strong() {
             self.mode.store(Mode::Converting as u8, Ordering::Release);
         }
     }
 
-    /// Whether it has been purged, so that only cleanup is left.
+    /// Whether the service has been purged, so that only cleanup is left.
     pub fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Acquire)
     }
 
-    /// Marks it as purged.
+    /// Marks the service as purged.
     pub fn retire(&self) {
         self.retired.store(true, Ordering::Release);
     }
@@ -344,7 +349,7 @@ impl Service {
         }
     }
 
-    /// Whether it has run a command or taken rows in since the last call.
+    /// Whether the service has run a command or merged rows since the last call.
     pub fn take_activity(&self) -> bool {
         self.active.swap(false, Ordering::Relaxed)
     }
@@ -355,7 +360,8 @@ impl Service {
         guard.filter(|guard| guard.rollout() == rollout)
     }
 
-    /// The same, made by `new` if there is none. It replaces that of an earlier rollout.
+    /// The guard of the rollout with this id, created by `new` if needed. It replaces the guard of
+    /// an earlier rollout.
     pub fn guard_or(&self, rollout: u64, new: impl FnOnce() -> Guard) -> Arc<Guard> {
         let mut slot = self.guard.lock();
         let guard = slot.take().filter(|guard| guard.rollout() == rollout);
@@ -367,7 +373,7 @@ impl Service {
         *self.guard.lock() = None;
     }
 
-    /// The version with that digest, if it is here.
+    /// The loaded version with this digest, if any.
     pub fn guest_version(&self, digest: &str) -> Option<Arc<GuestVersion>> {
         let known = self.known();
         let mut guest_versions = known.guest_versions.iter();
@@ -376,12 +382,13 @@ impl Service {
             .cloned()
     }
 
-    /// All versions that are here.
+    /// All loaded versions.
     pub fn guest_versions(&self) -> Vec<Arc<GuestVersion>> {
         self.known().guest_versions.clone()
     }
 
-    /// Forgets all versions but the base version and these. Vnodes keep what they run.
+    /// Unloads all versions except the base version and these. Vnodes keep the version that they
+    /// run.
     pub fn retain(&self, digests: &BTreeSet<String>) {
         let known = &mut *self.known.write();
         known.guest_versions.retain(|version| {
@@ -389,27 +396,28 @@ impl Service {
         });
     }
 
-    /// Takes another version in.
+    /// Adds a guest version, unless it is already loaded.
     pub fn add(&self, guest: Arc<Guest>) -> Arc<GuestVersion> {
         self.known.write().add(&guest)
     }
 
-    /// A version that no vnode is to serve. Of its commands it knows those that the service has.
+    /// Creates a version that no vnode serves, such as a shadow. It has only the commands that the
+    /// service already knows.
     pub fn beside(&self, guest: Arc<Guest>) -> Arc<GuestVersion> {
         self.known().version_of(&guest, 0)
     }
 
-    /// What each version has done that was ever here.
+    /// The counters of every version that was ever loaded.
     pub fn counters(&self) -> Vec<Arc<Counters>> {
         self.known().counters.clone()
     }
 
-    /// All commands that any version has had, by their numbers.
+    /// Every command of any version, indexed by command number.
     pub fn commands(&self) -> Vec<CommandSpec> {
         self.known().commands.clone()
     }
 
-    /// How many numbers its commands have.
+    /// How many command numbers have been assigned.
     pub fn command_count(&self) -> u16 {
         u16::try_from(self.known().commands.len()).unwrap_or(u16::MAX)
     }
@@ -421,13 +429,13 @@ impl Service {
         u16::try_from(commands.position(|command| command.name == name)?).ok()
     }
 
-    /// The consecutive partitions that hold each of its keys. That is one in a strong service,
+    /// The number of consecutive partitions that hold each key. That is 1 in a strong service,
     /// whose copies are the same partition on different nodes.
     pub fn n(&self) -> u16 {
         self.n.load(Ordering::Relaxed)
     }
 
-    /// Whether some version of its guest wants to hear what happens to its vnodes.
+    /// Whether any loaded version exports lifecycle hooks.
     pub fn has_lifecycle(&self) -> bool {
         let known = self.known();
         let mut guest_versions = known.guest_versions.iter();
@@ -444,7 +452,7 @@ impl Known {
         settings::request_timeout(&self.settings, self.request_timeout)
     }
 
-    /// Adds a version unless it is here, and numbers the commands that it has first.
+    /// Adds a version unless it is already loaded, and assigns numbers to its new commands.
     fn add(&mut self, guest: &Arc<Guest>) -> Arc<GuestVersion> {
         let mut versions = self.guest_versions.iter();
         if let Some(version) = versions.find(|one| one.guest.digest() == guest.digest()) {

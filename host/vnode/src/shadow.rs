@@ -1,12 +1,13 @@
-//! Another version of the guest beside the one that serves: it gets the same commands over the same rows, and nothing that it does
-//! is kept.
+//! A shadow: a second guest version that runs the same commands on the same rows, and whose effects
+//! are discarded.
 //!
-//! It runs while the rows are as they were before the commands, right after the serving instance in
-//! the batch interface and right before it in the typed one. Its rows are lent for the call, its
-//! writes stay in its transaction, its lines reach no log.
+//! It sees the rows as they were before the commands: it runs right after the serving instance in
+//! the batch interface, and right before it in the typed one. It borrows the rows for the call, its
+//! writes are never committed, and its log lines are dropped.
 //!
-//! **Invariant.** No command fails because of it, and none waits for it longer than half of the time that a call of its own has. A
-//! shadow that fails is given up after a few tries ([`Patience`]); it is made again by whoever looks after shadows, on no data thread.
+//! **Invariant.** No command fails because of a shadow, or waits for it longer than half of the
+//! guest call's budget. A shadow is abandoned after a few failures ([`Patience`]). Until then the
+//! rollout manager restarts it, never on an executor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,32 +26,35 @@ use super::outcome::Outcome;
 use super::request::Request;
 use super::{Guest, Vnode, typed_command};
 
-/// Commands of one call that the shadow gets. What follows is left out, so that a long batch does not take twice its time.
+/// The maximum number of commands per guest call that the shadow runs. The rest are skipped, so
+/// that a large batch does not take twice as long.
 const COMMANDS_MAX: usize = 16;
 
-/// Another version beside a vnode's own.
+/// A shadow version on one vnode.
 pub(super) struct Shadow {
     comparison: Arc<Comparison>,
     partition: PartitionId,
-    /// None when it failed.
+    /// `None` after a failure.
     instance: Option<Box<Instance>>,
-    /// By the number of the command: whether both versions have it and say the same of it.
+    /// For each command number, whether both versions have the command with the same spec.
     comparable: Vec<bool>,
     patience: Patience,
     pace: Pace,
-    /// It failed in a call of several commands: the next failure is to tell which of them it was.
+    /// The shadow has failed and now gets one command at a time, so that the next failure can be
+    /// attributed.
     singly: bool,
     frames: FrameWriter,
 }
 
-/// What the shadow made of a command, before the vnode's own guest runs it.
+/// The shadow's result for a command that the serving guest has yet to run.
 pub(super) struct DryRun {
     outcome: Outcome,
     took: Duration,
 }
 
 impl Vnode {
-    /// Has that version run beside the vnode's own from now on, or again if it has failed. Runs its `init`, so no data thread does this.
+    /// Starts the shadow of `comparison`, or restarts it after a failure. This runs the guest's
+    /// `init`, so it must not be called on an executor.
     pub fn start_shadow(&mut self, comparison: &Arc<Comparison>) {
         let same = |shadow: &Shadow| Arc::ptr_eq(&shadow.comparison, comparison);
         let kept = self.shadow.take().filter(|shadow| same(shadow));
@@ -64,12 +68,13 @@ impl Vnode {
         self.shadow = Some(shadow);
     }
 
-    /// Has nothing run beside the vnode's guest any more.
+    /// Stops the vnode's shadow, if it has one.
     pub fn end_shadow(&mut self) {
         self.shadow = None;
     }
 
-    /// Gives the shadow what a call has just answered, before any of it is applied.
+    /// Runs the commands of a guest call on the shadow and compares the answers, before they are
+    /// applied.
     pub(super) fn dry_run_batch(
         &mut self,
         requests: &[Box<Request>],
@@ -99,7 +104,7 @@ impl Vnode {
         shadow.try_one(running, request, budget / 2)
     }
 
-    /// Compares what the shadow made of a command with what the vnode's guest has made of it since.
+    /// Compares the shadow's result for a command with that of the serving guest.
     pub(super) fn compare(
         &mut self,
         dry_run: DryRun,
@@ -160,7 +165,7 @@ impl Shadow {
         instance.map_or(0, |instance| instance.memory_bytes())
     }
 
-    /// Makes an instance, unless there is one or too many have failed.
+    /// Starts an instance, unless one is running or too many have failed.
     fn start(&mut self, rows: &mut VnodeState, budget: Duration) {
         if self.instance.is_some() || self.patience.is_over() {
             return;
@@ -168,14 +173,14 @@ impl Shadow {
         let guest = Arc::clone(&self.comparison.edition.guest);
         let mut state = match rows.dry_run(guest) {
             Ok(state) => state,
-            Err(error) => return self.stands(Standing::Ended(Some(error.to_string()))),
+            Err(error) => return self.set_standing(Standing::Ended(Some(error.to_string()))),
         };
         state.trade_rows(rows);
         match Instance::start_within(state, budget) {
             Ok(mut instance) => {
                 instance.state().trade_rows(rows);
                 self.instance = Some(Box::new(instance));
-                self.stands(Standing::Runs);
+                self.set_standing(Standing::Runs);
             }
             Err(failed) => {
                 let (mut state, error) = *failed;
@@ -185,11 +190,11 @@ impl Shadow {
         }
     }
 
-    fn stands(&self, standing: Standing) {
-        self.comparison.stands(self.partition, standing);
+    fn set_standing(&self, standing: Standing) {
+        self.comparison.set_standing(self.partition, standing);
     }
 
-    /// The instance has failed, and is gone.
+    /// Records that the instance has failed and was dropped.
     fn fail(&mut self, error: &GuestError, command: Option<&str>) {
         self.patience.fail();
         self.singly = true;
@@ -203,13 +208,13 @@ impl Shadow {
             None => error.to_string(),
         };
         tracing::debug!(partition = %self.partition, why, "the shadow of a vnode failed");
-        self.stands(match self.patience.is_over() {
+        self.set_standing(match self.patience.is_over() {
             true => Standing::GivenUp(why),
             false => Standing::Ended(Some(why)),
         });
     }
 
-    /// How many of so many commands it gets now.
+    /// How many of `wanted` commands the shadow may run now.
     fn due(&mut self, wanted: usize) -> usize {
         if self.instance.is_none() || self.comparison.is_over() {
             return 0;
@@ -224,7 +229,8 @@ impl Shadow {
         known.copied().unwrap_or(false)
     }
 
-    /// Runs what the batch interface has answered, and compares.
+    /// Runs the commands that the serving guest answered through the batch interface, and compares
+    /// the results.
     fn follow(
         &mut self,
         running: &mut Instance,
@@ -266,15 +272,15 @@ impl Shadow {
                 self.comparison.add(verdicts, memory);
                 match keeps {
                     true => self.instance = Some(instance),
-                    false => self.stands(Standing::Ended(None)),
+                    false => self.set_standing(Standing::Ended(None)),
                 }
             }
             Err((error, command)) => self.fail(&error, command.as_deref()),
         }
     }
 
-    /// Runs commands on the rows that the instance has for now. Says besides whether the instance may go on: one that deferred may
-    /// remember what did not happen.
+    /// Runs commands on the rows that the instance has borrowed. Also returns whether the instance
+    /// can be kept: after deferring a command, it may have cached writes that were not applied.
     fn run(
         &mut self,
         instance: &mut Instance,
@@ -307,7 +313,7 @@ impl Shadow {
             else {
                 break;
             };
-            let dry_run = one(instance, own, request, left);
+            let dry_run = dry_run_typed(instance, own, request, left);
             let dry_run = dry_run.map_err(|error| (error, Some(spec.name.clone())))?;
             let was = Outcome::of_answer(running, spec, request, answer);
             if let (
@@ -318,7 +324,8 @@ impl Shadow {
                 }),
             ) = (was, dry_run)
             {
-                // The shadow's own writes must not decide what the running version found.
+                // The shadow's own writes must not affect how the serving version's outcome is
+                // normalized.
                 instance.state().roll_back();
                 let was = was.on_rows_of(instance.state());
                 verdicts.push(Verdict {
@@ -352,7 +359,7 @@ impl Shadow {
             let (Some(spec), Some(position)) = (own.command(number), own.position(number)) else {
                 continue;
             };
-            // What cannot be read here the vnode's own guest has not got either.
+            // If the values cannot be read here, the serving guest did not get them either.
             if let Ok(all) = write_frame(state, None, (spec, position), &mut self.frames, request) {
                 whole &= all;
                 written.push((*request, answer));
@@ -382,7 +389,7 @@ impl Shadow {
             let Some(spec) = guest_version.command(request.command) else {
                 continue;
             };
-            // Equal bytes are equal, and nearly all are.
+            // Fast path: nearly all answers are byte for byte equal.
             let differences = match is == **was {
                 true => Vec::new(),
                 false => {
@@ -407,7 +414,7 @@ impl Shadow {
         Ok(true)
     }
 
-    /// Runs a command through the typed interface before the vnode's own guest does.
+    /// Runs a command through the shadow's typed interface, before the serving guest does.
     fn try_one(
         &mut self,
         running: &mut Instance,
@@ -419,7 +426,7 @@ impl Shadow {
         }
         let mut instance = self.instance.take()?;
         instance.state().trade_rows(running.state());
-        let dry_run = one(&mut instance, &self.comparison.edition, request, budget);
+        let dry_run = dry_run_typed(&mut instance, &self.comparison.edition, request, budget);
         instance.state().trade_rows(running.state());
         match dry_run {
             Ok(dry_run) => {
@@ -440,14 +447,14 @@ impl Shadow {
 impl Drop for Shadow {
     fn drop(&mut self) {
         if self.instance.is_some() {
-            self.stands(Standing::Ended(None));
+            self.set_standing(Standing::Ended(None));
         }
     }
 }
 
-/// Runs one command through the typed interface of an instance that has its rows. None if it does
-/// not have it, or what it wrote cannot be read.
-fn one(
+/// Runs one command through the typed interface of an instance that has the vnode's rows. `None` if
+/// the version lacks the command, or its writes cannot be read.
+fn dry_run_typed(
     instance: &mut Instance,
     guest_version: &GuestVersion,
     request: &Request,
@@ -461,7 +468,7 @@ fn one(
     let mut reply = Vec::new();
     let run = |instance: &mut Instance| instance.handle(&command, budget, &mut reply);
     let done = instance.with_caller(request.words.caller(), run)?;
-    // Values are migrated only until a version is final.
+    // Excludes time spent migrating values, which ends once a version is final.
     let took = begun.elapsed().saturating_sub(instance.state().waited());
     let reply = match done {
         Done::Ok((), _) => Ok(reply),
@@ -472,7 +479,7 @@ fn one(
     Ok(outcome.map(|outcome| DryRun { outcome, took }))
 }
 
-/// The name of the commands, if all have the same.
+/// The name of the commands, if they all have the same name.
 fn only_name(guest_version: &GuestVersion, pairs: &[&(&Request, &Answer<'_>)]) -> Option<String> {
     let (first, _) = pairs.first()?;
     let same = pairs

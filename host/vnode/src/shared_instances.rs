@@ -17,7 +17,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 struct SharedInstance {
     guest_version: Weak<GuestVersion>,
-    /// `None` if it failed to start.
+    /// `None` if the instance failed to start.
     instance: Option<Instance>,
     started: Instant,
 }

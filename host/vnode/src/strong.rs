@@ -1,11 +1,11 @@
 //! The vnode of a strong service: it holds one range, and drives that copy's [`Machine`].
 //!
-//! [`Vnode::admit`] feeds the machine the requests and answers in the mailbox, and says whether
+//! [`Vnode::admit`] feeds the machine the requests and answers in the mailbox, and returns whether
 //! commands may run. They run as in a causal service with one replica, and then their replies are
 //! held until the machine releases them.
 //!
 //! - [`coordination`] is what the vnodes of a service share with the node's control task.
-//! - `once` remembers the replies of commands that have an idempotency token.
+//! - `once` stores the replies of commands that have an idempotency token.
 //! - `resize` moves rows to the vnodes of a resized ring.
 
 pub mod coordination;
@@ -25,40 +25,40 @@ use vnode_store::Commit;
 
 use self::coordination::Layout;
 use self::hold::Held;
-pub(crate) use self::hold::Terms;
+pub(crate) use self::hold::ReplyDeadline;
 pub(crate) use self::once::memo_of;
 use crate::failure::Failure;
 use crate::replica::DONE;
 use crate::request::{Consistency, Replies, ReplyTo, Request, Work};
 use crate::{Guest, Vnode};
 
-/// What a node tells one of its own vnodes, in a [`Work::Notify`].
+/// An event that a node sends to one of its own vnodes, in a [`Work::Notify`].
 #[derive(Debug, Encode, Decode)]
 pub enum Event {
     /// The service's [`Layout`] has changed.
     Changed,
-    /// Time has passed.
+    /// A periodic tick, which drives timeouts.
     Tick,
     /// A member has answered the request with this term and number.
     Answered(MemberId, (u64, u64), Answer),
 }
 
-/// Names the request of a vnode that an answer belongs to.
+/// Identifies the request of a strong vnode that an answer belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct Exchange {
     /// The vnode's service.
     pub service: u16,
-    /// Its range.
+    /// The vnode's range.
     pub range: PartitionId,
     /// The member that answers.
     pub member: MemberId,
     /// The term of the request.
     pub term: u64,
-    /// Its number.
+    /// The sequence number of the request.
     pub seq: u64,
 }
 
-/// What a vnode's cell must know about it.
+/// The status of a strong vnode that the scheduler keeps in its cell.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Status {
     /// The node is in the range's in-sync set.
@@ -85,7 +85,8 @@ pub(crate) struct Strong {
 
 impl Vnode {
     /// Serves everything in the mailbox of a strong vnode except commands, and returns whether
-    /// those may run now. If not, they are left there or redirected. A causal vnode admits all.
+    /// commands may run now. If not, they stay queued or are redirected. Always true for a causal
+    /// vnode.
     #[inline]
     pub fn admit(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) -> bool {
         self.service.mode() == Mode::Causal && !self.has_log || self.admit_strong(mailbox, replies)
@@ -123,13 +124,13 @@ impl Vnode {
     pub(crate) fn admission(&self) -> Admission {
         match (&self.strong, self.service.mode()) {
             (Some(strong), Mode::Strong) => strong.machine.admission(),
-            // The node has not heard from the cluster's leader since it started.
+            // The node has had no contact with the Raft leader since it started.
             (None, Mode::Strong) => Admission::Wait,
             _ => Admission::Redirect,
         }
     }
 
-    /// `None` for the vnode of a causal service.
+    /// The vnode's strong status; `None` in a causal service.
     pub fn strong_status(&self) -> Option<Status> {
         let mode = self.service.mode();
         let is_paused = self.admission() == Admission::Wait;
@@ -203,13 +204,14 @@ impl Vnode {
         true
     }
 
-    /// Whether the vnode merges like a causal one, because its range is being gathered again.
+    /// Whether the vnode merges like a causal one, because its range's rows are being collected
+    /// again.
     fn awaits_rows(&self) -> bool {
         let layout = self.service.coordination.layout();
         layout.is_some_and(|layout| layout.awaits_rows(self.partition))
     }
 
-    /// Stops taking part in the protocol, and gives up the replies that are held.
+    /// Stops taking part in the protocol, and fails the held replies.
     pub fn retire_copy(&mut self, replies: &mut Replies) {
         if let Some(mut strong) = self.strong.take() {
             hold::abandon(strong.machine.expire(|_| true), self.partition, replies);
@@ -248,7 +250,7 @@ impl Vnode {
                     || request.work.only_shows()
                     || self.strong.is_none() && self.awaits_rows() =>
                 {
-                    self.attend(&mut VecDeque::from([request]), replies);
+                    self.serve_replicas(&mut VecDeque::from([request]), replies);
                 }
                 _ => self.serve_causal_write(*request, replies),
             }
@@ -269,9 +271,9 @@ impl Vnode {
     }
 
     fn serve_primary(&mut self, request: Request, replies: &mut Replies) {
-        let asked = strong::decode(request.words.get(0));
-        let (Some(asked), Some(strong), Some(state)) =
-            (asked, &mut self.strong, self.guest.state())
+        let message = strong::decode(request.words.get(0));
+        let (Some(message), Some(strong), Some(state)) =
+            (message, &mut self.strong, self.guest.state())
         else {
             return replies.fail(
                 request.reply_to,
@@ -280,7 +282,7 @@ impl Vnode {
                 },
             );
         };
-        let answer = strong.machine.on_request(asked, state.replica_mut());
+        let answer = strong.machine.on_request(message, state.replica_mut());
         self.answer_when_durable(request.reply_to, &answer, replies);
     }
 
@@ -309,7 +311,7 @@ impl Vnode {
         replies.answer(to, commit, true, &[DONE, &strong::encode(answer)].concat());
     }
 
-    /// Deletes some rows that the node has no use for.
+    /// Deletes a page of rows that this node no longer needs.
     fn discard_rows(&mut self) {
         let (Some(strong), Some(state)) = (&mut self.strong, self.guest.state()) else {
             return;
@@ -326,7 +328,7 @@ impl Vnode {
         strong.is_discarding = !is_done;
     }
 
-    /// Hands the machine what commands have written, and carries out what it wants done.
+    /// Passes the commands' writes to the machine, and performs the effects that it requests.
     pub(crate) fn advance(&mut self, replies: &mut Replies) {
         let (Some(strong), Some(state)) = (&mut self.strong, Guest::state(&mut self.guest)) else {
             if self.service.mode() == Mode::Strong {
@@ -385,7 +387,7 @@ impl Vnode {
         }
         if is_new_primary {
             // The instance may have cached rows that another primary has changed since.
-            self.end();
+            self.stop_instance();
             self.resting = true;
         }
     }

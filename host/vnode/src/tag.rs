@@ -10,18 +10,19 @@ use crate::Vnode;
 use crate::args::CommandArgs;
 use crate::request::{Request, Work};
 
-/// The coordinator's digest of a command's tag.
+/// The coordinating replica's digest of a command's tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TagDigest {
     /// The hash that the tag's rows share.
     pub hash: u64,
-    /// The coordinator's actor, whose writes the digest leaves out.
+    /// The coordinating replica's actor, whose writes the digest leaves out.
     pub actor: u64,
     /// 0 if no other actor has written to the tag.
     pub digest: u64,
 }
 
-/// The last word of a [`Work::Fetch`] that also asks for these digests. Release 0.1.0 ignores it.
+/// Encodes the last argument of a [`Work::Fetch`] that also requests these tag digests. Release
+/// 0.1.0 ignores it.
 pub fn query(tags: &[TagDigest]) -> Vec<u8> {
     let fields = tags.iter().flat_map(|tag| [tag.hash, tag.actor]);
     fields.flat_map(u64::to_le_bytes).collect()
@@ -32,7 +33,7 @@ pub(crate) fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> {
     bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes)
 }
 
-/// The hash and actor of each tag in the [`query`] of a fetch with these words.
+/// The hash and actor of each tag in the [`query`] of a fetch with these arguments.
 pub(crate) fn queried(words: &CommandArgs) -> impl Iterator<Item = (u64, u64)> {
     let mut fields = numbers(match words.len() % 2 {
         1 => words.get(words.len() - 1),

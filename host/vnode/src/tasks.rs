@@ -1,7 +1,7 @@
-//! Serves the dispatcher and the operator: lists a range's tasks, and records what became of them.
+//! Serves the dispatcher and the operator: lists a range's tasks, and records their outcomes.
 //!
-//! These requests run no guest code, but take their turn among the commands. In a strong service
-//! their answers are held like any reply, so nothing is done for a task before it is committed.
+//! These requests run no guest code, but are ordered with the commands. In a strong service their
+//! answers are held like any reply, so no task runs before it is committed.
 
 use bincode::{Decode, Encode};
 use vnode_replica::Replica;
@@ -14,36 +14,36 @@ use crate::Vnode;
 use crate::failure::Failure;
 use crate::replica::DONE;
 use crate::request::{Replies, Request};
-use crate::strong::Terms;
+use crate::strong::ReplyDeadline;
 
-/// The word of a [`Work::Tasks`](crate::request::Work::Tasks). Each is answered with a [`Listing`].
+/// The argument of a [`Work::Tasks`](crate::request::Work::Tasks). The reply is a [`Listing`].
 /// Variant order is wire format.
 #[derive(Debug, Encode, Decode)]
 pub enum TaskRequest {
-    /// For the due tasks of a kind, which are then leased for so many milliseconds.
+    /// Takes the due tasks of a kind, and leases them for this many milliseconds.
     Take(Kind, u64),
-    /// For the dead letters after this one.
+    /// Lists the dead letters after this id.
     DeadLetters(Option<TaskId>),
-    /// For one task, if it exists.
+    /// Returns one task, if it exists.
     Get(TaskId),
-    /// To record what became of a task, unless it has changed. A second word, which older hosts
-    /// ignore, may give the least milliseconds until its next attempt.
+    /// Records a task's outcome, unless the task has changed. An optional second argument, which
+    /// older hosts ignore, gives the minimum delay in milliseconds until the next attempt.
     Settle(TaskVersion, Settlement),
 }
 
-/// In place of a [`TaskRequest`], asks for the [`Census`] of a range. Older hosts refuse it.
+/// Sent instead of a [`TaskRequest`] to get the [`Census`] of a range. Older hosts refuse it.
 #[doc(hidden)]
 pub const CENSUS: &[u8] = b"\xffcensus";
 
 impl Vnode {
-    /// Whether its rows include a task or a private row, or cannot be read.
+    /// Whether the vnode's rows include a task or a private row, or cannot be read.
     pub fn holds_uncounted(&mut self) -> bool {
         self.replica()
             .is_some_and(|replica| replica.holds_uncounted().unwrap_or(true))
     }
 
     pub(crate) fn serve_tasks(&mut self, request: Request, replies: &mut Replies) {
-        let (terms, mut answer) = (Terms::of(&request, replies), DONE.to_vec());
+        let (reply_deadline, mut answer) = (ReplyDeadline::of(&request, replies), DONE.to_vec());
         let committed = self.commit_staged(|replica| {
             answer.extend(match request.words.get(0) {
                 CENSUS => encode(&replica.census(request.range)?),
@@ -52,10 +52,10 @@ impl Vnode {
             Ok(())
         });
         self.answer_committed(request, committed, &answer, replies);
-        self.hold(terms, replies);
+        self.hold(reply_deadline, replies);
     }
 
-    /// Answers a request that has run no guest, once what it has committed is replicated.
+    /// Replies to a request that ran no guest code, once its commit is replicated.
     pub(crate) fn answer_committed(
         &mut self,
         request: Request,
@@ -98,13 +98,13 @@ fn serve(replica: &mut Replica, request: &Request) -> Result<Listing, Refusal> {
     Ok(listing)
 }
 
-/// The listing in an answer.
+/// Decodes the listing in a vnode's reply.
 pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
     let listing = answer.strip_prefix(DONE).and_then(decode);
     listing.ok_or_else(|| Failure::of_answer(answer))
 }
 
-/// The census in an answer; `None` while the range is being indexed.
+/// Decodes the census in a vnode's reply; `None` while the range is being indexed.
 #[doc(hidden)]
 pub fn census_of(answer: &[u8]) -> Result<Option<Census>, Failure> {
     let census = answer.strip_prefix(DONE).and_then(decode);

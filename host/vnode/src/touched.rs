@@ -1,26 +1,28 @@
-//! Which keys the commands of one call touch, so that no command sees a value from before another one's write.
+//! Tracks the keys used in one guest call, so that no command reads a value that an earlier command
+//! in the call overwrites.
 
 use vnode_wasm::Placement;
 
 use super::guest_version::GuestVersion;
 use super::request::Request;
 
-/// Hashes of the keys of a batch. Two keys with one hash count as one key, which costs a call and nothing else.
+/// The hashes of the keys in a guest call. A hash collision only costs an extra call.
 #[derive(Default)]
 pub(super) struct Touched {
     read: Vec<u64>,
     written: Vec<u64>,
 }
 
-/// What a command meets in a call that it is to join.
+/// How a command conflicts with earlier commands in the guest call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Meeting {
-    /// No write to its keys.
+pub(super) enum Conflict {
+    /// No conflict.
     None,
-    /// An earlier write, which comes to nothing: this one replaces it without having looked.
+    /// The command overwrites an earlier write without reading it, so that write is dropped.
     Replaced,
-    /// An earlier write that it would not see, or a look that its own write must not come before. It waits for the next call.
-    Apart,
+    /// The command would miss an earlier write, or writes a key that an earlier command reads. It
+    /// must wait for the next call.
+    MustWait,
 }
 
 impl Touched {
@@ -29,41 +31,41 @@ impl Touched {
         self.written.clear();
     }
 
-    /// Adds a command's keys, unless it has to wait.
+    /// Adds a command's keys, unless it must wait for the next call.
     pub(super) fn add(
         &mut self,
         guest_version: &GuestVersion,
         placement: &Placement,
         request: &Request,
-    ) -> Meeting {
+    ) -> Conflict {
         let Some(spec) = guest_version.command(request.command) else {
-            return Meeting::None;
+            return Conflict::None;
         };
         let words = request.words.len();
         let keys = spec.key_positions(words).enumerate();
         let hashes = keys
             .map(|(nth, position)| request.hash_of(nth, request.words.get(position), placement));
         let writes = spec.writes();
-        // A key may stand twice in one command: only earlier commands count.
+        // A command may name a key twice, so only the keys of earlier commands are checked.
         let (read, written) = (self.read.len(), self.written.len());
         let is_in =
             |hashes: &[u64], earlier, hash| hashes.iter().take(earlier).any(|other| *other == hash);
-        let mut meeting = Meeting::None;
+        let mut conflict = Conflict::None;
         for hash in hashes {
             let replaces = is_in(&self.written, written, hash);
             if replaces && !(writes && spec.blind) || writes && is_in(&self.read, read, hash) {
                 self.read.truncate(read);
                 self.written.truncate(written);
-                return Meeting::Apart;
+                return Conflict::MustWait;
             }
             if replaces {
-                meeting = Meeting::Replaced;
+                conflict = Conflict::Replaced;
             } else if writes {
                 self.written.push(hash);
             } else {
                 self.read.push(hash);
             }
         }
-        meeting
+        conflict
     }
 }

@@ -1,4 +1,4 @@
-//! Which vnodes had a part in one command, for those who ask: `VNODE.TRACE`, and `"trace": true` by HTTP.
+//! Traces which vnodes took part in a command, for `VNODE.TRACE` and for `"trace": true` over HTTP.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,22 +8,23 @@ use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::{NodeName, Role};
 
-/// What one vnode did.
+/// One vnode's part in a traced command.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// Its node, as the coordinator saw it.
+    /// The vnode's node, as seen by the node that sent the request.
     pub node: NodeName,
-    /// The position of its partition, for people.
+    /// The partition number, for display.
     pub partition: u16,
-    /// As what it was asked.
+    /// Whether the vnode served as owner or as fallback.
     pub role: Role,
-    /// `ok`, or the first word of the error.
+    /// `ok`, or the error code.
     pub outcome: String,
-    /// From asking to the answer.
+    /// The time from request to reply.
     pub took: Duration,
-    /// The version of the guest on the vnode, if it has said so.
+    /// The vnode's guest version, if it reported one.
     pub version: Option<Arc<str>>,
-    /// For a coverage command: its part of the reply, RESP3 values back to back, and how many.
+    /// For a coverage command: the vnode's part of the reply, as concatenated RESP3 values and
+    /// their count.
     pub part: Option<(Vec<u8>, usize)>,
 }
 
@@ -80,17 +81,17 @@ impl Step {
     }
 }
 
-/// What is known of a command that somebody wants to hear of, on its way.
+/// The trace of a command in progress.
 #[derive(Clone, Debug, Default)]
 pub struct Trace {
-    /// What vnodes have done for it so far.
+    /// The steps recorded so far.
     pub steps: Vec<Step>,
-    /// The version of the guest that got it.
+    /// The guest version that received the command.
     pub version: Option<Arc<str>>,
 }
 
 impl Trace {
-    /// Appends the answer of the vnode of the partition at that position to what it was asked, with all that is known.
+    /// Appends the reply of the vnode of `partition`, with its guest version and the steps so far.
     pub fn answer(mut self, partition: u16, reply: &[u8], out: &mut Vec<u8>) {
         self.sign(out);
         if self.steps.is_empty() {
@@ -104,7 +105,7 @@ impl Trace {
         out.extend(with_steps(reply, &self.steps));
     }
 
-    /// Says in front of an answer which version it is from.
+    /// Appends the version marker that precedes a reply, if the version is known.
     pub fn sign(&self, out: &mut Vec<u8>) {
         if let Some(version) = &self.version {
             sign(version, out);
@@ -124,10 +125,10 @@ pub fn traced(reply: &[u8], steps: &[Step]) -> Vec<u8> {
     out
 }
 
-/// In front of an answer that says itself who had a part in it. No RESP value begins so.
+/// Marks a reply that carries its own trace steps. No RESP value starts with this byte.
 const STEPS: u8 = 1;
 
-/// An answer on its way inside a node, with who had a part in it.
+/// Wraps a reply with its trace steps, for use inside a node.
 pub fn with_steps(reply: &[u8], steps: &[Step]) -> Vec<u8> {
     let mut answer = vec![STEPS];
     answer.extend(traced(reply, steps));
@@ -140,7 +141,7 @@ pub fn is_error(answer: &[u8]) -> bool {
     answer.starts_with(b"-") || answer.starts_with(b"*2\r\n-")
 }
 
-/// The traced reply in an answer that says itself who had a part in it.
+/// The traced reply inside a result of [`with_steps`]; `None` for any other reply.
 pub fn steps_of(answer: &[u8]) -> Option<&[u8]> {
     answer
         .split_first()
@@ -148,18 +149,18 @@ pub fn steps_of(answer: &[u8]) -> Option<&[u8]> {
         .map(|(_, rest)| rest)
 }
 
-/// In front of the answer of a vnode to one who traces: then come the length of its version (u32, little-endian), the version, and
-/// the answer. No other answer begins so.
+/// Marks a vnode's reply to a traced request. It is followed by the version's length (u32,
+/// little-endian), the version and the reply. No other reply starts with this byte.
 const VERSION: u8 = 2;
 
-/// Says in front of an answer which version it is from.
+/// Appends the marker that states which guest version produced the following reply.
 pub fn sign(version: &str, out: &mut Vec<u8>) {
     out.push(VERSION);
     out.extend(u32::try_from(version.len()).unwrap_or(0).to_le_bytes());
     out.extend_from_slice(version.as_bytes());
 }
 
-/// The version in front of an answer, if there is one, and the answer.
+/// Splits a reply into its version marker, if it has one, and the rest.
 pub fn signed(answer: &[u8]) -> (Option<&str>, &[u8]) {
     let split = || {
         let (length, rest) = answer.strip_prefix(&[VERSION])?.split_first_chunk()?;
@@ -169,7 +170,7 @@ pub fn signed(answer: &[u8]) -> (Option<&str>, &[u8]) {
     split().map_or((None, answer), |(version, rest)| (Some(version), rest))
 }
 
-/// The reply and the steps of what [`traced`] wrote; the reply alone of anything else.
+/// Splits a result of [`traced`] into reply and steps. Any other input is returned without steps.
 pub fn untraced(answer: &[u8]) -> (Vec<u8>, Vec<Step>) {
     let parts = match Value::parse(answer, &ReplyLimits::default()) {
         Ok(Value::Array(parts)) => <[Value; 2]>::try_from(parts).ok(),
@@ -183,7 +184,7 @@ pub fn untraced(answer: &[u8]) -> (Vec<u8>, Vec<Step>) {
     (bytes, steps.iter().filter_map(Step::read).collect())
 }
 
-/// The first word of a RESP error, without its sign.
+/// The code of a RESP error: its first word, without the leading `-`.
 pub fn first_word(error: &[u8]) -> String {
     let text = error.strip_prefix(b"-").unwrap_or(error);
     let word = text.split(|byte| byte.is_ascii_whitespace()).next();
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_come_over_with_the_versions_that_are_known() {
+    fn trace_steps_round_trip_with_their_versions() {
         let steps = [step(1, Some("1.0.0")), step(2, None)];
         let (reply, read) = untraced(&traced(b"+OK\r\n", &steps));
         assert_eq!(reply, b"+OK\r\n");
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vnode_says_its_version_and_puts_it_into_its_own_step() {
+    fn vnode_adds_its_version_to_the_reply_and_to_its_own_step() {
         let trace = Trace {
             steps: vec![step(1, Some("1.0.0")), step(2, None)],
             version: Some("2.0.0".into()),
@@ -242,9 +243,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever stands behind a version comes out again, and what has none is left as it is.
+        /// A reply round-trips through the version marker, and one without a marker is unchanged.
         #[test]
-        fn answers_come_out_as_they_were(version in ".{0,20}", answer in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn version_marker_round_trips(version in ".{0,20}", answer in prop::collection::vec(any::<u8>(), 0..40)) {
             let mut out = Vec::new();
             sign(&version, &mut out);
             out.extend_from_slice(&answer);
@@ -254,9 +255,8 @@ mod tests {
             }
         }
 
-        /// No bytes of another node panic.
         #[test]
-        fn any_bytes_may_stand_behind_the_sign(rest in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn version_marker_parser_never_panics(rest in prop::collection::vec(any::<u8>(), 0..40)) {
             let _ = signed(&[&[VERSION], rest.as_slice()].concat());
         }
     }

@@ -1,7 +1,7 @@
-//! Runs several commands of a strong service in one commit, and stamps the keys that clients watch.
+//! Runs several commands of a strong service in one commit, and computes watch versions for keys.
 //!
-//! A transaction travels as a request for its *lead*, one of its commands, so it is routed, queued
-//! and replicated like that command. It takes the place of the lead's name.
+//! A transaction is sent as a request for one of its commands, the *lead*, so it is routed, queued
+//! and replicated like that command. The encoded transaction replaces the lead's name.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::failure::Failure;
 use crate::request::Request;
 use crate::{Vnode, seed};
 
-/// No name of a command starts with this byte.
+/// Marks an encoded [`Transaction`]. No command name starts with this byte.
 const MARK: u8 = 0xfe;
 
 /// Commands that commit together.
@@ -37,15 +37,15 @@ pub struct Transaction {
     pub commands: Vec<(String, Vec<Vec<u8>>)>,
 }
 
-/// A command of a transaction, as the guest gets it.
+/// One command of a transaction, split into its guest calls.
 pub(crate) struct Step {
-    /// Its number in the service.
+    /// The command's number in the service.
     pub(crate) number: u16,
     calls: Vec<TypedCommand>,
 }
 
 impl Transaction {
-    /// The words of its request, given those of its lead.
+    /// Builds the argument list of the transaction's request from that of its lead.
     pub fn words(&self, lead: &CommandArgs) -> CommandArgs {
         let name = [&[MARK], &*encode(self)].concat();
         let mut words = vec![name.as_slice()];
@@ -68,8 +68,8 @@ impl Transaction {
 }
 
 impl Vnode {
-    /// The stamp of a key as a RESP value. A key without a `{tag}` is itself a tag, and its stamp
-    /// covers all rows of that.
+    /// A key's watch version, as a RESP value. A key without a `{tag}` is itself a tag, and its
+    /// version covers all rows with that tag.
     pub(crate) fn stamp(&mut self, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Failure> {
         let state = self.state().ok_or(Failure::Draining)?;
         Ok(stamp(state, key, now_ms)?)
@@ -92,7 +92,7 @@ impl Vnode {
             let number = self.service.command_number(&name).unwrap_or(u16::MAX);
             let spec = self.guest_version.command(number);
             let spec = spec.filter(|spec| spec.takes(args.len() + 1) && !spec.covers());
-            let spec = spec.ok_or_else(|| self.lacks())?;
+            let spec = spec.ok_or_else(|| self.missing_command())?;
             let call = |(args, request_id)| TypedCommand {
                 name: name.clone(),
                 args,

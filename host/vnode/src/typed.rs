@@ -16,10 +16,11 @@ use crate::transaction::{self, Transaction};
 use crate::{Vnode, count, finish, strong, typed_command};
 
 /// A command's reply and commit.
-type Ending = Result<(Vec<u8>, Option<Commit>), Failure>;
+type CommandResult = Result<(Vec<u8>, Option<Commit>), Failure>;
 
 impl Vnode {
-    /// Returns the request if it has to run again with more time.
+    /// Runs a typed command and replies. Returns the request if it must run again on the blocking
+    /// pool.
     pub(crate) fn run_typed(
         &mut self,
         mut request: Box<Request>,
@@ -28,14 +29,14 @@ impl Vnode {
         budget: Duration,
     ) -> Option<Box<Request>> {
         self.note_version(&mut request);
-        let ending = match self.earlier_receipt(&request).transpose() {
+        let result = match self.earlier_receipt(&request).transpose() {
             Some(receipt) => receipt.map(|receipt| (receipt, None)),
             None => match self.call_typed(&request, budget) {
-                Some(ending) => ending,
+                Some(result) => result,
                 None => return Some(request),
             },
         };
-        match ending {
+        match result {
             Ok(done) => self.answer_typed(request, done, replies, stats),
             Err(failure) => {
                 count(stats, &request, failure.ended());
@@ -48,7 +49,7 @@ impl Vnode {
     }
 
     /// Calls the guest and commits. `None` if the command needs more time.
-    fn call_typed(&mut self, request: &Request, budget: Duration) -> Option<Ending> {
+    fn call_typed(&mut self, request: &Request, budget: Duration) -> Option<CommandResult> {
         let steps = Transaction::of(request).and_then(|transaction| {
             transaction
                 .map(|transaction| self.steps(transaction, request))
@@ -60,11 +61,11 @@ impl Vnode {
             Err(failure) => return Some(Err(failure)),
         };
         let Some(spec) = self.guest_version.command(request.command) else {
-            return Some(Err(self.lacks()));
+            return Some(Err(self.missing_command()));
         };
         let (command, origin) = (typed_command(spec, request), Origin::with_cause(request));
         let (partition, full) = (self.partition, self.budget());
-        // A shadow would know neither of the origin nor of the steps.
+        // Commands with an origin and transactions are not shadowed: the shadow would ignore both.
         let dry_run = match (&self.shadow, origin, &steps) {
             (Some(_), None, None) => self.dry_run_one(request, budget),
             _ => None,
@@ -79,7 +80,7 @@ impl Vnode {
             origin: origin.map(|(origin, cause)| (origin, cause, request.hash)),
             steps: steps.as_deref(),
         };
-        let ending = match self.execute(&job, budget) {
+        let result = match self.execute(&job, budget) {
             Ok(Done::Ok(reply, commit)) => Ok((reply.items, commit)),
             Ok(Done::Refused { code, message }) => {
                 let (refusal, mut reply) = (Failure::Refused { code, message }, Vec::new());
@@ -87,8 +88,8 @@ impl Vnode {
                 self.remember(request, &reply).and(Err(refusal))
             }
             Ok(Done::Store(error)) => {
-                // The instance must not remember what did not happen.
-                self.end();
+                // The instance may have cached writes that were not applied.
+                self.stop_instance();
                 Err(Failure::of_store(&error, partition))
             }
             Err(Stopped::Down(failure)) => Err(failure),
@@ -102,12 +103,13 @@ impl Vnode {
             }
         };
         if let (Some(dry_run), Some(begun)) = (dry_run, begun) {
-            self.compare(dry_run, request, &ending, begun.elapsed());
+            self.compare(dry_run, request, &result, begun.elapsed());
         }
-        Some(ending)
+        Some(result)
     }
 
-    /// Sends the reply of a command that has succeeded. Its publications wait for the same.
+    /// Sends the reply of a successful command. Its publications wait for the same commit and
+    /// quorum.
     fn answer_typed(
         &mut self,
         request: Box<Request>,

@@ -4,18 +4,18 @@ use std::fmt;
 
 use wasmtime::{FrameInfo, WasmBacktrace};
 
-/// Most functions that are kept.
+/// The maximum number of frames kept.
 const FRAMES_MAX: usize = 12;
-/// Most of a function's name: it comes from the component.
+/// The maximum length of a function name, which is untrusted input from the component.
 const NAME_CHARS_MAX: usize = 160;
-/// Most of a file's path.
+/// The maximum length of a file path.
 const FILE_CHARS_MAX: usize = 80;
-/// Functions with these beginnings tell how a panic is raised, not where.
-const MACHINERY: [&str; 7] = [
+/// Prefixes of runtime functions, which show how a panic is raised but not where.
+const RUNTIME_PREFIXES: [&str; 7] = [
     "std::", "core::", "alloc::", "abort", "rust_", "__rust", "dlmalloc",
 ];
 
-/// Where the sources of Rust's standard library were when it was built.
+/// The path prefix of Rust's standard library sources in debug information.
 const LIBRARY: &str = "/rustc/";
 
 /// A guest's stack frames, innermost first, with file and line if the component has debug
@@ -24,7 +24,7 @@ const LIBRARY: &str = "/rustc/";
 pub struct GuestBacktrace(Vec<String>);
 
 impl GuestBacktrace {
-    /// What wasmtime has seen of the stack when a call failed.
+    /// Extracts the backtrace from a wasmtime error.
     pub(super) fn of(error: &wasmtime::Error) -> GuestBacktrace {
         let frames = error.downcast_ref::<WasmBacktrace>();
         let frames = frames.map(WasmBacktrace::frames).unwrap_or_default();
@@ -34,7 +34,7 @@ impl GuestBacktrace {
     fn from_calls<'a>(calls: impl Iterator<Item = Call<'a>>) -> GuestBacktrace {
         let calls = calls.map(|call| (readable(call.function), call));
         let calls = calls.filter(|(name, _)| !name.is_empty());
-        let calls = calls.skip_while(|(name, _)| is_machinery(name));
+        let calls = calls.skip_while(|(name, _)| is_runtime_frame(name));
         let calls = calls.map(|(name, call)| match call.line {
             Some((file, line)) => format!("{name} ({}:{line})", short(file)),
             None => name,
@@ -46,7 +46,7 @@ impl GuestBacktrace {
         &self.0
     }
 
-    /// None when there is nothing to show.
+    /// The backtrace, or `None` if it is empty.
     pub fn shown(&self) -> Option<&GuestBacktrace> {
         (!self.0.is_empty()).then_some(self)
     }
@@ -58,15 +58,15 @@ impl fmt::Display for GuestBacktrace {
     }
 }
 
-/// One function that had been called, as the component has it.
+/// One function on the stack, as named in the component.
 struct Call<'a> {
     function: &'a str,
     /// File and line.
     line: Option<(&'a str, u32)>,
 }
 
-/// The functions of a frame: several where the compiler has put one into another. Only the outermost has its whole name then. The
-/// standard library's are left out: between a guest's own functions they say nothing.
+/// The functions of a frame; several if some were inlined. Only the outermost has its full name.
+/// Standard library functions are omitted as noise.
 fn calls(frame: &FrameInfo) -> Vec<Call<'_>> {
     let symbols = frame.symbols();
     let Some(outermost) = symbols.len().checked_sub(1) else {
@@ -81,12 +81,12 @@ fn calls(frame: &FrameInfo) -> Vec<Call<'_>> {
             line: symbol.file().zip(symbol.line()),
         })
     });
-    let of_components =
+    let is_std =
         |call: &Call<'_>| call.line.is_some_and(|(file, _)| file.starts_with(LIBRARY));
-    calls.filter(|call| !of_components(call)).collect()
+    calls.filter(|call| !is_std(call)).collect()
 }
 
-/// `index` of `index<u8, usize>`.
+/// Strips generic arguments: `index<u8, usize>` becomes `index`.
 fn without_generics(name: &str) -> &str {
     match name.find('<') {
         Some(at) if at > 0 => name.get(..at).unwrap_or(name),
@@ -94,7 +94,7 @@ fn without_generics(name: &str) -> &str {
     }
 }
 
-/// A file's path from its crate's folder on: where that lies on the machine that built it says nothing here.
+/// Shortens a path to start at its crate's directory, dropping the build machine's prefix.
 fn short(file: &str) -> String {
     let from = file.rfind("/src/").map_or(0, |source| {
         file.get(..source)
@@ -104,11 +104,12 @@ fn short(file: &str) -> String {
     printable(file.get(from..).unwrap_or(file), FILE_CHARS_MAX)
 }
 
-fn is_machinery(name: &str) -> bool {
-    MACHINERY.iter().any(|start| name.starts_with(start))
+fn is_runtime_frame(name: &str) -> bool {
+    RUNTIME_PREFIXES.iter().any(|start| name.starts_with(start))
 }
 
-/// A name as its author wrote it, fit for one line of a log. One of another language than Rust stays as it is.
+/// Demangles a Rust name and makes it safe for a log line. Names from other languages are not
+/// demangled.
 fn readable(name: &str) -> String {
     let name = format!("{:#}", rustc_demangle::demangle(name));
     printable(&name, NAME_CHARS_MAX)
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_told_by_its_path_in_the_crate() {
+    fn source_paths_are_shortened_to_the_crate_directory() {
         let call = |function, file| Call {
             function,
             line: Some((file, 7)),
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn it_begins_where_the_guest_asked_for_trouble() {
+    fn backtrace_skips_leading_panic_runtime_frames() {
         let names = [
             "abort",
             "_RNvCs4fqI2P2rA04_7___rustc17rust_begin_unwind",
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_the_guests_and_so_they_are_bounded() {
+    fn untrusted_frame_names_are_sanitized_and_bounded() {
         let long = "x".repeat(1000);
         let backtrace = of_names(["a\n\u{1b}[31mb", &long]);
         let GuestBacktrace(names) = backtrace;

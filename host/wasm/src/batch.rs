@@ -6,10 +6,10 @@ use vnode_ring::PartitionId;
 
 use super::{GuestError, Lifetime};
 
-/// Memory that an empty writer keeps. There is one for each executor and each shadow.
+/// The capacity that a cleared writer keeps. There is one writer per executor and per shadow.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
-/// Writes frames into a buffer that is used again and again.
+/// Writes frames into a reusable buffer.
 #[derive(Default)]
 pub struct FrameWriter {
     bytes: Vec<u8>,
@@ -18,22 +18,22 @@ pub struct FrameWriter {
 /// The fixed part of a frame.
 #[derive(Clone, Copy, Debug)]
 pub struct FrameHead {
-    /// Wall clock of the coordinator, milliseconds.
+    /// The wall-clock time on the receiving node, in milliseconds.
     pub now_ms: u64,
-    /// Chance of this command.
+    /// The command's random seed.
     pub seed: u64,
-    /// Name of this command in the cluster.
+    /// The command's cluster-wide id.
     pub request_id: u64,
-    /// The partition whose vnode runs it.
+    /// The partition whose vnode runs the command.
     pub partition: PartitionId,
-    /// Whether this vnode stands in for another.
+    /// Whether the vnode is a fallback.
     pub fallback: bool,
     /// Position of the command in the descriptor.
     pub command: u16,
 }
 
 impl FrameWriter {
-    /// Forgets all frames and keeps the memory, but not that of a few huge values.
+    /// Removes all frames. Keeps the buffer for reuse, up to a limit.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(KEPT_BYTES_MAX);
@@ -44,7 +44,7 @@ impl FrameWriter {
         &self.bytes
     }
 
-    /// Forgets what was written after the first `length` bytes.
+    /// Keeps only the first `length` bytes.
     pub fn truncate(&mut self, length: usize) {
         self.bytes.truncate(length);
     }
@@ -63,12 +63,12 @@ impl FrameWriter {
         }
     }
 
-    /// Says how many values follow, one for each declared key.
+    /// Writes the number of values that follow, one for each declared key.
     pub fn values(&mut self, count: usize) {
         self.count(count);
     }
 
-    /// Writes one value; `read` appends its bytes and says whether there is one.
+    /// Writes one value. `read` appends its bytes and returns whether it exists.
     pub fn value<E>(
         &mut self,
         read: impl FnOnce(&mut Vec<u8>) -> Result<bool, E>,
@@ -87,7 +87,7 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Says that a value is not sent.
+    /// Writes a marker for a value that is not sent.
     pub fn unsent(&mut self) {
         self.bytes.push(2);
     }
@@ -104,24 +104,24 @@ impl FrameWriter {
     }
 }
 
-/// What became of one frame.
+/// The guest's answer to one frame.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
-    /// It ran; its effects are still to be applied.
+    /// The command succeeded; its effects are not applied yet.
     Ok {
         /// Effects in the order the guest made them.
         effects: Effects<'a>,
         /// One RESP3 value, unchecked.
         reply: &'a [u8],
     },
-    /// It was refused.
+    /// The guest refused the command.
     Error {
-        /// First word of the client's error.
+        /// The error code.
         code: &'a [u8],
-        /// The rest.
+        /// The error message.
         message: &'a [u8],
     },
-    /// It needs the typed interface.
+    /// The command needs the typed interface.
     Deferred,
 }
 
@@ -130,11 +130,11 @@ pub enum Answer<'a> {
 pub struct Effect<'a> {
     /// Position among the frame's declared keys.
     pub key: usize,
-    /// The value to store; none deletes.
+    /// The value to store; `None` deletes the key.
     pub value: Option<&'a [u8]>,
 }
 
-/// The effects of one frame: a checked run of bytes.
+/// An iterator over the validated, encoded effects of one frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Effects<'a> {
     count: u16,
@@ -169,10 +169,11 @@ impl<'a> Effects<'a> {
     }
 }
 
-/// The answers to so many commands, in order, out of what `handle-batch` returned.
+/// Decodes exactly `commands` answers, in order, from the result of `handle-batch`.
 ///
 /// # Errors
-/// When the guest wrote something else than answers, or more of them or fewer: commands would get what is not theirs.
+/// If the bytes are malformed or hold a different number of answers, which would mismatch commands
+/// and replies.
 pub fn answers(bytes: &[u8], commands: usize) -> Result<Vec<Answer<'_>>, GuestError> {
     let broken = |how| GuestError::Contract(format!("handle-batch answered {how}"));
     let mut reader = Reader { bytes };
@@ -283,7 +284,7 @@ mod tests {
         bytes.push(2);
         let found = answers(&bytes, 3).unwrap();
         let Some(Answer::Ok { effects, reply }) = found.first() else {
-            panic!("the first answer is ok");
+            panic!("expected the first answer to be Ok");
         };
         assert_eq!(*reply, b"+OK\r\n");
         let effects: Vec<_> = effects.collect();
@@ -311,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn an_absent_value_leaves_one_byte() {
+    fn absent_value_is_encoded_as_one_byte() {
         let mut frames = FrameWriter::default();
         frames.value(|_| Ok::<_, ()>(false)).unwrap();
         frames
@@ -325,7 +326,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_or_refused(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
+        fn answer_parser_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
             for commands in 0..4 {
                 for answer in answers(&bytes, commands).into_iter().flatten() {
                     if let Answer::Ok { effects, .. } = answer {

@@ -1,8 +1,8 @@
-//! Compiled guests on disk, so that a restart does not compile again.
+//! Caches compiled guests on disk, so that a restart does not compile them again.
 //!
-//! A compiled guest is machine code: loading a file that somebody else wrote would run it. Each file carries an HMAC
-//! under a key that only this data directory has, covers the engine's version and settings by its name, and is
-//! compiled anew whenever anything does not fit. With `store/prefetch.rs` and `node/turns.rs` it is one of three files with `unsafe` in them.
+//! A compiled guest is machine code, so loading a foreign file would execute it. Each file carries
+//! an HMAC under a key that only this data directory has, and its name covers the engine's version
+//! and settings. On any mismatch the guest is compiled again. Loading the code needs `unsafe`.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
@@ -19,14 +19,14 @@ type HmacSha256 = Hmac<Sha256>;
 const TAG_BYTES: usize = 32;
 const KEY_BYTES: usize = 32;
 
-/// A folder of compiled guests.
+/// A directory of compiled guests.
 pub struct CompileCache {
     folder: PathBuf,
     key: [u8; KEY_BYTES],
 }
 
 impl CompileCache {
-    /// Opens the cache in `folder`, which must exist; makes its key on first use.
+    /// Opens the cache in `folder`, which must exist. Generates its key on first use.
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
     pub fn open(folder: &Path) -> std::io::Result<CompileCache> {
         let path = folder.join("key");
@@ -46,12 +46,13 @@ impl CompileCache {
         })
     }
 
-    /// Where the compiled guests are.
+    /// The cache directory.
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// The compiled component of `bytes`, whose SHA-256 is `digest`, from the folder or compiled now.
+    /// Loads the compiled form of `bytes`, whose SHA-256 is `digest`, from the cache, or compiles
+    /// and caches it.
     pub(super) fn component(
         &self,
         engine: &Engine,
@@ -67,24 +68,24 @@ impl CompileCache {
         Ok(component)
     }
 
-    /// Keeps a guest that was compiled without the cache.
+    /// Caches a guest that was compiled without the cache.
     pub fn keep(&self, guest: &Guest) {
         let path = self.path(guest.engine(), guest.digest());
         self.write(&path, guest.pre().component());
     }
 
-    /// A cache that cannot be written costs time at the next start and nothing else.
+    /// Writes a cache entry. A failure is only logged, since it merely slows the next start.
     fn write(&self, path: &Path, component: &Component) {
         let written = component
             .serialize()
             .map_err(|error| std::io::Error::other(format!("{error:#}")))
             .and_then(|code| write_private(path, &[&self.tag(path, &code), &code]));
         if let Err(error) = written {
-            tracing::warn!(path = %path.display(), %error, "compiled guest not kept; the next start compiles it again");
+            tracing::warn!(path = %path.display(), %error, "cannot cache the compiled guest; the next start compiles it again");
         }
     }
 
-    /// Where the compiled guest of that digest is, if it is here.
+    /// The path of the cache entry for this digest, which may not exist.
     pub fn path(&self, engine: &Engine, digest: &str) -> PathBuf {
         let mut hasher = DefaultHasher::new();
         engine
@@ -105,7 +106,7 @@ impl CompileCache {
         deserialize(engine, code)
     }
 
-    /// The name of the file is part of what is signed, so that one compiled guest cannot pass for another.
+    /// The HMAC covers the file name, so that one compiled guest cannot be substituted for another.
     fn mac(&self, path: &Path, code: &[u8]) -> Option<HmacSha256> {
         let mut mac = HmacSha256::new_from_slice(&self.key).ok()?;
         mac.update(path.file_name()?.as_encoded_bytes());
@@ -130,7 +131,7 @@ fn deserialize(engine: &Engine, code: &[u8]) -> Option<Component> {
     unsafe { Component::deserialize(engine.wasmtime(), code) }.ok()
 }
 
-/// Writes a file that only this user can read, whole or not at all.
+/// Atomically writes a file that only this user can read.
 fn write_private(path: &Path, parts: &[&[u8]]) -> std::io::Result<()> {
     use std::os::unix::fs::OpenOptionsExt;
     let temporary = path.with_extension("tmp");

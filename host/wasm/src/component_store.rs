@@ -10,37 +10,37 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crate::{CompileCache, Engine, Guest, LoadError, digest_of};
 
-/// Hexadecimal digits of a digest.
+/// The number of hexadecimal digits in a digest.
 const DIGEST_DIGITS: usize = 64;
 
 /// Why a component cannot be stored or opened.
 #[derive(Debug, thiserror::Error)]
 pub enum ComponentStoreError {
-    /// It is not here.
+    /// The component is not stored on this node.
     #[error("component {digest} is not on this node")]
     Missing {
-        /// Its digest.
+        /// The component's digest.
         digest: String,
     },
     /// The file cannot be read or written.
     #[error("cannot {action} {}: {source}", path.display())]
     File {
-        /// What was tried.
+        /// The failed operation.
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// What is there is something else.
-    #[error("what should be component {wanted} is {found}; it is not used")]
+    /// The component's bytes do not match the expected digest.
+    #[error("component {wanted} is rejected because its bytes have digest {found}")]
     Other {
-        /// The digest that was asked for.
+        /// The expected digest.
         wanted: String,
-        /// The digest of what is there.
+        /// The actual digest.
         found: String,
     },
-    /// It is no guest that can be served.
+    /// The component is not a valid guest.
     #[error(transparent)]
     Load(#[from] LoadError),
 }
@@ -50,14 +50,14 @@ pub struct ComponentStore {
     engine: Engine,
     folder: PathBuf,
     cache: Option<CompileCache>,
-    /// Services of which the later of concurrent writes alone is kept, whatever their guests say.
+    /// Services that use last-write-wins, regardless of their guests' merge policy.
     last_write: BTreeSet<String>,
     /// The guests that are in use, by digest. Services with one component share its compiled code.
     loaded: Mutex<BTreeMap<String, Weak<Guest>>>,
 }
 
 impl ComponentStore {
-    /// The components in `folder`.
+    /// Creates a store for the components in `folder`.
     pub fn new(
         engine: Engine,
         folder: PathBuf,
@@ -73,7 +73,7 @@ impl ComponentStore {
         }
     }
 
-    /// Checks and compiles a component that somebody gave, without keeping it. Takes seconds for one that is not in the cache.
+    /// Validates and compiles a component without storing it. Takes seconds unless it is cached.
     pub fn load(&self, bytes: &[u8]) -> Result<Arc<Guest>, LoadError> {
         if let Some(guest) = self.loaded().get(&digest_of(bytes)).and_then(Weak::upgrade) {
             return Ok(guest);
@@ -98,13 +98,13 @@ impl ComponentStore {
         self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a component for the next start and for other nodes.
+    /// Stores a component for the next start and for other nodes.
     pub fn keep(&self, guest: &Guest, bytes: &[u8]) -> Result<(), ComponentStoreError> {
         if let Some(cache) = &self.cache {
             cache.keep(guest);
         }
         let path = self.path(guest.digest())?;
-        // What the disk has damaged is replaced.
+        // Compares the contents, so that a damaged file is replaced.
         if std::fs::read(&path).is_ok_and(|there| there == bytes) {
             return Ok(());
         }
@@ -115,21 +115,22 @@ impl ComponentStore {
         })
     }
 
-    /// The component of that digest, which somebody said it is: checked, compiled and kept.
+    /// Verifies a component against its claimed digest, then compiles and stores it.
     pub fn take_in(&self, digest: &str, bytes: &[u8]) -> Result<Arc<Guest>, ComponentStoreError> {
         let guest = self.load_as(digest, bytes)?;
         self.keep(&guest, bytes)?;
         Ok(guest)
     }
 
-    /// Opens a component that is here.
+    /// Loads a stored component.
     pub fn open(&self, digest: &str) -> Result<Arc<Guest>, ComponentStoreError> {
         let path = self.path(digest)?;
-        let bytes = std::fs::read(&path).map_err(|source| self.unread(digest, path, source))?;
+        let bytes = std::fs::read(&path).map_err(|source| self.read_error(digest, path, source))?;
         self.load_as(digest, &bytes)
     }
 
-    /// Loads bytes if they are what they are said to be, and does not look at anything else: no guest is to be judged by them.
+    /// Loads `bytes` only if they match `digest`, so that a guest is never rejected because of
+    /// corrupted bytes.
     fn load_as(&self, digest: &str, bytes: &[u8]) -> Result<Arc<Guest>, ComponentStoreError> {
         let found = digest_of(bytes);
         if found != digest {
@@ -139,7 +140,7 @@ impl ComponentStore {
         Ok(self.load(bytes)?)
     }
 
-    /// At most `most` bytes of a component from a place on, and the size of all of it.
+    /// Reads up to `most` bytes of a component from offset `from`. Also returns its total size.
     pub fn read(
         &self,
         digest: &str,
@@ -155,15 +156,16 @@ impl ComponentStore {
             file.take(most as u64).read_to_end(&mut part)?;
             Ok((size, part))
         };
-        read().map_err(|source| self.unread(digest, path.clone(), source))
+        read().map_err(|source| self.read_error(digest, path.clone(), source))
     }
 
-    /// The largest component that is taken, bytes.
+    /// The size limit for a component, in bytes.
     pub fn bytes_max(&self) -> usize {
         self.engine.limits().component_bytes_max
     }
 
-    /// Forgets all components but these, also as they were compiled, and what other engines have compiled.
+    /// Deletes all components except these, along with their compiled code and any code compiled by
+    /// other engines.
     pub fn retain(&self, digests: &BTreeSet<String>) {
         let components = digests.iter().filter_map(|digest| self.path(digest).ok());
         retain(&self.folder, "wasm", &components.collect());
@@ -175,7 +177,8 @@ impl ComponentStore {
         }
     }
 
-    /// Where a component is. Digests come from other nodes, and are to name nothing but components.
+    /// The path of a component. Digests come from other nodes, so they are validated to prevent
+    /// path traversal.
     fn path(&self, digest: &str) -> Result<PathBuf, ComponentStoreError> {
         let digits = digest.bytes().all(|byte| byte.is_ascii_hexdigit());
         match digits && digest.len() == DIGEST_DIGITS {
@@ -186,7 +189,7 @@ impl ComponentStore {
         }
     }
 
-    fn unread(&self, digest: &str, path: PathBuf, source: std::io::Error) -> ComponentStoreError {
+    fn read_error(&self, digest: &str, path: PathBuf, source: std::io::Error) -> ComponentStoreError {
         match source.kind() {
             std::io::ErrorKind::NotFound => ComponentStoreError::Missing {
                 digest: digest.to_owned(),
@@ -200,18 +203,18 @@ impl ComponentStore {
     }
 }
 
-/// Removes the files of a kind from a folder, but for these.
+/// Removes the files with the extension `kind` from a directory, except those in `kept`.
 fn retain(folder: &Path, kind: &str, kept: &BTreeSet<PathBuf>) {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     for path in entries.map(|entry| entry.path()) {
         if path.extension().is_some_and(|found| found == kind) && !kept.contains(&path) {
-            // What is left over costs room and nothing else.
+            // A leftover file only wastes space, so errors are ignored.
             drop(std::fs::remove_file(path));
         }
     }
 }
 
-/// A reader sees all of it or nothing, also after the machine has stopped in between.
+/// Writes a file atomically and durably.
 fn write(folder: &Path, path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     use std::io::Write;
     vnode_cluster::directory::create(folder)?;

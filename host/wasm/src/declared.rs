@@ -1,4 +1,4 @@
-//! What a guest declares through the optional interfaces `service` and `commands`.
+//! Reads a guest's declarations from the optional interfaces `service` and `commands`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ pub(crate) struct Declared {
 }
 
 impl Declared {
-    /// Calls those of the interfaces that the guest `exports`, in an instance of their own.
+    /// Calls the optional interfaces that the guest `exports`, in a temporary instance.
     pub(crate) fn read(
         engine: &Engine,
         pre: &bindings::GuestEffectsPre<Scratch>,
@@ -63,8 +63,8 @@ impl Declared {
         match call(&mut scratch) {
             Ok(()) => Ok(declared),
             Err(error) => {
-                let said = scratch.into_data().into_said();
-                Err(LoadError::Describe(GuestError::from_wasmtime(&error, said)))
+                let stderr = scratch.into_data().into_stderr();
+                Err(LoadError::Describe(GuestError::from_wasmtime(&error, stderr)))
             }
         }
     }

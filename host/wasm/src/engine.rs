@@ -1,16 +1,18 @@
-//! One wasmtime engine for a node: its settings, its limits, and the clock that ends guests that run too long.
+//! A node's wasmtime engine: its settings, its limits, and the ticker that interrupts guests that
+//! run too long.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How often a running guest is looked at. A deadline is a number of these.
+/// How often a running guest's deadline is checked. Deadlines are multiples of this.
 const TICK: Duration = Duration::from_millis(5);
 
-/// All that a guest can name with 32 bits. An instance that has so much address space needs no checks of where it reads and writes.
-/// Seen in turn at a pipeline of 16: 3 to 9 % more SETs per second; of GETs the runs disagree, by as much as two equal nodes do.
+/// The full 32-bit address space. An instance that reserves it needs no bounds checks, which
+/// measured 3 to 9 % more SETs per second at pipeline depth 16, and no significant change for GETs.
 const WHOLE_MEMORY: u64 = 4 << 30;
-/// Instances that can have it: half of what a process can name on x86-64. Elsewhere it may be far less.
+/// The number of instances that can each reserve [`WHOLE_MEMORY`] within half of a process's
+/// address space on x86-64. Other architectures may have far less.
 const INSTANCES_WITH_WHOLE: usize = if cfg!(target_arch = "x86_64") {
     1 << 14
 } else {
@@ -21,30 +23,32 @@ const INSTANCES_WITH_WHOLE: usize = if cfg!(target_arch = "x86_64") {
 /// machine can take longer than a command may.
 const LOAD_BUDGET_MIN: Duration = Duration::from_secs(5);
 
-/// What one instance may use. Each is a setting; past it the call ends with an error, and nothing else suffers.
+/// The resource limits of one instance, each from a setting. Exceeding one fails only the current
+/// call.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Linear memory of an instance, bytes.
+    /// The maximum linear memory of an instance, in bytes.
     pub memory_bytes_max: usize,
-    /// Elements of its tables.
+    /// The maximum number of table elements of an instance.
     pub table_elements_max: usize,
-    /// Stack of a call, bytes.
+    /// The maximum stack size of a call, in bytes.
     pub stack_bytes_max: usize,
-    /// Time for one command.
+    /// The time budget of one command.
     pub command_budget: Duration,
-    /// Calls of one command back into the host.
+    /// The maximum number of host calls per command.
     pub host_calls_max: u32,
-    /// Bytes of one reply.
+    /// The maximum size of a reply, in bytes.
     pub reply_bytes_max: usize,
-    /// Bytes of a component.
+    /// The maximum size of a component, in bytes.
     pub component_bytes_max: usize,
-    /// Bytes of a key in the store.
+    /// The maximum size of a stored key, in bytes.
     pub key_bytes_max: usize,
-    /// Bytes of a value in the store.
+    /// The maximum size of a stored value, in bytes.
     pub value_bytes_max: usize,
 }
 
-/// A wasmtime engine with its ticker. Cheap to clone; the ticker ends with the last clone.
+/// A wasmtime engine with its ticker. Cheap to clone; the ticker stops when the last clone is
+/// dropped.
 #[derive(Clone)]
 pub struct Engine {
     wasmtime: wasmtime::Engine,
@@ -54,12 +58,14 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// An engine for so many instances at most, each of which stays inside `limits`. Fails when the machine cannot run compiled guests.
+    /// Creates an engine for at most `instances_max` instances, each within `limits`. Fails if the
+    /// machine cannot run compiled guests.
     pub fn new(limits: Limits, instances_max: usize) -> wasmtime::Result<Engine> {
         Engine::with_gc(limits, instances_max, true)
     }
 
-    /// The same with or without the garbage collection proposal, which is a large attack surface.
+    /// Like [`new`](Self::new), but `gc` controls the garbage collection proposal, which is a large
+    /// attack surface.
     #[doc(hidden)]
     pub fn with_gc(limits: Limits, instances_max: usize, gc: bool) -> wasmtime::Result<Engine> {
         let address_space = match instances_max <= INSTANCES_WITH_WHOLE {
@@ -75,7 +81,7 @@ impl Engine {
             .memory_reservation(address_space)
             .memory_guard_size(64 * 1024)
             .memory_may_move(false)
-            // Files and lines of a failure, for a component that brings them along.
+            // Adds files and lines to backtraces, if the component has debug information.
             .wasm_backtrace_details(wasmtime::WasmBacktraceDetails::Enable)
             .wasm_relaxed_simd(false)
             .wasm_memory64(false)
@@ -92,7 +98,7 @@ impl Engine {
         })
     }
 
-    /// What its instances may use.
+    /// The limits of the engine's instances.
     pub fn limits(&self) -> &Arc<Limits> {
         &self.limits
     }
@@ -119,7 +125,7 @@ impl Engine {
     }
 }
 
-/// Ticks of the engine's clock that make up `budget`, at least one; a call gets up to one tick more.
+/// Converts `budget` to epoch ticks, at least one. A call may get up to one tick more.
 pub(super) fn ticks(budget: Duration) -> u64 {
     let ticks = budget.as_nanos().div_ceil(TICK.as_nanos());
     u64::try_from(ticks).unwrap_or(u64::MAX / 2).max(1)
@@ -135,7 +141,7 @@ impl Ticker {
     fn start(engine: &wasmtime::Engine) -> std::io::Result<Ticker> {
         let stop = Arc::new(AtomicBool::new(false));
         if vnode_cluster::simulation::is_active() {
-            // A run of the simulator is a function of its seed, and how long a guest takes is not.
+            // A simulation must be a function of its seed, and a guest's running time is not.
             return Ok(Ticker { stop });
         }
         let weak = engine.weak();

@@ -43,7 +43,7 @@ pub fn check(input: &[u8]) {
     assert_eq!(again, bytes);
 }
 
-/// Whatever a guest refuses with reaches the client as exactly one well-formed error.
+/// Checks that any refusal by a guest reaches the client as exactly one well-formed error.
 fn check_refusal(code: &[u8], message: &[u8]) {
     let [code, message] = [code, message].map(String::from_utf8_lossy);
     let (code, message) = sanitize_refusal(&code, &message);

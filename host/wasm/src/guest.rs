@@ -1,8 +1,8 @@
-//! One guest: a component that was checked, compiled and asked to describe itself.
+//! A guest: a validated, compiled component with its descriptor.
 //!
-//! The checks go from cheap to dear, and each refusal names what is wrong: size, kind of file, imports against the
-//! allow-list, exports and their version, types, and last the descriptor. Nothing of the guest runs before its imports
-//! are known to be harmless.
+//! The checks run from cheap to expensive, and each error names the problem: size, file type,
+//! imports against the allow-list, exports and their version, types, and finally the descriptor. No
+//! guest code runs before its imports are known to be harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use super::{GuestError, bindings, one_line, optional_exports, wasi};
 
 /// The contract's package and version.
 pub mod interface {
-    /// As people read it.
+    /// The package name and version, for display.
     pub const NAME: &str = "vnode:host@0.1.0";
     pub(super) const VNODE: &str = "vnode:host/vnode@0.1.0";
     pub(super) const BATCH: &str = "vnode:host/batch@0.1.0";
@@ -48,29 +48,30 @@ pub mod interface {
     ];
 }
 
-/// Why a component is not served. The display says what is wrong; the caller adds which file.
+/// Why a component cannot be loaded. The message describes the problem; the caller adds the file
+/// name.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
-    /// The file is larger than the node takes.
+    /// The component exceeds the size limit.
     #[error("the component has {bytes} bytes, the limit is {max} (component_bytes_max)")]
     TooLarge {
-        /// Its size.
+        /// The component's size in bytes.
         bytes: usize,
         /// The limit.
         max: usize,
     },
-    /// Not WebAssembly at all.
+    /// The file is not WebAssembly.
     #[error("this is not a WebAssembly component: it does not start with \\0asm")]
     NotWasm,
-    /// A core module.
+    /// The file is a core module instead of a component.
     #[error(
         "this is a core WebAssembly module, not a component; build it with --target wasm32-wasip2"
     )]
     CoreModule,
-    /// wasmtime refuses it.
+    /// wasmtime rejects the component.
     #[error("the component is not valid: {0}")]
     Invalid(String),
-    /// It imports what no guest may have.
+    /// The component has an import that is not on the allow-list.
     #[error(
         "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, vnode:host/effects, vnode:host/caller, wasi:config/store and what the standard library needs"
     )]
@@ -78,46 +79,47 @@ pub enum LoadError {
         /// The import.
         import: String,
     },
-    /// It exports no vnode, or one of another version.
+    /// The component does not export the `vnode` interface, or exports another version of it.
     #[error("{found}; this host serves {expected}")]
     World {
-        /// What was found instead.
+        /// A description of what the component exports instead.
         found: String,
-        /// What is needed.
+        /// The required package and version.
         expected: &'static str,
     },
-    /// Names fit, types do not.
-    #[error("its imports or exports have other types than {expected}: {why}")]
+    /// The imports and exports have the right names but the wrong types.
+    #[error("the component's imports or exports have other types than {expected}: {why}")]
     Types {
         /// The contract.
         expected: &'static str,
-        /// Which type, in wasmtime's words.
+        /// wasmtime's description of the mismatch.
         why: String,
     },
-    /// Only host 0.1.0 reports this. Now the command that sleeps fails, and the guest loads.
+    /// The guest sleeps. Only host 0.1.0 reports this; later hosts load the guest and fail the
+    /// command that sleeps.
     #[error(
-        "it waits for time to pass, as `std::thread::sleep` does; a guest answers and has nothing to wait for"
+        "the guest waits for time to pass, as `std::thread::sleep` does, which is not allowed; use a timer"
     )]
     Sleeps,
-    /// It failed while describing itself.
-    #[error("it failed in describe: {0}")]
+    /// The guest failed in `describe`.
+    #[error("the guest failed in describe: {0}")]
     Describe(GuestError),
-    /// It cannot migrate from the oldest schema that it reads.
-    #[error("it does not migrate from schema {from} to {to}, as it says that it does: {error}")]
+    /// The guest cannot migrate from the oldest schema that it reads.
+    #[error("the guest does not migrate from schema {from} to {to} as it declares: {error}")]
     Migrate {
-        /// The oldest schema that it reads.
+        /// The oldest schema that the guest reads.
         from: u32,
-        /// The one that it writes.
+        /// The schema that the guest writes.
         to: u32,
-        /// What happened.
+        /// The error from `migrate`.
         error: GuestError,
     },
-    /// It describes something that cannot be served.
-    #[error("its descriptor cannot be served: {0}")]
+    /// The guest's descriptor is invalid.
+    #[error("the guest's descriptor cannot be served: {0}")]
     Descriptor(#[from] DescriptorError),
 }
 
-/// A guest ready to make instances.
+/// A compiled guest, ready to be instantiated.
 #[derive(Clone)]
 pub struct Guest {
     /// The guest as it was loaded, if this one is [configured](Guest::configured) for a service.
@@ -141,7 +143,7 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Checks and compiles `bytes`, and asks the guest what it is.
+    /// Validates and compiles `bytes`, and reads the guest's descriptor.
     pub fn load(
         engine: &Engine,
         cache: Option<&CompileCache>,
@@ -233,7 +235,7 @@ impl Guest {
         Arc::new(guest)
     }
 
-    /// The name in the component, which that of its service may differ from.
+    /// The name that the component declares, which may differ from its service's name.
     pub fn declared_name(&self) -> &str {
         &self.origin.as_deref().unwrap_or(self).descriptor.name
     }
@@ -250,7 +252,7 @@ impl Guest {
         }
     }
 
-    /// The short command names that a service of it claims.
+    /// The short command names that a service with this guest claims.
     pub fn claimed_names(&self) -> BTreeSet<String> {
         let names = self.descriptor.commands.iter().map(|spec| &spec.name);
         names.filter(|name| !self.yields(name)).cloned().collect()
@@ -264,12 +266,12 @@ impl Guest {
         &self.endpoints
     }
 
-    /// What it says of itself; checked.
+    /// The guest's validated descriptor.
     pub fn descriptor(&self) -> &Arc<Descriptor> {
         &self.descriptor
     }
 
-    /// Keeps the later of concurrent writes alone, whatever its descriptor says.
+    /// Forces the last-write-wins merge policy, overriding the descriptor.
     pub fn keep_last_write(&mut self) {
         Arc::make_mut(&mut self.descriptor).merge = MergePolicy::LastWrite;
     }
@@ -284,17 +286,17 @@ impl Guest {
         self.bytes
     }
 
-    /// Names of what it imports.
+    /// The names of the component's imports.
     pub fn imports(&self) -> &[String] {
         &self.imports
     }
 
-    /// Names of what it exports.
+    /// The names of the component's exports.
     pub fn exports(&self) -> &[String] {
         &self.exports
     }
 
-    /// Whether it declares that a service of it is to be strong.
+    /// Whether the guest declares strong consistency as its default.
     pub fn is_strong(&self) -> bool {
         self.declared.is_strong
     }
@@ -309,7 +311,7 @@ impl Guest {
         self.declared.waiting.contains(command)
     }
 
-    /// What it says of a command beyond the descriptor.
+    /// The details that the guest declares for a command beyond the descriptor.
     pub fn details(&self, command: &str) -> Details {
         self.declared
             .details
@@ -318,34 +320,34 @@ impl Guest {
             .unwrap_or_default()
     }
 
-    /// Whether it can set timers and send messages.
+    /// Whether the guest can set timers and send messages.
     pub fn uses_effects(&self) -> bool {
         let mut imports = self.imports.iter();
         imports.any(|name| name.starts_with(interface::EFFECTS))
     }
 
-    /// Whether it can give rows a deadline.
+    /// Whether the guest can give rows a deadline.
     pub fn uses_expiry(&self) -> bool {
         let mut imports = self.imports.iter();
         imports.any(|name| name.starts_with(interface::EXPIRY))
     }
 
-    /// Whether it has the batch interface.
+    /// Whether the guest exports the batch interface.
     pub fn has_batch(&self) -> bool {
         self.batch.is_some()
     }
 
-    /// Whether it wants to hear about handoff and its end.
+    /// Whether the guest exports the lifecycle hooks for handoff and termination.
     pub fn has_lifecycle(&self) -> bool {
         self.lifecycle.is_some()
     }
 
-    /// Whether it puts stored values from one schema into another.
+    /// Whether the guest can migrate stored values between schemas.
     pub fn migrates(&self) -> bool {
         self.migration.is_some()
     }
 
-    /// The oldest schema in which it can have stored what it writes.
+    /// The oldest schema in which the guest's writes can be stored.
     pub fn stores_from(&self) -> u32 {
         let own = self.descriptor.schema_writes;
         self.migration.as_ref().map_or(own, Migration::back_to)
@@ -359,7 +361,7 @@ impl Guest {
         &self.scratch
     }
 
-    /// What one of its replies may weigh.
+    /// The limits on one of the guest's replies.
     pub fn reply_limits(&self) -> ReplyLimits {
         ReplyLimits {
             bytes_max: self.limits().reply_bytes_max,
@@ -367,12 +369,12 @@ impl Guest {
         }
     }
 
-    /// What its instances may use.
+    /// The limits of the guest's instances.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// What compiled it and runs it.
+    /// The engine that compiled the guest and runs it.
     pub fn engine(&self) -> &Engine {
         &self.engine
     }
@@ -381,7 +383,7 @@ impl Guest {
         &self.pre
     }
 
-    /// Looks the exports up in a fresh instance.
+    /// Looks up the exports of a new instance.
     pub(super) fn bind(
         &self,
         store: &mut Store<VnodeState>,
@@ -405,10 +407,11 @@ impl Guest {
         })
     }
 
-    /// Joins concurrent values as the merge policy says, within `budget`; `values` come latest first and are not empty.
+    /// Merges concurrent values by the merge policy, within `budget`. `values` must be non-empty
+    /// and sorted latest first.
     ///
-    /// The guest's own merge runs in a throw-away instance, because this is also asked while the vnode's instance is in
-    /// the middle of a call.
+    /// A custom merge runs in a temporary instance, because the vnode's own instance may be in the
+    /// middle of a call.
     pub fn join(
         &self,
         key: &[u8],
@@ -427,7 +430,7 @@ impl Guest {
                 };
                 let joined = call();
                 joined.map_err(|error| {
-                    GuestError::from_wasmtime(&error, scratch.into_data().into_said())
+                    GuestError::from_wasmtime(&error, scratch.into_data().into_stderr())
                 })
             }
             (_, [latest, ..]) => Ok(latest.to_vec()),
@@ -504,7 +507,8 @@ fn link<T: wasi::WasiState>(
     let mut linker = Linker::new(engine.wasmtime());
     add(&mut linker).map_err(types)?;
     wasi::add_to_linker(&mut linker, component).map_err(types)?;
-    // What remains is inside the allowed interfaces, and traps when called: no guest needs it to serve.
+    // The remaining imports belong to allowed interfaces but are not implemented, so they trap when
+    // called.
     linker
         .define_unknown_imports_as_traps(component)
         .map_err(types)?;
@@ -523,8 +527,8 @@ fn describe(
     match call(&mut scratch) {
         Ok(descriptor) => Ok(descriptor.into()),
         Err(error) => {
-            let said = scratch.into_data().into_said();
-            Err(LoadError::Describe(GuestError::from_wasmtime(&error, said)))
+            let stderr = scratch.into_data().into_stderr();
+            Err(LoadError::Describe(GuestError::from_wasmtime(&error, stderr)))
         }
     }
 }

@@ -23,11 +23,11 @@ pub struct LogEntry {
     pub time_ms: u64,
     /// `None` if the call had commands of several vnodes.
     pub partition: Option<u16>,
-    /// Its severity.
+    /// The entry's severity.
     pub level: Level,
-    /// Whether the host wrote it about a failure of the guest.
+    /// Whether the host wrote the entry to report a failure of the guest.
     pub is_trap: bool,
-    /// The text. That of a trap has a further line for each stack frame.
+    /// The text. A trap's text has an additional line for each stack frame.
     pub message: String,
 }
 
@@ -36,9 +36,9 @@ pub struct LogEntry {
 pub struct LogPage {
     /// Oldest first.
     pub entries: Vec<LogEntry>,
-    /// The id before that of the first entry.
+    /// The id that precedes the first entry's.
     pub after: u64,
-    /// How many of the wanted entries had already been dropped.
+    /// How many of the requested entries had already been dropped.
     pub missed: u64,
 }
 
@@ -106,8 +106,8 @@ impl GuestLog {
         }
     }
 
-    /// The first `limit` entries after the one with the id `after`, or else the last `limit`. An
-    /// id from another run of the node means all of this run.
+    /// The first `limit` entries after the id `after`, or the last `limit` entries if it is `None`.
+    /// An id from an earlier run of the node reads from the start of this run.
     pub fn page(&self, after: Option<u64>, limit: usize) -> LogPage {
         let buffer = self.lock();
         let dropped_to = buffer.last_id - buffer.entries.len() as u64;
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_continues_where_it_stopped_and_learns_what_it_missed() {
+    fn page_resumes_after_an_id_and_counts_dropped_entries() {
         let log = GuestLog::default();
         write(&log, 0..5);
         let tail = log.page(None, 2);

@@ -1,9 +1,10 @@
-//! What a guest may ask of its host while it runs: `store` and `log` of the contract, and memory.
+//! The host functions that a guest can call, such as `store` and `log`, and the limits on its
+//! memory.
 
 mod effects;
 mod expiry;
 mod ranges;
-mod said;
+mod output;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,11 +21,11 @@ use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
 use super::state::{Lifetime, VnodeState};
 use super::wasi::{Stream, WasiState};
-use said::Origin;
+use output::Origin;
 
-pub(super) use said::Said;
+pub(super) use output::GuestOutput;
 
-/// Rows of one page, whatever the guest asks for.
+/// The maximum number of rows per page, regardless of the guest's limit.
 const PAGE_ROWS_MAX: u32 = 10_000;
 
 pub(super) fn add_to_linker(linker: &mut Linker<VnodeState>) -> wasmtime::Result<()> {
@@ -61,8 +62,8 @@ impl From<SiblingsTooBig> for Error {
 type Answer<T> = wasmtime::Result<Result<T, Error>>;
 
 impl VnodeState {
-    /// Runs one request of the guest; too many of them in one command end it, and so does one for which there was no time left,
-    /// or that must not wait for the disk.
+    /// Runs one host call for the guest. Traps if the command has made too many host calls, has run
+    /// out of time, or would have to wait for the disk on an executor.
     fn answer<T>(
         &mut self,
         request: impl FnOnce(&mut VnodeState) -> Result<T, Refusal>,
@@ -149,7 +150,7 @@ impl contract::store::Host for VnodeState {
 }
 
 impl VnodeState {
-    /// What the guest's log lines are labelled with. `None` if they are dropped.
+    /// The labels for the guest's log lines. `None` if the lines are dropped.
     fn log_origin(&self) -> Option<Origin> {
         (!self.quiet && !self.replica().is_dry_run()).then(|| Origin {
             service: self.placement().service.to_string(),
@@ -167,7 +168,7 @@ impl VnodeState {
 impl contract::log::Host for VnodeState {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
         if let Some(origin) = self.log_origin() {
-            self.said.line(level, &message, &origin);
+            self.output.line(level, &message, &origin);
         }
         Ok(())
     }
@@ -175,7 +176,7 @@ impl contract::log::Host for VnodeState {
 
 impl WasiState for VnodeState {
     fn print(&mut self, stream: Stream, text: &[u8]) {
-        self.said.print(stream, text, self.log_origin());
+        self.output.print(stream, text, self.log_origin());
     }
 
     fn now_ms(&self) -> u64 {
@@ -195,16 +196,16 @@ impl WasiState for VnodeState {
     }
 }
 
-/// Memory and tables that an instance may have. wasmtime asks before each growth.
-pub(super) struct Allowance {
+/// Limits an instance's memory and tables. wasmtime consults it before each growth.
+pub(super) struct MemoryLimiter {
     memory_bytes_max: usize,
     table_elements_max: usize,
     memory_bytes: usize,
 }
 
-impl Allowance {
-    pub(super) fn new(limits: &Limits) -> Allowance {
-        Allowance {
+impl MemoryLimiter {
+    pub(super) fn new(limits: &Limits) -> MemoryLimiter {
+        MemoryLimiter {
             memory_bytes_max: limits.memory_bytes_max,
             table_elements_max: limits.table_elements_max,
             memory_bytes: 0,
@@ -216,13 +217,13 @@ impl Allowance {
         self.memory_bytes
     }
 
-    /// The instance is gone, and its memory with it.
+    /// Resets the memory count after the instance was dropped.
     pub(super) fn reset(&mut self) {
         self.memory_bytes = 0;
     }
 }
 
-impl wasmtime::ResourceLimiter for Allowance {
+impl wasmtime::ResourceLimiter for MemoryLimiter {
     fn memory_growing(
         &mut self,
         current: usize,
@@ -250,7 +251,7 @@ impl wasmtime::ResourceLimiter for Allowance {
     }
 
     fn instances(&self) -> usize {
-        // A guest in Python is made of 38.
+        // A Python guest consists of 38 core instances.
         128
     }
 
@@ -263,20 +264,21 @@ impl wasmtime::ResourceLimiter for Allowance {
     }
 }
 
-/// State of an instance beside a vnode's own: `describe`, `merge` and `migrate` run in one. It has no rows, so its store refuses everything.
+/// The state of an auxiliary instance, which runs `describe`, `merge` or `migrate`. It has no
+/// access to rows.
 pub(super) struct Scratch {
-    allowance: Allowance,
-    said: Said,
+    allowance: MemoryLimiter,
+    output: GuestOutput,
     drawn: u64,
 }
 
 impl Scratch {
-    /// A wasmtime store around a fresh state, with the memory of one command and so much time.
+    /// Creates a wasmtime store with a new state, the engine's memory limit and this time budget.
     pub(super) fn store(engine: &Engine, budget: Duration) -> wasmtime::Store<Scratch> {
         let limits = engine.limits();
         let state = Scratch {
-            allowance: Allowance::new(limits),
-            said: Said::new(),
+            allowance: MemoryLimiter::new(limits),
+            output: GuestOutput::new(),
             drawn: 0,
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);
@@ -285,31 +287,31 @@ impl Scratch {
         store
     }
 
-    /// Starts anew for the next call.
-    pub(super) fn hear(&mut self) {
-        self.said.begin(1);
+    /// Resets the captured output for the next call.
+    pub(super) fn begin_call(&mut self) {
+        self.output.begin(1);
     }
 
-    /// What it said last, usually why it trapped.
-    pub(super) fn take_said(&mut self) -> Option<String> {
-        self.said.take_stderr()
+    /// Takes the captured stderr, which usually explains a trap.
+    pub(super) fn take_stderr(&mut self) -> Option<String> {
+        self.output.take_stderr()
     }
 
-    pub(super) fn into_said(mut self) -> Option<String> {
-        self.take_said()
+    pub(super) fn into_stderr(mut self) -> Option<String> {
+        self.take_stderr()
     }
 }
 
 impl contract::log::Host for Scratch {
     fn write(&mut self, level: Level, message: String) -> wasmtime::Result<()> {
-        self.said.line(level, &message, &Origin::default());
+        self.output.line(level, &message, &Origin::default());
         Ok(())
     }
 }
 
 impl WasiState for Scratch {
     fn print(&mut self, stream: Stream, text: &[u8]) {
-        self.said.print(stream, text, Some(Origin::default()));
+        self.output.print(stream, text, Some(Origin::default()));
     }
 
     fn now_ms(&self) -> u64 {
@@ -317,7 +319,8 @@ impl WasiState for Scratch {
     }
 
     fn random(&mut self) -> u64 {
-        // Nothing that a scratch instance answers may depend on chance, but draws have to differ all the same.
+        // A scratch instance's results must be deterministic, but successive draws must still
+        // differ.
         self.drawn = self.drawn.wrapping_add(1);
         self.drawn
     }

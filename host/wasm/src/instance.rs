@@ -1,7 +1,7 @@
-//! One instance of a guest: the calls of the contract, each under its deadline.
+//! One instance of a guest, and the calls into it, each with a deadline.
 //!
-//! After any trap or deadline the instance is useless; the caller takes the state back out and starts another one
-//! around it, which costs microseconds.
+//! After a trap or a timeout the instance is unusable. The caller takes the state back out and
+//! starts a new instance with it, which takes microseconds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,31 +19,31 @@ use super::{GuestBacktrace, GuestError, bindings, optional_exports, reply};
 /// One command for the typed interface.
 #[derive(Clone, Debug)]
 pub struct TypedCommand {
-    /// As the descriptor spells it.
+    /// The command's name, as spelled in the descriptor.
     pub name: String,
     /// Arguments after the name.
     pub args: Vec<Vec<u8>>,
-    /// Name of this command in the cluster.
+    /// The command's cluster-wide id.
     pub request_id: u64,
-    /// Whether this vnode stands in for another.
+    /// Whether the vnode is a fallback.
     pub fallback: bool,
-    /// What it may touch, its time and its chance.
+    /// The command's range, write permission, timestamp and random seed.
     pub scope: Scope,
 }
 
-/// How a command ended that did not trap.
+/// The result of a command that did not trap.
 #[derive(Debug)]
 pub enum Done<T> {
-    /// It is committed.
+    /// The command succeeded and is committed.
     Ok(T, Option<Commit>),
-    /// The guest refused it; nothing is kept.
+    /// The guest refused the command; nothing is stored.
     Refused {
-        /// First word of the client's error.
+        /// The error code.
         code: String,
-        /// The rest.
+        /// The error message.
         message: String,
     },
-    /// Its writes could not be stored; nothing is kept.
+    /// The store rejected the command's writes; nothing is stored.
     Store(StoreError),
 }
 
@@ -54,30 +54,30 @@ pub type Prepared<T> = Result<T, (String, String)>;
 /// One page of a coverage command.
 #[derive(Debug)]
 pub struct CoveragePage {
-    /// RESP3 values back to back.
+    /// Concatenated RESP3 values.
     pub items: Vec<u8>,
-    /// How many.
+    /// The number of values in `items`.
     pub count: usize,
-    /// Where to go on.
+    /// The cursor of the next page, if there is one.
     pub next: Option<Vec<u8>>,
-    /// The version of the guest that made it.
+    /// The guest version that produced the page.
     pub version: String,
 }
 
-/// What a guest that listens is told besides its commands.
+/// A lifecycle event for a guest that exports the hooks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hook {
-    /// Its rows are about to be sent to that node. It may refuse for now.
+    /// The vnode's rows are about to be sent to this node. The guest may refuse for now.
     HandoffStarting(String),
-    /// That node owns the partition now.
+    /// This node now owns the partition.
     HandoffFinished(String),
-    /// It stays the owner; nothing goes to that node.
+    /// The handoff to this node was cancelled, and the vnode remains the owner.
     HandoffCancelled(String),
-    /// Its rows were removed here.
+    /// The vnode's local rows were removed.
     Deleted,
 }
 
-/// A running guest around its vnode's state.
+/// A running guest instance, which owns its vnode's state.
 pub struct Instance {
     store: Store<VnodeState>,
     guest: Bound,
@@ -93,19 +93,20 @@ pub(super) struct Bound {
 }
 
 impl Instance {
-    /// Instantiates the guest and runs its `init`, which has the time of a command. The state comes back when that fails.
+    /// Instantiates the guest and runs its `init`, within the budget of one command. Returns the
+    /// state with the error on failure.
     pub fn start(state: VnodeState) -> Result<Instance, Box<(VnodeState, GuestError)>> {
         let budget = state.limits().command_budget;
         Instance::start_within(state, budget)
     }
 
-    /// The same within another time.
+    /// Like [`start`](Self::start), with an explicit time budget.
     pub fn start_within(
         mut state: VnodeState,
         budget: Duration,
     ) -> Result<Instance, Box<(VnodeState, GuestError)>> {
         let guest = state.guest().clone();
-        // What a command that trapped has left behind is none of the new instance's business.
+        // Resets the budget and scope, and discards the writes that a trapped command left behind.
         state.allow(budget);
         state.begin(Scope {
             range: state.partition(),
@@ -126,7 +127,7 @@ impl Instance {
         let mut store = Store::new(guest.engine().wasmtime(), state);
         store.limiter(|state| &mut state.memory);
         store.data_mut().memory.reset();
-        store.data_mut().said.begin(1);
+        store.data_mut().output.begin(1);
         store.set_epoch_deadline(ticks(budget));
         let mut start = || -> wasmtime::Result<Result<Bound, String>> {
             let instance = guest.pre().instantiate(&mut store)?;
@@ -136,10 +137,10 @@ impl Instance {
             Ok(answer.map(|()| bound))
         };
         let started = start();
-        let said = &mut store.data_mut().said;
+        let output = &mut store.data_mut().output;
         let started =
-            started.map_err(|error| GuestError::from_wasmtime(&error, said.take_stderr()));
-        said.end();
+            started.map_err(|error| GuestError::from_wasmtime(&error, output.take_stderr()));
+        output.end();
         match started {
             Ok(Ok(guest)) => Ok(Instance { store, guest }),
             Ok(Err(refused)) => {
@@ -153,19 +154,19 @@ impl Instance {
         }
     }
 
-    /// The rows and limits around the guest.
+    /// The vnode's state, with its rows and limits.
     #[inline]
     pub fn state(&mut self) -> &mut VnodeState {
         self.store.data_mut()
     }
 
-    /// The rows alone.
+    /// The vnode's store.
     #[inline]
     pub fn rows(&self) -> &dyn vnode_store::Store {
         self.store.data().replica().store()
     }
 
-    /// Ends the instance and keeps its state.
+    /// Drops the instance and returns its state.
     pub fn into_state(self) -> VnodeState {
         let mut state = self.store.into_data();
         state.rest();
@@ -182,12 +183,13 @@ impl Instance {
         self.guest.batch.is_some()
     }
 
-    /// Whether an instance of this guest can run what came for the batch interface of another one.
+    /// Whether any instance of this guest can run the batch interface commands of any vnode.
     pub fn serves_any(&self) -> bool {
         self.guest.serves_any
     }
 
-    /// Tells a guest that listens that this instance ends in good order. A guest that fails at it ends all the same.
+    /// Calls the guest's `terminate` hook, if it has one, before a clean stop. A failure is only
+    /// logged.
     pub fn terminate(&mut self, reason: &str, budget: Duration) {
         let Some(exports) = &self.guest.lifecycle else {
             return;
@@ -203,8 +205,8 @@ impl Instance {
         }
     }
 
-    /// Tells a guest that listens what happens to its vnode. The inner error is its refusal, which only [`Hook::HandoffStarting`]
-    /// can meet with.
+    /// Calls a lifecycle hook, if the guest has hooks. The inner error is the guest's refusal,
+    /// which is possible only for [`Hook::HandoffStarting`].
     pub fn hear(
         &mut self,
         hook: &Hook,
@@ -221,13 +223,13 @@ impl Instance {
         });
         state.random.begin_lifecycle_call();
         let exports = exports.vnode_host_lifecycle();
-        let heard = call(&mut self.store, budget, 1, |store| match hook {
+        let result = call(&mut self.store, budget, 1, |store| match hook {
             Hook::HandoffStarting(node) => exports.call_handoff_starting(store, node),
             Hook::HandoffFinished(node) => exports.call_handoff_finished(store, node).map(Ok),
             Hook::HandoffCancelled(node) => exports.call_handoff_cancelled(store, node).map(Ok),
             Hook::Deleted => exports.call_deleted(store).map(Ok),
         });
-        heard.map(|answer| answer.map_err(|why| super::one_line(&why)))
+        result.map(|answer| answer.map_err(|why| super::one_line(&why)))
     }
 
     /// Runs the frames of a batch of commands within `budget`. The caller applies the effects with
@@ -246,7 +248,8 @@ impl Instance {
         })
     }
 
-    /// Runs one command within `budget` and commits what it wrote. The reply is one RESP3 value, appended to `out`.
+    /// Runs one command within `budget` and commits its writes. Appends the reply, one RESP3 value,
+    /// to `out`.
     pub fn handle(
         &mut self,
         command: &TypedCommand,
@@ -296,7 +299,8 @@ impl Instance {
         self.prepare_next(command, budget, out)
     }
 
-    /// The same for a command that sees the uncommitted writes of the last one, and adds to them.
+    /// Like [`prepare`](Self::prepare), but the command sees and extends the previous command's
+    /// uncommitted writes.
     pub fn prepare_next(
         &mut self,
         command: &TypedCommand,
@@ -339,12 +343,12 @@ impl Instance {
         let count = reply::encode(
             &page.items,
             None,
-            // A page carries keys and values up to the bound of one scan, and what encoding adds to them.
+            // A page holds keys and values up to the limit of one scan, plus encoding overhead.
             state.limits().reply_bytes_max.saturating_mul(4),
             &mut items,
         )?;
         if count == 0 && page.next.is_some() && page.next.as_deref() == cursor {
-            let why = "a page without items goes on where it began";
+            let why = "a page without items must advance the cursor";
             return Err(GuestError::Contract(why.into()));
         }
         Ok(Ok(CoveragePage {
@@ -355,7 +359,7 @@ impl Instance {
         }))
     }
 
-    /// Makes calls in which the guest sees `caller` as the sender of its commands.
+    /// Runs `calls` with `caller` as the user whom the guest sees as the sender of its commands.
     pub fn with_caller<T>(
         &mut self,
         caller: Option<&Arc<str>>,
@@ -370,7 +374,7 @@ impl Instance {
     fn begin(&mut self, command: &TypedCommand, budget: Duration) -> contract::Command {
         let state = self.store.data_mut();
         state.allow(budget);
-        // The same stream as in a batch that begins with this command.
+        // Uses the same random stream as a batch that starts with this command.
         state.begin_next(Scope {
             seed: command.request_id,
             ..command.scope
@@ -397,7 +401,7 @@ impl Instance {
     }
 }
 
-/// Calls the guest, which has `budget` to run so many commands.
+/// Calls the guest with a deadline of `budget`, and captures its output for this many commands.
 fn call<R>(
     store: &mut Store<VnodeState>,
     budget: Duration,
@@ -405,15 +409,15 @@ fn call<R>(
     call: impl FnOnce(&mut Store<VnodeState>) -> wasmtime::Result<R>,
 ) -> Result<R, GuestError> {
     store.set_epoch_deadline(ticks(budget));
-    store.data_mut().said.begin(commands);
+    store.data_mut().output.begin(commands);
     let answer = call(store);
-    let said = &mut store.data_mut().said;
-    let answer = answer.map_err(|error| GuestError::from_wasmtime(&error, said.take_stderr()));
-    said.end();
+    let output = &mut store.data_mut().output;
+    let answer = answer.map_err(|error| GuestError::from_wasmtime(&error, output.take_stderr()));
+    output.end();
     answer
 }
 
-/// The guest's own refusal. Its words reach a client, so they are made to fit one line and a known shape.
+/// Converts the guest's refusal. It reaches a client, so it is sanitized to a valid one-line error.
 fn refused<T>(error: contract::Error) -> Result<Prepared<T>, GuestError> {
     Ok(Err(super::sanitize_refusal(&error.code, &error.message)))
 }

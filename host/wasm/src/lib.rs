@@ -1,8 +1,11 @@
-//! The guest boundary: compile a component, check it, make instances, call them, survive whatever they do.
+//! The guest boundary: compiles and validates components, creates instances, calls them, and
+//! contains their failures.
 //!
-//! Owns everything that touches wasmtime. Knows nothing of connections, routing or the ring beyond one partition.
-//! A guest is an adversary here: each value that comes back from it is checked before it goes anywhere.
-//! Read `guest` for what is accepted at load, `instance` for the calls, `imports` for what a guest may ask.
+//! This crate owns all use of wasmtime. It knows nothing of connections, routing or the ring beyond
+//! one partition. Guests are untrusted: every value that they return is validated before use.
+//!
+//! See `guest` for the checks at load time, `instance` for the calls, and `imports` for the host
+//! functions.
 
 mod backtrace;
 mod batch;
@@ -59,21 +62,21 @@ mod bindings {
     });
 }
 
-/// Why a call into a guest did not come back with an answer. The instance is gone; what it had not committed as well.
+/// Why a guest call failed. The instance and its uncommitted writes are discarded.
 #[derive(Debug, thiserror::Error, Clone, PartialEq, Eq)]
 pub enum GuestError {
-    /// The guest trapped: a panic, an unreachable, memory out of bounds, no memory left.
+    /// The guest trapped: a panic, `unreachable`, an out-of-bounds access or exhausted memory.
     #[error("{why}")]
     Trap {
-        /// What the guest said, or the trap.
+        /// The guest's panic message, or the trap.
         why: String,
-        /// Where it was; not for clients.
+        /// The guest's backtrace, which is not sent to clients.
         frames: GuestBacktrace,
     },
-    /// The guest used up its time.
+    /// The guest exceeded its time budget.
     #[error("guest used its budget")]
     Deadline,
-    /// The guest's reply is larger than the node passes on.
+    /// The guest's reply exceeds the size limit.
     #[error("{0}")]
     TooBig(String),
     /// The guest answered with something that the contract does not allow.
@@ -82,13 +85,14 @@ pub enum GuestError {
 }
 
 impl GuestError {
-    /// Sorts a wasmtime error; `said` is the last that the guest wrote to stderr, usually its panic message.
-    fn from_wasmtime(error: &wasmtime::Error, said: Option<String>) -> GuestError {
+    /// Classifies a wasmtime error. `stderr` is the guest's last output there, usually its panic
+    /// message.
+    fn from_wasmtime(error: &wasmtime::Error, stderr: Option<String>) -> GuestError {
         let trap = error.downcast_ref::<wasmtime::Trap>();
         if trap == Some(&wasmtime::Trap::Interrupt) {
             return GuestError::Deadline;
         }
-        let why = said.unwrap_or_else(|| match trap {
+        let why = stderr.unwrap_or_else(|| match trap {
             Some(trap) => trap.to_string(),
             None => one_line(&error.root_cause().to_string()),
         });
@@ -98,7 +102,7 @@ impl GuestError {
         }
     }
 
-    /// Where in the guest it happened, if that is known.
+    /// The guest's backtrace, if it is known.
     pub fn backtrace(&self) -> Option<&GuestBacktrace> {
         match self {
             GuestError::Trap { frames, .. } => frames.shown(),
@@ -112,7 +116,8 @@ fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The guest's own refusal, made to fit the first line of an error reply: a word of capitals, then one line.
+/// Makes a guest's refusal fit an error reply: an uppercase code, and a single line of bounded
+/// length.
 pub fn sanitize_refusal(code: &str, message: &str) -> (String, String) {
     let code = if is_code(code) { code } else { "ERR" };
     let message: String = one_line(message).chars().take(1024).collect();
@@ -123,7 +128,7 @@ impl From<exported::Descriptor> for Descriptor {
     fn from(d: exported::Descriptor) -> Descriptor {
         Descriptor {
             name: d.name,
-            // It is printed in many places.
+            // The version is printed in logs and terminals, so control characters are removed.
             version: d.version.replace(char::is_control, ""),
             schema_reads_from: d.schema_reads_from,
             schema_writes: d.schema_writes,

@@ -1,7 +1,7 @@
-//! A guest that puts stored values from one schema into another: what it can do, and doing it.
+//! Probes and calls a guest's `migrate` export, which converts stored values between schemas.
 //!
-//! It runs in an instance beside the vnode's own, without rows, because this is also asked while the vnode's instance is in the middle
-//! of a call. The instance is kept from one value to the next, and made again when it fails.
+//! It runs in a separate instance without rows, because the vnode's own instance may be in the
+//! middle of a call. That instance is reused across values, and recreated after a failure.
 
 use std::time::Duration;
 
@@ -15,19 +15,19 @@ use super::imports::Scratch;
 use super::optional_exports::{MigrationExport, MigrationExportIndices, Row};
 use super::{GuestBacktrace, GuestError, bindings, one_line};
 
-/// Older schemas that a guest is asked about.
+/// The maximum number of older schemas that are probed.
 const BACK_MAX: u32 = 64;
 
-/// What a guest can do for values of other schemas.
+/// A guest's ability to migrate values between schemas.
 #[derive(Clone)]
 pub(super) struct Migration {
     indices: MigrationExportIndices,
-    /// The oldest schema into which it puts what it writes.
+    /// The oldest schema to which the guest can convert its writes.
     back_to: u32,
 }
 
 impl Migration {
-    /// Asks a guest what it can.
+    /// Finds out which migrations a guest supports, by calling it with no rows.
     pub(super) fn probe(
         engine: &Engine,
         pre: &bindings::GuestEffectsPre<Scratch>,
@@ -60,23 +60,23 @@ impl Migration {
         Ok(Migration { indices, back_to })
     }
 
-    /// The oldest schema into which the guest puts what it writes.
+    /// The oldest schema to which the guest can convert its writes.
     pub(super) fn back_to(&self) -> u32 {
         self.back_to
     }
 }
 
-/// An instance that migrates.
+/// An instance that runs a guest's `migrate`.
 pub(super) struct Migrator {
     store: Store<Scratch>,
     exports: MigrationExport,
 }
 
 impl Migrator {
-    /// One of a guest that migrates.
+    /// Starts a migrator for `guest`, which must export the migration interface.
     pub(super) fn of(guest: &Guest, budget: Duration) -> Result<Migrator, GuestError> {
         let Some(migration) = guest.migration() else {
-            return Err(GuestError::Contract("it does not migrate".into()));
+            return Err(GuestError::Contract("the guest does not export migrate".into()));
         };
         let pre = guest.scratch().instance_pre();
         Migrator::start(guest.engine(), pre, &migration.indices, budget)
@@ -99,7 +99,8 @@ impl Migrator {
         }
     }
 
-    /// The values of rows, given with their keys, in another schema. Whoever gets an error should not use the instance again.
+    /// Converts the values of `rows` from schema `written` to `wanted`. After an error the instance
+    /// must not be reused.
     pub(super) fn call(
         &mut self,
         written: u32,
@@ -108,7 +109,7 @@ impl Migrator {
         budget: Duration,
     ) -> Result<Vec<Vec<u8>>, GuestError> {
         self.store.set_epoch_deadline(ticks(budget));
-        self.store.data_mut().hear();
+        self.store.data_mut().begin_call();
         let migrated = self.exports.vnode_host_migration().call_migrate(
             &mut self.store,
             written,
@@ -118,7 +119,7 @@ impl Migrator {
         match migrated {
             Ok(Ok(values)) if values.len() == rows.len() => Ok(values),
             Ok(Ok(values)) => Err(GuestError::Contract(format!(
-                "it migrated {} values into {}",
+                "the guest migrated {} values into {}",
                 rows.len(),
                 values.len()
             ))),
@@ -132,6 +133,6 @@ impl Migrator {
 }
 
 fn failed(store: &mut Store<Scratch>, error: &wasmtime::Error) -> GuestError {
-    let said = store.data_mut().take_said();
-    GuestError::from_wasmtime(error, said)
+    let stderr = store.data_mut().take_stderr();
+    GuestError::from_wasmtime(error, stderr)
 }

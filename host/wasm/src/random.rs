@@ -45,8 +45,8 @@ pub fn seed(id: u64) -> u64 {
     KEYS.seeds.hash(&id.to_le_bytes())
 }
 
-/// The answer to `wasi:random/insecure-seed`. It has a key of its own because the order of a hash
-/// map gives it away, and is the same for all instances so that a shadow iterates in that order too.
+/// The result of `wasi:random/insecure-seed`. It has its own key because a hash map's order reveals
+/// it, and is the same for all instances so that a shadow iterates in the same order.
 ///
 /// A `variant` other than 0 gives another order, to find out whether a result depends on it.
 pub(super) fn hash_map_seed(variant: u64) -> (u64, u64) {
@@ -57,7 +57,7 @@ pub(super) fn hash_map_seed(variant: u64) -> (u64, u64) {
     (half(0), half(1))
 }
 
-/// Tells apart calls that have the same scope and must not draw the same bytes.
+/// Distinguishes calls that have the same scope but must not draw the same bytes.
 #[derive(Clone, Copy)]
 enum Call {
     Command,
@@ -73,7 +73,7 @@ pub(super) struct Random {
     owner: Dot,
     lifecycle_calls: u64,
     call: Call,
-    /// Made by the first draw, so other calls pay nothing.
+    /// Created by the first draw, so that calls without randomness pay nothing.
     generator: Option<Box<ChaCha12Rng>>,
 }
 

@@ -1,4 +1,5 @@
-//! Why a guest's request to its store is refused, in words that may reach a client.
+//! The reasons for which the host refuses a guest's store operation. Their messages may reach a
+//! client.
 
 use vnode_replica::ReplicaError;
 use vnode_ring::PartitionId;
@@ -6,44 +7,44 @@ use vnode_store::StoreError;
 
 use super::{EffectError, GuestError};
 
-/// Why a guest's request to its store was refused; becomes `error` of the contract.
+/// Why a guest's store operation was refused. The guest receives it as the contract's `error`.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
-    /// Rows of another node that cannot be read.
+    /// Rows from another node cannot be decoded.
     #[error("rows of another replica cannot be read; do both nodes run the same version?")]
     BadRows,
-    /// A limit on keys.
+    /// A key exceeds the size limit.
     #[error("key of {bytes} bytes, the limit is {max} (key_bytes_max)")]
     KeyTooBig {
-        /// Its size.
+        /// The key's size in bytes.
         bytes: usize,
         /// The limit.
         max: usize,
     },
-    /// A limit on values.
+    /// A value exceeds the size limit.
     #[error("value of {bytes} bytes, the limit is {max} (value_bytes_max)")]
     ValueTooBig {
-        /// Its size.
+        /// The value's size in bytes.
         bytes: usize,
         /// The limit.
         max: usize,
     },
-    /// A limit on what one command may write.
+    /// A command's writes exceed the size limit.
     #[error("the command writes more than {max} bytes (memory_per_vnode)")]
     WritesTooBig {
         /// The limit.
         max: usize,
     },
-    /// The key hashes to another part of the ring.
+    /// The key hashes to another range.
     #[error(
         "key {key:?} belongs to partition {there}, this command runs on {here}; keys with one {{tag}} live together"
     )]
     OtherPlace {
         /// The key.
         key: String,
-        /// Where the command runs.
+        /// The command's range.
         here: PartitionId,
-        /// Where the key belongs.
+        /// The key's range.
         there: PartitionId,
     },
     /// The keys of a range would not be stored together.
@@ -59,7 +60,7 @@ pub enum Refusal {
         "expiry and effects are available once the cluster has adopted the service, which needs host 0.1.1 on every member; see `host cluster status`"
     )]
     ExpiryUnavailable,
-    /// The descriptor says that the command does not write.
+    /// The command wrote although its descriptor declares it read-only.
     #[error("this command was declared as one that does not write")]
     ReadOnly,
     /// The budget of host calls is used up.
@@ -68,15 +69,15 @@ pub enum Refusal {
         /// The limit.
         max: u32,
     },
-    /// Not a cursor.
+    /// The scan cursor is invalid.
     #[error("this is not a cursor of this host")]
     BadCursor,
-    /// The object cannot be read, or takes no more versions; or not a context.
+    /// The object cannot be decoded or has too many versions, or the causal context is invalid.
     #[error("{0}")]
     Object(#[from] vnode_ring::ObjectError),
-    /// A context that nobody can have been given.
+    /// The causal context covers writes that have not happened.
     #[error(
-        "this context covers writes that were not made yet; use one that VGET or VPUT answered"
+        "this context covers writes that were not made yet; use a context that VGET or VPUT returned"
     )]
     FutureContext,
     /// The store failed.
@@ -85,31 +86,31 @@ pub enum Refusal {
     /// The guest's merge failed.
     #[error("joining concurrent values failed: {0}")]
     Join(GuestError),
-    /// A value of a schema that the version does not read.
+    /// The value's schema is one that this guest version cannot read.
     #[error(
         "the value is of schema {schema}, and version {version} reads {from} to {to}; only another version can read it"
     )]
     Schema {
-        /// Of the value.
+        /// The value's schema.
         schema: u32,
-        /// The version.
+        /// The guest version.
         version: String,
-        /// Oldest schema that it reads.
+        /// The oldest schema that the version reads.
         from: u32,
-        /// Newest one.
+        /// The newest schema that the version reads.
         to: u32,
     },
-    /// The rows of a partition were not counted in the time of the command.
-    #[error("counting rows took longer than the command may")]
+    /// Counting a partition's rows exceeded the command's budget.
+    #[error("counting rows exceeded the command's time budget")]
     Overrun,
-    /// What the guest makes of a value does not lead back to it, so that a way back would lose something.
+    /// A value changes when it is migrated up and back down, so a rollback would lose data.
     #[error(
-        "migrating a value from schema {stored} to {own} loses some of it: that of {key:?} comes back as another one, and what `older` gives has to be what `newer` was given"
+        "migrating a value from schema {stored} to {own} loses data: the value of {key:?} comes back as another one after a round trip; `older` must return exactly what `newer` was given"
     )]
     Lossy {
-        /// Where it is stored.
+        /// The value's key.
         key: String,
-        /// The schema that it has.
+        /// The schema in which the value is stored.
         stored: u32,
         /// The schema that the guest writes.
         own: u32,
@@ -117,11 +118,11 @@ pub enum Refusal {
     /// The guest's migrate failed.
     #[error("migrating a value from schema {written} to {wanted} failed: {error}")]
     Migrate {
-        /// Schema that it had.
+        /// The source schema.
         written: u32,
-        /// Schema that it was to have.
+        /// The target schema.
         wanted: u32,
-        /// What happened.
+        /// The error from `migrate`.
         error: GuestError,
     },
     /// A timer, message, publication or wait is refused.
@@ -139,7 +140,8 @@ impl From<ReplicaError> for Refusal {
 }
 
 impl Refusal {
-    /// Whether a count, a merge or a migration ran out of the time of the command, which may have more of it elsewhere.
+    /// Whether a count, merge or migration exceeded the command's budget. A retry on the blocking
+    /// pool may have more time.
     pub fn is_overrun(&self) -> bool {
         matches!(
             self,
@@ -152,7 +154,7 @@ impl Refusal {
         )
     }
 
-    /// First word of the client's error.
+    /// The error code, which is the first word of the RESP error.
     pub fn code(&self) -> &'static str {
         match self {
             Refusal::KeyTooBig { .. }

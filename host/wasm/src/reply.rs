@@ -60,7 +60,7 @@ pub(super) fn encode(
     }
 }
 
-/// Writes one node and says how many values belong to it.
+/// Writes one node, and returns its number of members if it is an aggregate, or else 0.
 fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
     let members = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
     match node {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn aggregates_take_their_members_from_what_follows() {
+    fn aggregates_take_the_following_nodes_as_members() {
         let nodes = [
             Node::Map(1),
             Node::Simple("k".into()),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_one_value_is_refused() {
+    fn reply_that_is_not_exactly_one_valid_value_is_refused() {
         let refused: [&[Node]; 8] = [
             &[],
             &[Node::Nil, Node::Nil],
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_among_other_values_is_made_to_fit_like_any_other() {
+    fn error_node_is_sanitized_like_a_refusal() {
         let error = |code: &str| {
             let (code, message) = (code.to_owned(), "no\r\nluck".to_owned());
             resp3(&[Node::Error(Error { code, message })]).unwrap()
@@ -191,9 +191,10 @@ mod tests {
     }
 
     proptest! {
-        /// Whoever puts it into the client's protocol relies on that.
+        /// The code that converts replies to the client's protocol relies on their being
+        /// well-formed.
         #[test]
-        fn what_is_written_is_one_well_formed_value(
+        fn encoded_reply_is_one_well_formed_value(
             nodes in proptest::collection::vec(node(), 1..6),
         ) {
             if let Ok(reply) = resp3(&nodes) {

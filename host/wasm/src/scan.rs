@@ -1,4 +1,4 @@
-//! One page of a guest's scan: the store's rows with the running command's own writes laid over them.
+//! One page of a guest's scan: the store's rows, overlaid with the running command's own writes.
 
 use std::iter::Peekable;
 use std::ops::{Bound, ControlFlow};
@@ -10,27 +10,27 @@ use vnode_store::{Page, RowKey, Scan};
 use super::refusal::Refusal;
 use super::state::Write;
 
-/// Bytes of a page, keys and values together.
+/// The maximum size of a page's keys and values, in bytes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// Rows of one hash that a page takes in past its limit. A command that calls the host for each row of a page stays far below
-/// `host_calls_max`.
+/// The maximum number of rows of one hash that a page includes beyond its limit. It keeps a command
+/// that calls the host for each row far below `host_calls_max`.
 const TAG_ROWS_MAX: usize = 1000;
 
 /// Walks over the live rows of one page.
 pub(super) struct Rows<'a, W: Iterator<Item = (&'a Vec<u8>, &'a Write)>, R, V> {
-    /// Says what a reader sees of a key's object, and appends its value if values are wanted.
+    /// Returns whether a key's object is live, and appends its value if values are requested.
     pub(super) read: R,
     /// The command's own writes after the start of the page, in order.
     pub(super) written: Peekable<W>,
-    /// Position of the last row of the store that was seen.
+    /// The cursor of the last stored row that was visited.
     pub(super) reached: Vec<u8>,
-    /// Room for a value.
+    /// A reusable buffer for a value.
     pub(super) value: Vec<u8>,
     /// The cursors of the rows that had expired.
     pub(super) expired: Vec<Vec<u8>>,
-    /// A row that could not be read.
+    /// The error for a row that could not be read.
     pub(super) failed: Option<Refusal>,
-    /// Gets key and value of each live row.
+    /// Receives the key and value of each live row.
     pub(super) visit: V,
 }
 
@@ -51,7 +51,7 @@ where
         last: u64,
         limit: usize,
     ) -> Result<Option<Vec<u8>>, Refusal> {
-        // A place without a key is the start of a hash; with one it is the last row seen.
+        // A cursor without a key is the start of a hash. With a key it names the last visited row.
         let seen = self.reached.len() > 8;
         let next = match self.read(replica, seen, last, limit)? {
             Page::Last => None,
@@ -76,7 +76,7 @@ where
         Ok(next)
     }
 
-    /// Visits rows from the position on that was reached, or behind it if its row was `seen`.
+    /// Visits rows from `reached` on, or from just after it if that row was already `seen`.
     fn read(
         &mut self,
         replica: &mut Replica,
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
     use vnode_store::{Batch, Engine};
 
-    /// Scans a store with these rows: the keys of each page.
+    /// Scans a store with these rows, and returns the keys of each page.
     fn pages(rows: &BTreeSet<(u64, Vec<u8>)>, limit: usize) -> Vec<Vec<Vec<u8>>> {
         let version = VersionRef {
             dot: Dot {
@@ -183,7 +183,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_row_comes_once_and_in_order_the_empty_key_too(
+        fn scan_returns_every_row_once_in_order_including_the_empty_key(
             rows in prop::collection::btree_set(
                 (
                     prop::sample::select(&[0, 1, 0xffff, 0x1_0000, 0x2_0001, u64::MAX]),
@@ -198,9 +198,9 @@ mod tests {
         }
     }
 
-    /// CLEAR calls the host for each row of a page, which it may do 10 000 times.
+    /// CLEAR makes one host call per row of a page, and the limit is 10 000 calls.
     #[test]
-    fn a_page_of_very_many_keys_with_one_tag_is_no_more_than_a_command_can_handle() {
+    fn page_size_stays_bounded_for_many_keys_with_one_tag() {
         let rows = (0..12_000_u32).map(|n| (7, n.to_be_bytes().to_vec()));
         let pages = pages(&rows.collect(), 1000);
         assert_eq!(pages.concat().len(), 12_000);

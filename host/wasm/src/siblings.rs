@@ -4,7 +4,8 @@ use vnode_ring::Object;
 
 use super::Limits;
 
-/// Siblings may fill one part in this many of a guest's memory: replying copies them several times.
+/// Siblings may fill at most a guest's memory divided by this, because a reply copies them several
+/// times.
 const MEMORY_SHARE: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +26,7 @@ pub(super) fn bytes(object: &Object) -> usize {
     }
 }
 
-/// Checks the result of a client's write. What replicas merge is never refused.
+/// Checks the siblings after a client's write. Merges between replicas are never refused.
 pub(super) fn check(object: &Object, limits: &Limits) -> Result<(), SiblingsTooBig> {
     let max = (limits.memory_bytes_max / MEMORY_SHARE).min(limits.reply_bytes_max);
     match bytes(object) {

@@ -25,7 +25,7 @@ use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
 use super::engine::Limits;
 use super::guest::Guest;
 use super::guest_log::GuestLog;
-use super::imports::{Allowance, Said};
+use super::imports::{MemoryLimiter, GuestOutput};
 use super::random::Random;
 use super::refusal::Refusal;
 use super::values::Values;
@@ -39,7 +39,7 @@ pub use self::dry_run::Written;
 pub use self::expiry::{Lifetime, Lifetimes};
 use self::savepoint::Savepoint;
 
-/// Where keys of one service live. The same on every node of a cluster.
+/// How one service's keys map to the ring. The same on every node of a cluster.
 #[derive(Clone, Debug)]
 pub struct Placement {
     /// Name of the service, the bucket of the hash.
@@ -69,16 +69,17 @@ impl Placement {
     }
 }
 
-/// The part of a command that the transaction has to know.
+/// A command's range, write permission, timestamp and random seed.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope {
-    /// Part of the ring, named by its first replica, that the command may touch.
+    /// The range that the command may access, identified by its first replica's partition.
     pub range: PartitionId,
-    /// Whether it may write.
+    /// Whether the command may write.
     pub writes: bool,
-    /// Wall clock of the coordinator, milliseconds.
+    /// The wall-clock time on the receiving node, in milliseconds.
     pub now_ms: u64,
-    /// Selects its `wasi:random` stream. In a `TypedCommand`, the seed that the guest is given.
+    /// Selects the command's `wasi:random` stream. In a `TypedCommand`, the seed that the guest is
+    /// given.
     pub seed: u64,
 }
 
@@ -108,9 +109,9 @@ pub struct VnodeState {
     written_bytes: usize,
     deferrals: Deferrals,
     savepoint: Option<Savepoint>,
-    pub(super) memory: Allowance,
-    pub(super) said: Said,
-    /// Where the guest's lines are kept, besides the node's log.
+    pub(super) memory: MemoryLimiter,
+    pub(super) output: GuestOutput,
+    /// The buffer for `host logs`, which gets the guest's lines in addition to the node's log.
     pub(super) log: Option<Arc<GuestLog>>,
 }
 
@@ -126,7 +127,7 @@ impl VnodeState {
         let replica = Replica::new(ring_size, partition, placement.n, store)?;
         Ok(VnodeState {
             random: Random::new(replica.first_dot()),
-            memory: Allowance::new(values.guest().limits()),
+            memory: MemoryLimiter::new(values.guest().limits()),
             replica,
             values,
             placement,
@@ -147,7 +148,7 @@ impl VnodeState {
             written_bytes: 0,
             deferrals: Deferrals::default(),
             savepoint: None,
-            said: Said::new(),
+            output: GuestOutput::new(),
             log: None,
         })
     }
@@ -170,16 +171,16 @@ impl VnodeState {
 
     /// Switches to another version of the guest. No command may be running.
     pub fn set_guest(&mut self, guest: Arc<Guest>) {
-        self.memory = Allowance::new(guest.limits());
+        self.memory = MemoryLimiter::new(guest.limits());
         self.values.set_guest(guest);
     }
 
-    /// Frees what only a running instance needs.
+    /// Frees resources that only a running instance needs.
     pub(super) fn rest(&mut self) {
         self.values.rest();
     }
 
-    /// Where this service's keys live.
+    /// How this service's keys map to the ring.
     #[inline]
     pub fn placement(&self) -> &Placement {
         &self.placement
@@ -202,7 +203,7 @@ impl VnodeState {
         &self.node
     }
 
-    /// What the guest may use.
+    /// The guest's resource limits.
     #[inline]
     pub fn limits(&self) -> &Limits {
         self.guest().limits()
@@ -226,7 +227,7 @@ impl VnodeState {
         self.shared = shared;
     }
 
-    /// Keeps the guest's lines in `log`, and those of the states that derive from this one.
+    /// Records the guest's log lines in `log`, also for states derived from this one.
     pub fn keep_lines_in(&mut self, log: Arc<GuestLog>) {
         self.log = Some(log);
     }
@@ -333,7 +334,7 @@ impl VnodeState {
         self.stage_for(RowKey { hash, key }, value, Lifetime::Unlimited)
     }
 
-    /// The same with a lifetime.
+    /// Like [`stage`](Self::stage), with a lifetime for the value.
     pub fn stage_for(
         &mut self,
         row: RowKey<'_>,

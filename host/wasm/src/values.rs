@@ -1,8 +1,8 @@
-//! What a guest reads of stored objects, and what is stored of what it writes: concurrent values joined, and values of other schemas
-//! put into the right one.
+//! Converts between stored objects and the values that a guest sees: merges concurrent values, and
+//! migrates between schemas.
 //!
-//! Reading writes nothing. A value that was migrated is migrated again when it is read again, until somebody writes it or it is
-//! brought up in the background.
+//! Reads never write. An old value is migrated on every read, until it is overwritten or upgraded
+//! in the background.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,22 +22,23 @@ use super::migration::Migrator;
 use super::optional_exports::Row;
 use super::refusal::Refusal;
 
-/// Rows that a version migrates in the time of one command.
+/// The number of rows that are migrated within one command budget.
 const ROWS_AT_ONCE: usize = 64;
 
-/// What the vnodes of a service have to know of the schemas of others.
+/// The schema constraints that all vnodes of a service share.
 #[derive(Debug)]
 pub struct Schemas {
-    /// The newest in which values may be stored now: every version that may have to read them reads it.
+    /// The newest schema in which values may be stored now. Every version that may have to read
+    /// them supports it.
     ceiling: AtomicU32,
-    /// Whether a value of an older one than its vnode writes came from another replica.
+    /// Whether another replica has sent a value in an older schema than its vnode writes.
     older: AtomicBool,
     /// Whether every member can read values with a deadline.
     deadlines: AtomicBool,
 }
 
 impl Default for Schemas {
-    /// There is only one version, which knows best.
+    /// No constraints, as when there is only one version.
     fn default() -> Schemas {
         Schemas {
             ceiling: AtomicU32::new(u32::MAX),
@@ -48,7 +49,7 @@ impl Default for Schemas {
 }
 
 impl Schemas {
-    /// What is stored from now on is in no newer schema.
+    /// Sets the newest schema in which values may be stored from now on.
     pub fn set_ceiling(&self, schema: u32) {
         self.ceiling.store(schema, Ordering::Relaxed);
     }
@@ -62,28 +63,28 @@ impl Schemas {
         self.ceiling.load(Ordering::Relaxed)
     }
 
-    /// Whether values of an older schema came in since this was asked.
+    /// Whether values of an older schema have arrived since the last call.
     pub fn take_older(&self) -> bool {
         self.older.swap(false, Ordering::Relaxed)
     }
 }
 
-/// What is stored of a value that a guest writes, and its schema; no value is a deletion.
+/// The schema and bytes that are stored for a guest's write. No bytes means a deletion.
 pub(super) type Stored<'a> = (u32, Option<Cow<'a, [u8]>>);
 
-/// Values between a guest and the store.
+/// Converts values between a guest and the store.
 pub struct Values {
     guest: Arc<Guest>,
     schemas: Arc<Schemas>,
-    /// When the time of the running call is over.
+    /// The deadline of the running call.
     deadline: Instant,
-    /// What the host has taken of it.
+    /// The time that the running call has spent waiting for migrations and the store.
     waited: Duration,
     migrator: Option<Migrator>,
 }
 
 impl Values {
-    /// Those of a vnode of that guest, of a service with these schemas.
+    /// Creates the converter for a vnode of `guest`, under its service's schema constraints.
     pub fn new(guest: Arc<Guest>, schemas: Arc<Schemas>) -> Values {
         Values {
             guest,
@@ -108,41 +109,43 @@ impl Values {
         &self.guest
     }
 
-    /// They are another version's from now on.
+    /// Switches to another guest version.
     pub(super) fn set_guest(&mut self, guest: Arc<Guest>) {
         self.guest = guest;
         self.migrator = None;
     }
 
-    /// What migrates is made again when it is needed.
+    /// Drops the migrator, which is recreated on demand.
     pub(super) fn rest(&mut self) {
         self.migrator = None;
     }
 
-    /// Gives the next call so much time, which it shares with what its reads and writes need.
+    /// Sets the next call's time budget, which includes the merges and migrations of its reads and
+    /// writes.
     pub(super) fn allow(&mut self, budget: Duration) {
         self.deadline = Instant::now() + budget;
         self.waited = Duration::ZERO;
     }
 
-    /// The same for a call that was given all that it needs, so that only joins and migrations take time here.
+    /// Like [`allow`](Self::allow), for a batch call, where only merges and migrations use the
+    /// budget. Skips the clock read if the guest has neither.
     pub(super) fn allow_values(&mut self, budget: Duration) {
         if self.joins() || self.guest.migration().is_some() {
             self.allow(budget);
         }
     }
 
-    /// How long the last call has waited for values to be migrated, or stored.
+    /// How long the last call waited for values to be migrated or stored.
     pub(super) fn waited(&self) -> Duration {
         self.waited
     }
 
-    /// The call has waited for so long more.
+    /// Adds `time` to [`waited`](Self::waited).
     pub(super) fn has_waited(&mut self, time: Duration) {
         self.waited += time;
     }
 
-    /// Whether any of it is left.
+    /// Whether the running call has any budget left.
     pub(super) fn has_time(&self) -> bool {
         self.left().is_ok()
     }
@@ -163,12 +166,12 @@ impl Values {
         self.schemas.deadlines.load(Ordering::Relaxed)
     }
 
-    /// What readers see of an encoded object at `now_ms`.
+    /// Whether an encoded object is live, expired or absent at `now_ms`.
     pub(super) fn life(&self, object: &[u8], now_ms: u64) -> Result<Life, Refusal> {
         Ok(ObjectRef::parse(object)?.life(now_ms, self.joins()))
     }
 
-    /// The same, and appends the one value that they see, if any.
+    /// Like [`life`](Self::life), and appends the merged value to `out` if the object is live.
     pub(super) fn read(
         &mut self,
         key: &[u8],
@@ -218,7 +221,7 @@ impl Values {
         Ok(values)
     }
 
-    /// The value of a version as the guest reads it.
+    /// A version's value, migrated to the guest's schema if necessary.
     fn readable<'a>(
         &mut self,
         key: &[u8],
@@ -253,7 +256,7 @@ impl Values {
         })
     }
 
-    /// A value that the guest writes as it is to be stored, and its schema.
+    /// Converts a value that the guest writes to its stored schema and bytes.
     pub(super) fn stored<'a>(
         &mut self,
         key: &[u8],
@@ -265,7 +268,8 @@ impl Values {
         };
         let ceiling = self.schemas.ceiling();
         let back_to = self.guest.migration().map_or(own, |able| able.back_to());
-        // One that cannot go back was let in by force, or is what the ceiling is raised for.
+        // A guest that cannot migrate down to the ceiling was deployed by force, or is the reason
+        // that the ceiling is being raised.
         if own <= ceiling || back_to > ceiling {
             return Ok((own, Some(Cow::Borrowed(value))));
         }
@@ -328,11 +332,12 @@ impl Values {
         Ok(migrated)
     }
 
-    /// Brings rows up to the schema that the guest writes, a few at a time within the time of a command, and has it write them
-    /// back as it would have to: then they have to be what they were. Returns those that were in another schema, with the histories that they had.
+    /// Upgrades rows to the schema that the guest writes, in chunks of one command budget each.
+    /// Checks that each value is unchanged when converted back to its stored schema. Returns the
+    /// rows that had another schema, with their causal histories unchanged.
     ///
     /// # Errors
-    /// Why some row cannot be read, brought up or written back.
+    /// If a row cannot be read, upgraded or converted back.
     pub fn bring_up(&mut self, rows: &[u8]) -> Result<Batch, Refusal> {
         let budget = self.guest.limits().command_budget;
         let own = self.guest.descriptor().schema_writes;

@@ -44,9 +44,9 @@ const IMPLEMENTED: &[&str] = &[
     "wasi:random/insecure-seed",
 ];
 
-/// What the shim needs from the state of an instance.
+/// The instance state that the WASI shim needs.
 pub(super) trait WasiState: 'static {
-    /// The guest wrote to stdout or stderr.
+    /// Handles the guest's output to stdout or stderr.
     fn print(&mut self, stream: Stream, text: &[u8]);
     /// Wall clock of the running command, milliseconds since 1970.
     fn now_ms(&self) -> u64;
@@ -62,19 +62,20 @@ pub(super) trait WasiState: 'static {
     }
 }
 
-/// Where a guest prints.
+/// A guest's output stream.
 #[derive(Clone, Copy)]
 pub(super) enum Stream {
     Stdout,
     Stderr,
 }
 
-/// Any WASI resource. None has state, so the number in the handle says all there is to know.
+/// A handle to any WASI resource. Resources are stateless, so the handle's number only encodes the
+/// [`Kind`].
 type Handle = Resource<Kind>;
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// As a stream it discards writes and has nothing to read. As a pollable it is ready.
+    /// As a stream, it discards writes and has nothing to read. As a pollable, it is always ready.
     Inert,
     Stdout,
     Stderr,
@@ -92,7 +93,7 @@ impl Kind {
     }
 }
 
-/// Whether a component may import this.
+/// Whether a component may import the interface `import`.
 pub(super) fn offers(import: &str) -> bool {
     import
         .split_once("@0.2.")

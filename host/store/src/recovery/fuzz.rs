@@ -12,8 +12,8 @@ mod seeds;
 use std::path::Path;
 
 use super::Segment;
-use crate::catalog::Place;
-use crate::journal::{Head, MARK, NOWHERE, RECORD_HEAD, SEGMENT_HEAD, segment_head};
+use crate::catalog::PartitionKey;
+use crate::journal::{Head, MARK, MARKER_KEY, RECORD_HEAD, SEGMENT_HEAD, segment_head};
 use crate::sealed::checksum;
 use crate::{Batch, Changes, KEY_BYTES_MAX, RowKey};
 
@@ -37,7 +37,7 @@ pub fn check(input: &[u8]) {
     if let Some((fewer, ..)) = read(&bytes[..good - good / 4], true) {
         assert!(commits.starts_with(&fewer));
     }
-    // What recovery leaves on disk reads the same at the next start.
+    // The truncated segment must read the same at the next start.
     assert_eq!(read(&bytes[..good], false), Some((commits, last, good)));
 }
 
@@ -57,7 +57,7 @@ fn read(bytes: &[u8], last: bool) -> Option<(Vec<Replayed>, u64, usize)> {
     read.ok().map(|(last, good)| (commits, last, good))
 }
 
-/// Puts rows into a batch, which must give the same ones back.
+/// Encodes the rows as a write batch, and checks that they round-trip.
 fn recode(changes: Changes<'_>) -> Vec<u8> {
     let changes = changes.filter(|change| change.row.key.len() <= KEY_BYTES_MAX);
     let (mut batch, mut rows) = (Batch::new(), Vec::new());
@@ -105,13 +105,13 @@ fn seal(input: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A segment with rows, a removal, and a record that only reports what is durable.
+/// A segment with rows, a removal, and a marker record without rows.
 pub fn seeds() -> Vec<Vec<u8>> {
     let golden = include_str!("../../../../tests/golden/store.txt");
     let rows = seeds::golden(golden, "batch").concat();
     let mut removal = Batch::new();
     removal.remove(RowKey { hash: 1, key: b"k" }, true).unwrap();
-    let place = Place {
+    let place = PartitionKey {
         service: 1,
         partition: 3,
     };
@@ -119,7 +119,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     for (commit, durable, place, rows) in [
         (9, 8, place, rows.as_slice()),
         (10, 8, place, removal.as_bytes()),
-        (10, 10, NOWHERE, &[]),
+        (10, 10, MARKER_KEY, &[]),
     ] {
         let head = Head {
             len: rows.len(),

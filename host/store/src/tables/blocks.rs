@@ -11,10 +11,10 @@ use lsm_tree::{
     AbstractTree, AnyTree, Cache, CompressionType, DescriptorTable, GlobalTableId, Table, TreeId,
 };
 
-/// What a read does about a block that is only on disk.
+/// How a read handles a block that is only on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Io {
-    /// Waits for it.
+    /// Waits for the disk.
     Blocking,
     /// Fails with [`io::ErrorKind::WouldBlock`].
     NonBlocking,
@@ -38,7 +38,7 @@ impl Blocks {
         }
     }
 
-    /// A verified block, which is cached from now on.
+    /// Reads and verifies a block through the block cache.
     pub(super) fn get(
         &self,
         table: &Table,
@@ -54,7 +54,7 @@ impl Blocks {
         Ok(block)
     }
 
-    /// A verified block, bypassing the cache.
+    /// Reads and verifies a block, bypassing the block cache.
     pub(super) fn read(
         &self,
         table: &Table,

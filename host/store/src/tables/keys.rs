@@ -7,27 +7,27 @@ use std::ops::Bound;
 
 use super::snapshot::Span;
 use crate::RowKey;
-use crate::catalog::Place;
+use crate::catalog::PartitionKey;
 
 const PREFIX: usize = 12;
 
-/// In the stored bytes of a partition: they are guessed.
+/// A flag in a partition's stored byte count: the count is an estimate.
 const GUESSED: u64 = 1 << 63;
 
-/// What a partition's tables amount to.
+/// A partition's row count, size and last flushed commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     /// Live rows.
     pub(crate) live: u64,
     /// Bytes of keys and objects.
     pub(crate) bytes: u64,
-    /// There may be more bytes than that.
+    /// `bytes` is an estimate and may be too low.
     pub(crate) guessed: bool,
-    /// Last commit of the journal that they contain.
+    /// The last journal commit that the totals include.
     pub(crate) commit: u64,
 }
 
-/// The row of a key in the tables; `None` when it is none.
+/// Decodes a table key into a row key; `None` if it does not belong to a row.
 pub(crate) fn decode_key(key: &[u8]) -> Option<RowKey<'_>> {
     let (prefix, key) = key.split_first_chunk::<PREFIX>()?;
     let (_, hash) = prefix.split_first_chunk::<4>()?;
@@ -38,15 +38,15 @@ pub(crate) fn decode_key(key: &[u8]) -> Option<RowKey<'_>> {
     })
 }
 
-pub(super) fn decode_place(key: &[u8]) -> Option<Place> {
+pub(super) fn decode_place(key: &[u8]) -> Option<PartitionKey> {
     let (service, rest) = key.split_first_chunk()?;
-    Some(Place {
+    Some(PartitionKey {
         service: u16::from_be_bytes(*service),
         partition: u16::from_be_bytes(*rest.first_chunk()?),
     })
 }
 
-pub(super) fn encode_key(place: Place, row: RowKey<'_>, into: &mut Vec<u8>) {
+pub(super) fn encode_key(place: PartitionKey, row: RowKey<'_>, into: &mut Vec<u8>) {
     into.clear();
     into.reserve(PREFIX + row.key.len());
     into.extend_from_slice(&prefix(place));
@@ -54,12 +54,12 @@ pub(super) fn encode_key(place: Place, row: RowKey<'_>, into: &mut Vec<u8>) {
     into.extend_from_slice(row.key);
 }
 
-pub(super) fn prefix(place: Place) -> [u8; 4] {
+pub(super) fn prefix(place: PartitionKey) -> [u8; 4] {
     (u32::from(place.service) << 16 | u32::from(place.partition)).to_be_bytes()
 }
 
-/// The prefix after a partition. No service has the last number, so there is one.
-fn after(place: Place) -> [u8; 4] {
+/// The prefix that follows a partition's. It exists because no service has the last number.
+fn after(place: PartitionKey) -> [u8; 4] {
     (u32::from(place.service) << 16 | u32::from(place.partition))
         .saturating_add(1)
         .to_be_bytes()
@@ -87,7 +87,7 @@ pub(super) fn decode_totals(bytes: &[u8]) -> Option<Totals> {
 }
 
 /// The rows of a partition from `from` to the end of `to_hash`.
-pub(super) fn span(place: Place, from: Bound<RowKey<'_>>, to_hash: u64) -> Span {
+pub(super) fn span(place: PartitionKey, from: Bound<RowKey<'_>>, to_hash: u64) -> Span {
     let start = match from {
         Bound::Included(row) => key(place, row),
         Bound::Excluded(row) => [key(place, row), vec![0]].concat(),
@@ -104,14 +104,14 @@ pub(super) fn span(place: Place, from: Bound<RowKey<'_>>, to_hash: u64) -> Span 
 }
 
 /// The rows of a partition that have the hash of `before` and a lower key.
-pub(super) fn span_before(place: Place, before: RowKey<'_>) -> Span {
+pub(super) fn span_before(place: PartitionKey, before: RowKey<'_>) -> Span {
     Span {
         start: key(place, RowKey { key: &[], ..before }).into(),
         end: key(place, before).into(),
     }
 }
 
-fn key(place: Place, row: RowKey<'_>) -> Vec<u8> {
+fn key(place: PartitionKey, row: RowKey<'_>) -> Vec<u8> {
     let mut key = Vec::new();
     encode_key(place, row, &mut key);
     key

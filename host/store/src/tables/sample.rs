@@ -12,7 +12,7 @@ use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice, Table};
 
 use super::keys::{decode_key, decode_place};
 use crate::RowKey;
-use crate::catalog::Place;
+use crate::catalog::PartitionKey;
 
 /// Rows in a sample. The standard error of an estimated share is about four percentage points.
 const ROWS: u64 = 128;
@@ -61,7 +61,7 @@ impl Sample {
     }
 
     /// Bytes of the current rows that match a predicate.
-    pub(crate) fn bytes_where(&self, matches: impl Fn(Place, RowKey<'_>) -> bool) -> u64 {
+    pub(crate) fn bytes_where(&self, matches: impl Fn(PartitionKey, RowKey<'_>) -> bool) -> u64 {
         let rows = self
             .current
             .iter()

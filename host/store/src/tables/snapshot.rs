@@ -1,7 +1,8 @@
 //! Point reads and scans of one set of tables.
 //!
 //! fjall's own reads take a lock that it holds while it syncs a new list of tables, and they always
-//! wait for the disk. These use its parsers and caches, but do neither.
+//! wait for the disk. The reads here use fjall's parsers and caches, but take no such lock and can
+//! be non-blocking.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ pub(super) struct Span {
     pub(super) end: Slice,
 }
 
-/// The tables at one moment. Their files exist for as long as this does.
+/// The tables at one moment. Their files exist for as long as the snapshot does.
 pub(super) struct Snapshot {
     blocks: Blocks,
     /// Newest first. The tables of a run are in order and do not overlap.
@@ -62,7 +63,7 @@ impl Snapshot {
         Ok(self.newest(run, key, Io::Blocking)?.is_some())
     }
 
-    /// The newest entry of a key in the first so many runs.
+    /// The newest entry of a key in the first `runs` runs.
     fn newest(&self, runs: usize, key: &[u8], io: Io) -> Result<Option<InternalValue>> {
         let hash = Bloom::get_hash(key);
         for run in self.runs.iter().take(runs) {
@@ -142,7 +143,7 @@ impl Snapshot {
         Box::new(newest.filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone)))
     }
 
-    /// All entries in the key range of a table that runs before its own have, in order.
+    /// All entries of newer runs that lie in a table's key range, in order.
     pub(super) fn newer_entries(
         self: &Arc<Self>,
         run: usize,
@@ -156,7 +157,7 @@ impl Snapshot {
         self.entries(run, &span, Io::Blocking)
     }
 
-    /// All entries of a span in the first so many runs, in order.
+    /// All entries of a span in the first `runs` runs, in order.
     fn entries(
         self: &Arc<Self>,
         runs: usize,
@@ -222,7 +223,7 @@ impl TableScan {
         let blocks = &self.snapshot.blocks;
         let block = DataBlock::new(blocks.get(&self.table, (handle, BlockType::Data), self.io)?);
         let mut entries = block.iter();
-        // It stops at the next key if this one is absent, whatever it returns.
+        // The result can be ignored: if the key is absent, `seek` stops at the next one.
         entries.seek(&self.span.start);
         let entries = entries.map(|entry| entry.materialize(block.as_slice()));
         let mut entries: Vec<_> = entries
@@ -236,7 +237,7 @@ impl TableScan {
     }
 }
 
-/// The items of a list, or the one error.
+/// Iterates over the items of a list, or yields its error once.
 fn each<T>(list: Result<Vec<T>>) -> impl DoubleEndedIterator<Item = Result<T>> {
     let (items, error) = match list {
         Ok(items) => (items, None),
@@ -287,7 +288,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
         #[test]
-        fn reads_agree_with_those_of_the_library(
+        fn snapshot_reads_agree_with_lsm_tree_reads(
             runs in prop::collection::vec(prop::collection::vec((0..200_u16, any::<bool>()), 1..200), 1..5),
             spans in prop::collection::vec((0..210_u16, 0..100_u16), 20),
             is_partitioned: bool,

@@ -24,9 +24,9 @@ use crate::{StoreError, sealed};
 const DIRECTORY: &str = "thinning";
 /// Rows that are sampled in each table.
 const SAMPLES: u64 = 32;
-/// A table is thinned if one in so many of them is garbage.
+/// A table is thinned if at least one in this many bytes is garbage.
 const GARBAGE_ONE_IN: u64 = 16;
-/// The size of a copy is checked after so many bytes of rows.
+/// The size of a copy is checked each time this many bytes of rows were written.
 const CHECK_BYTES: usize = 128 << 10;
 
 /// The tables that are still to be examined.
@@ -48,7 +48,7 @@ impl Walk {
     }
 }
 
-/// What one pass has done.
+/// The result of one thinning pass.
 #[derive(Debug, Default)]
 pub(crate) struct Thinned {
     /// The number of tables that were replaced.
@@ -65,7 +65,7 @@ enum Attempt {
 
 impl Tables {
     /// Continues a walk, or starts one if the tables have changed. The pass ends when its copies
-    /// take `room` bytes or `should_stop` says so. Only for the thread that merges.
+    /// take `room` bytes or `should_stop` returns true. Only for the merge thread.
     pub(crate) fn thin(
         &self,
         walk: &mut Walk,
@@ -135,19 +135,21 @@ impl Tables {
     }
 }
 
-/// Removes the copies that a pass or a crash has left. They are removed again after the next pass.
+/// Removes the copies that a pass or a crash has left. Errors are ignored, since the next pass
+/// retries.
 pub(super) fn remove_copies(tables: &Path) {
     drop(fs::remove_dir_all(tables.join(DIRECTORY)));
 }
 
-/// Writes the current rows of a table to `path`, if that pays and takes at most `room` bytes.
+/// Writes the current rows of a table to `path`, if it has enough garbage and the copy takes at
+/// most `room` bytes.
 fn copy_table(
     snapshot: &Arc<Snapshot>,
     id: TableId,
     path: &Path,
     room: u64,
 ) -> lsm_tree::Result<Attempt> {
-    // It may have been merged since the walk began.
+    // The table may have been merged since the walk began.
     let Some((run, table)) = snapshot.tables().find(|(_, table)| table.id() == id) else {
         return Ok(Attempt::NotWorthwhile);
     };
@@ -170,7 +172,7 @@ fn copy_table(
     let mut unchecked = 0;
     for entry in current_entries(snapshot, run, table)? {
         let mut entry = entry?;
-        // The list of tables keeps this offset, which reads add again.
+        // The list of tables stores this sequence number offset, and reads add it back.
         entry.key.seqno -= table.global_seqno();
         unchecked += entry.key.user_key.len() + entry.value.len();
         writer.write(entry)?;
@@ -202,8 +204,8 @@ fn garbage_bytes(snapshot: &Snapshot, run: usize, table: &Table) -> lsm_tree::Re
     Ok(size * hits / samples)
 }
 
-/// The entries of a table for whose keys no newer run has one. A table cannot be empty, so without
-/// any it keeps a *stub*: a tombstone that a newer run hides.
+/// The entries of a table that no newer run overrides. A table cannot be empty, so if there are
+/// none it keeps a *stub*: a tombstone that a newer run hides.
 fn current_entries(
     snapshot: &Arc<Snapshot>,
     run: usize,

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn commands_are_refused_at_the_limit_and_replicas_after_the_reserve() {
+fn commands_and_replica_writes_are_refused_at_their_own_memory_limits() {
     let engine = Engine::memory_within(Some(MemoryLimits {
         commands: 8000,
         replicas: 9000,
@@ -13,7 +13,7 @@ fn commands_are_refused_at_the_limit_and_replicas_after_the_reserve() {
     assert!(second.check_room(key(2, b"k"), 1).is_err());
     assert!(
         first.check_room(key(1, b"k"), 8000).is_ok(),
-        "the row does not grow"
+        "a write that does not grow the row must be accepted"
     );
 
     put(&mut *second, 2, b"k", &[0; 1000]);

@@ -1,4 +1,5 @@
-//! kill -9 at any moment: what was reported as durable is there, and every batch is there as a whole or not at all.
+//! After kill -9 at any moment, every commit reported as durable survives, and write batches are
+//! atomic.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -35,7 +36,7 @@ fn rows_of(n: u64) -> impl Iterator<Item = ([u8; 9], Vec<u8>)> {
     })
 }
 
-/// Batches that are there, of all partitions; fails when one is there in part.
+/// The numbers of the stored write batches in all partitions. Panics if one is only partly stored.
 fn batches(stores: &mut [Box<dyn Store>]) -> Vec<u64> {
     let mut found = Model::new();
     for store in stores {
@@ -51,7 +52,7 @@ fn batches(stores: &mut [Box<dyn Store>]) -> Vec<u64> {
             assert_eq!(
                 found.get(&(*n, name.to_vec())),
                 Some(&object),
-                "batch {n} is there in part"
+                "batch {n} is only partly stored"
             );
         }
     }
@@ -96,18 +97,18 @@ fn writes_until_it_is_killed() {
     }
 }
 
-/// What children have said.
+/// The durable commits that the child processes have reported.
 #[derive(Default)]
-struct Heard {
+struct Reports {
     /// Last sequence number of each actor.
     dots: BTreeMap<u64, u64>,
     last_durable: Option<u64>,
 }
 
-impl Heard {
-    /// Takes a line in; whether it was a report.
+impl Reports {
+    /// Parses a line of a child's output. Returns whether it was a report.
     fn line(&mut self, line: &str) -> bool {
-        // The test harness writes into the first line.
+        // The test harness prefixes the first line with its own output.
         let Some((_, report)) = line.split_once("durable ") else {
             return false;
         };
@@ -120,15 +121,15 @@ impl Heard {
         let before = self.dots.insert(actor, seq);
         assert!(
             before.is_none_or(|before| before < seq),
-            "dot {seq} came twice"
+            "dot {seq} was reused"
         );
         self.last_durable = self.last_durable.max(Some(n.parse().unwrap()));
         true
     }
 }
 
-/// Lets a child write until it has reported so many batches, and kills it.
-fn write_and_kill(path: &std::path::Path, sync_ms: u64, mut reports: u64, heard: &mut Heard) {
+/// Runs a child process until it has reported `reports` durable batches, then kills it.
+fn write_and_kill(path: &std::path::Path, sync_ms: u64, mut reports: u64, reported: &mut Reports) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
         .args([
@@ -144,29 +145,31 @@ fn write_and_kill(path: &std::path::Path, sync_ms: u64, mut reports: u64, heard:
     let output = BufReader::new(child.stdout.take().unwrap());
     let mut lines = output.lines().map_while(Result::ok);
     while reports > 0 {
-        let line = lines.next().expect("the child goes on until it is killed");
-        reports -= u64::from(heard.line(&line));
+        let line = lines.next().expect("the child exited before it was killed");
+        reports -= u64::from(reported.line(&line));
     }
     child.kill().unwrap();
     child.wait().unwrap();
     let mut rest: Vec<_> = lines.collect();
-    // The last line may be cut.
+    // The last line may be truncated.
     rest.pop();
     for line in &rest {
-        heard.line(line);
+        reported.line(line);
     }
 }
 
-/// Has children write and kills them, as often in a row as there are intervals; then looks at what is left.
+/// In each round, runs and kills one child process per sync interval, then verifies the stored
+/// rows.
 fn kill_many_times(sync_ms: &[u64]) {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store");
-    let mut heard = Heard::default();
+    let mut reported = Reports::default();
     for round in 0..ROUNDS {
-        // The first at a moment that differs from round to round, counted in work that was done, the others soon.
+        // The first child is killed after a number of reports that varies by round, the others
+        // after one.
         let mut reports = 3 + round * round * 29 % 700;
         for sync_ms in sync_ms {
-            write_and_kill(&path, *sync_ms, reports, &mut heard);
+            write_and_kill(&path, *sync_ms, reports, &mut reported);
             reports = 1;
         }
         let engine = Engine::disk(&path, tiny(durability(sync_ms[0]))).unwrap();
@@ -178,9 +181,9 @@ fn kill_many_times(sync_ms: &[u64]) {
             "round {round}: a batch is missing before the last one"
         );
         assert!(
-            found.last().copied() >= heard.last_durable,
+            found.last().copied() >= reported.last_durable,
             "round {round}: {:?} was durable, {:?} is left",
-            heard.last_durable,
+            reported.last_durable,
             found.last()
         );
         let live: u64 = stores.iter().map(|store| store.stats().live).sum();
@@ -190,8 +193,8 @@ fn kill_many_times(sync_ms: &[u64]) {
             engine.close().unwrap();
         }
     }
-    // Each child has names of its own, since the one before was not closed.
-    assert!(heard.dots.len() > usize::from(PARTITIONS));
+    // Each child writes under new actors.
+    assert!(reported.dots.len() > usize::from(PARTITIONS));
 }
 
 #[test]
@@ -204,7 +207,7 @@ fn nothing_durable_is_lost_by_kill_9_between_syncs() {
     kill_many_times(&[10]);
 }
 
-/// While rows are flushed more are written, which get into the tables before the journal is on disk.
+/// Rows written during a flush can reach the tables before their journal records are synced.
 #[test]
 fn nothing_acknowledged_after_a_kill_is_lost_by_the_next_one() {
     kill_many_times(&[3_600_000, 0]);

@@ -1,14 +1,15 @@
-//! Flipped bits, cut files: an error or the right bytes, never others, and never the end of the process.
+//! Flipped bits and truncated files give an error or the correct bytes, never wrong bytes or a
+//! crash.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::catalog::Place;
+use crate::catalog::PartitionKey;
 use crate::journal::{Head, RECORD_HEAD, SEGMENT_HEAD};
 use crate::sealed::checksum;
 
-/// Rows in tables and in the journal, as a crash leaves them; gives the model.
+/// Creates a crash image with rows in the tables and in the journal, and returns the expected rows.
 fn image(path: &Path) -> Model {
     let engine = Engine::disk(path, tiny(Durability::Always)).unwrap();
     let mut store = engine.open("kv", 5).unwrap();
@@ -31,7 +32,7 @@ fn image(path: &Path) -> Model {
 }
 
 #[test]
-fn a_partition_that_was_dropped_before_a_crash_counts_nothing_when_it_is_used_again() {
+fn partition_dropped_before_a_crash_reopens_with_zero_stats() {
     let directory = tempfile::tempdir().unwrap();
     let (path, copy) = (directory.path().join("a"), directory.path().join("b"));
     let engine = Engine::disk(&path, tiny(Durability::Always)).unwrap();
@@ -42,14 +43,14 @@ fn a_partition_that_was_dropped_before_a_crash_counts_nothing_when_it_is_used_ag
     while store.drop_rows(30).unwrap() == Page::More {}
     drop(store);
     engine.forget("kv", 5).unwrap();
-    // As a kill would leave it: nothing was flushed.
+    // The copy simulates a kill before any flush.
     copy_all(&path, &copy);
     let engine = Engine::disk(&copy, tiny(Durability::Always)).unwrap();
     let store = engine.open("kv", 5).unwrap();
     assert_eq!(store.stats(), Stats::default());
 }
 
-/// Goes on after a close, and ends without one.
+/// Reopens the store, writes more rows, and leaves the files as a crash would.
 fn image_of_the_rest(path: &Path, closed: (Engine, Box<dyn Store>), mut model: Model) -> Model {
     drop(closed);
     let engine = Engine::disk(path, tiny(Durability::Always)).unwrap();
@@ -60,9 +61,9 @@ fn image_of_the_rest(path: &Path, closed: (Engine, Box<dyn Store>), mut model: M
     }
     wait_durable(&engine, put(&mut *store, 20, b"late", b"late"));
     model.insert((20, b"late".to_vec()), b"late".to_vec());
-    // The journal is quiet, so it notes what is durable; then the files are taken as they are.
+    // Waits for the idle journal to write its durability marker, then copies the files.
     let copy = path.with_extension("copy");
-    eventually("the journal says what is durable", || {
+    eventually("the journal has a durability marker", || {
         std::thread::sleep(Duration::from_millis(150));
         let _ = fs::remove_dir_all(&copy);
         copy_all(path, &copy);
@@ -105,7 +106,7 @@ fn files(path: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Reads everything there is in every way; true when it is all there.
+/// Reads all rows by key and by scan. Returns true if no read failed; panics on wrong data.
 fn check(path: &Path, model: &Model) -> bool {
     let Ok(engine) = Engine::disk(path, tiny(Durability::Never)) else {
         return false;
@@ -129,13 +130,13 @@ fn check(path: &Path, model: &Model) -> bool {
 }
 
 #[test]
-fn flipped_bits_never_give_other_rows() {
+fn flipped_bits_never_yield_wrong_rows() {
     let directory = tempfile::tempdir().unwrap();
     let good = directory.path().join("good");
     let model = image(&good);
     assert!(
         check_copy(directory.path(), &good, None, &model),
-        "the image itself is fine"
+        "the undamaged image must be readable"
     );
     let mut noticed = 0;
     let mut tried = 0;
@@ -154,7 +155,7 @@ fn flipped_bits_never_give_other_rows() {
             }
         }
     }
-    assert!(noticed > 20, "{noticed} of {tried}");
+    assert!(noticed > 20, "only {noticed} of {tried} flips were detected");
 }
 
 #[derive(Debug)]
@@ -175,11 +176,11 @@ fn check_copy(directory: &Path, good: &Path, damage: Option<&Damage>, model: &Mo
         fs::write(&file, bytes).unwrap();
     }
     let whole = std::panic::catch_unwind(|| check(&bad, model));
-    whole.unwrap_or_else(|_| panic!("wrong after {damage:?}"))
+    whole.unwrap_or_else(|_| panic!("wrong data or panic after {damage:?}"))
 }
 
 #[test]
-fn a_torn_tail_costs_whole_batches_from_the_end_only() {
+fn torn_tail_loses_only_whole_batches_at_the_end() {
     let directory = tempfile::tempdir().unwrap();
     let good = directory.path().join("good");
     let engine = Engine::disk(
@@ -228,10 +229,10 @@ fn a_torn_tail_costs_whole_batches_from_the_end_only() {
     }
 }
 
-/// A client stores what looks like a record that was made after everything was safe. Cut off behind it, it must not pass
-/// for one.
+/// A client stores a forged record that claims everything is durable. If the journal is torn after
+/// it, recovery must not accept it as a record.
 #[test]
-fn a_value_does_not_pass_for_a_record() {
+fn forged_record_inside_a_value_is_ignored_by_recovery() {
     let directory = tempfile::tempdir().unwrap();
     let (path, crashed) = (
         directory.path().join("data"),
@@ -241,7 +242,7 @@ fn a_value_does_not_pass_for_a_record() {
         len: 0,
         commit: 3,
         durable: u64::MAX,
-        place: Place {
+        place: PartitionKey {
             service: 0,
             partition: 5,
         },
@@ -266,7 +267,7 @@ fn a_value_does_not_pass_for_a_record() {
         .windows(RECORD_HEAD)
         .position(|window| window == &object[100..100 + RECORD_HEAD])
         .unwrap();
-    // As a crash leaves it: the end of the record is not there.
+    // Simulates a crash that lost the end of the enclosing record.
     let file = fs::OpenOptions::new().write(true).open(&segment).unwrap();
     file.set_len((torn + RECORD_HEAD + 10) as u64).unwrap();
     let engine = Engine::disk(&crashed, tiny(Durability::Always)).unwrap();
@@ -274,9 +275,10 @@ fn a_value_does_not_pass_for_a_record() {
     assert_eq!(rows.len(), 1);
 }
 
-/// A node that could not start a segment writes on into the one before, and may be killed then.
+/// A node that fails to create a segment keeps writing to the previous one, and may be killed in
+/// that state.
 #[test]
-fn a_segment_that_was_never_begun_is_in_nobodys_way() {
+fn last_segment_with_an_incomplete_header_does_not_block_recovery() {
     let directory = tempfile::tempdir().unwrap();
     let (path, crashed) = (
         directory.path().join("data"),
@@ -297,9 +299,9 @@ fn a_segment_that_was_never_begun_is_in_nobodys_way() {
     }
 }
 
-/// Whoever looks for what is left of a partition asks which there are.
+/// Cleanup finds leftover rows through the list of partitions, so a forgotten one must have none.
 #[test]
-fn a_partition_is_forgotten_after_its_rows_are_gone_for_good() {
+fn partition_is_forgotten_only_after_its_row_removals_are_durable() {
     let directory = tempfile::tempdir().unwrap();
     let (path, crashed) = (
         directory.path().join("data"),

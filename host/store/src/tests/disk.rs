@@ -1,4 +1,5 @@
-//! What only the `disk` backend promises: names, durability, refusals, and what happens when the disk is full.
+//! Guarantees specific to the `disk` backend: write ids, durability, refusals, and behaviour on a
+//! full disk.
 
 use std::fs;
 
@@ -9,7 +10,7 @@ fn open(path: &std::path::Path, durability: Durability) -> Engine {
 }
 
 #[test]
-fn rows_names_and_counts_survive_a_restart() {
+fn rows_and_stats_survive_a_restart_but_the_actor_changes() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path(), Durability::Never);
     let mut store = engine.open("kv", 3).unwrap();
@@ -34,7 +35,7 @@ fn rows_names_and_counts_survive_a_restart() {
         Some([7; 100].as_slice())
     );
     let later = store.next_dot().unwrap();
-    assert_ne!(later.actor, dot.actor, "the directory may be an older copy");
+    assert_ne!(later.actor, dot.actor, "a restart must use a new actor");
 }
 
 #[test]
@@ -76,7 +77,7 @@ fn a_dropped_partition_comes_back_empty_under_another_actor() {
 }
 
 #[test]
-fn a_row_after_many_flushes_does_not_start_another() {
+fn small_writes_after_many_flushes_do_not_each_trigger_a_flush() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(
         directory.path(),
@@ -107,12 +108,12 @@ fn a_row_after_many_flushes_does_not_start_another() {
     };
     let flushes = number(&segments()) - number(&before);
     assert!(flushes <= 2, "{flushes} flushes of 20 rows");
-    // Also of what is on disk: a count that went below nothing would be more than any disk holds.
+    // Also checks that the size counter has not underflowed.
     assert!(engine.disk_bytes() < 1 << 30, "{}", engine.disk_bytes());
 }
 
 #[test]
-fn only_always_makes_acknowledgements_wait() {
+fn only_durability_always_makes_acknowledgements_wait() {
     for (durability, waits) in [
         (Durability::Always, true),
         (Durability::Interval(Duration::from_millis(5)), false),
@@ -137,7 +138,7 @@ fn only_always_makes_acknowledgements_wait() {
 }
 
 #[test]
-fn whoever_wants_the_disk_does_not_wait_for_the_interval() {
+fn hurry_syncs_without_waiting_for_the_interval() {
     let hour = Duration::from_secs(3600);
     for durability in [Durability::Interval(hour), Durability::Never] {
         let directory = tempfile::tempdir().unwrap();
@@ -155,7 +156,7 @@ fn whoever_wants_the_disk_does_not_wait_for_the_interval() {
 }
 
 #[test]
-fn a_disk_that_refuses_stops_writes_until_there_is_room() {
+fn journal_write_failure_blocks_writes_until_it_is_fixed() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(
         directory.path(),
@@ -163,7 +164,7 @@ fn a_disk_that_refuses_stops_writes_until_there_is_room() {
     );
     let mut store = engine.open("kv", 0).unwrap();
     put(&mut *store, 1, b"k", b"v");
-    // The next segment cannot be started: something else has its name.
+    // A directory with the next segment's name makes its creation fail.
     let segment = directory.path().join("journal/0000000000000002.log");
     fs::create_dir(&segment).unwrap();
     let mut batch = Batch::new();
@@ -184,7 +185,7 @@ fn a_disk_that_refuses_stops_writes_until_there_is_room() {
     assert_eq!(store.get(key(0, b"k")).unwrap(), Some([1; 1000].as_slice()));
 
     fs::remove_dir(&segment).unwrap();
-    eventually("writes are taken again", || store.apply(&batch).is_ok());
+    eventually("writes are accepted again", || store.apply(&batch).is_ok());
     engine.close().unwrap();
     drop((engine, store));
     let engine = open(directory.path(), Durability::Never);
@@ -197,7 +198,7 @@ fn a_disk_that_refuses_stops_writes_until_there_is_room() {
 }
 
 #[test]
-fn missing_parts_are_noticed() {
+fn missing_catalog_journal_or_tables_are_reported_as_corrupt() {
     for part in ["catalog.toml", "journal", "tables"] {
         let directory = tempfile::tempdir().unwrap();
         let engine = open(directory.path(), Durability::Never);
@@ -210,7 +211,7 @@ fn missing_parts_are_noticed() {
         } else {
             fs::remove_file(&path).unwrap();
         }
-        // Refusing leaves nothing behind that would pass the next time.
+        // A refused start must not create anything that lets the second attempt pass.
         for _ in 0..2 {
             let refused = Engine::disk(directory.path(), tiny(Durability::Never));
             assert!(
@@ -248,7 +249,8 @@ fn stores_may_be_used_from_several_threads() {
     assert_eq!(engine.health(), Health::Good);
 }
 
-/// With a few levels of tables each flush needs more than one step of merging, or the first level fills up and writes stop.
+/// With several levels of tables, each flush needs more than one compaction step. Otherwise the
+/// first level fills up and writes stop.
 #[test]
 fn merging_keeps_up_with_flushes_on_every_level() {
     let directory = tempfile::tempdir().unwrap();
@@ -256,7 +258,7 @@ fn merging_keeps_up_with_flushes_on_every_level() {
     let mut store = engine.open("kv", 0).unwrap();
     let mut object = [0; 4000];
     let mut batch = Batch::new();
-    // As many bytes as 35 GB are to tables of the usual size.
+    // Relative to the table size, this equals 35 GB with the default settings.
     for n in 0..2400_u64 {
         let mut random = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         for byte in &mut object {
@@ -266,7 +268,7 @@ fn merging_keeps_up_with_flushes_on_every_level() {
             *byte = random.to_le_bytes()[3];
         }
         batch.clear();
-        // Anywhere among the others.
+        // Scatters the keys over the whole hash space.
         let place = n.wrapping_mul(0xd134_2543_de82_ef95);
         batch.put(key(place, b"k"), &object, ADDED).unwrap();
         store.apply(&batch).unwrap();
@@ -274,9 +276,9 @@ fn merging_keeps_up_with_flushes_on_every_level() {
     assert_eq!(store.stats().live, 2400);
 }
 
-/// What a row had that is overwritten without being read is guessed, as after each crash.
+/// The old size of a row that is overwritten without being read is estimated, as after every crash.
 #[test]
-fn a_partition_is_empty_only_when_it_has_no_row() {
+fn estimated_size_is_zero_only_for_a_partition_without_rows() {
     let directory = tempfile::tempdir().unwrap();
     let reopen = || {
         let engine = open(directory.path(), Durability::Never);
@@ -297,11 +299,11 @@ fn a_partition_is_empty_only_when_it_has_no_row() {
     batch.put(key(0, b"k"), &[7; 1000], live).unwrap();
     batch.remove(key(0, b"k"), true).unwrap();
     store.apply(&batch).unwrap();
-    assert!(store.stats().bytes > 0, "there is another row");
+    assert!(store.stats().bytes > 0, "one row is left, so the size must not be 0");
     engine.close().unwrap();
     drop((engine, store));
     let (_engine, mut store) = reopen();
-    assert!(store.stats().bytes > 0, "there is another row");
+    assert!(store.stats().bytes > 0, "one row is left, so the size must not be 0");
     batch.clear();
     batch.remove(key(1, b"k"), true).unwrap();
     store.apply(&batch).unwrap();
@@ -310,10 +312,10 @@ fn a_partition_is_empty_only_when_it_has_no_row() {
 }
 
 #[test]
-fn a_first_start_that_was_cut_off_is_no_obstacle() {
+fn store_opens_after_an_interrupted_first_start() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path(), Durability::Never));
-    // The tables were begun, and the journal comes after them.
+    // Simulates a first start that was interrupted while creating the tables, before the journal.
     fs::remove_file(directory.path().join("tables/version")).unwrap();
     fs::remove_dir_all(directory.path().join("journal")).unwrap();
     let engine = open(directory.path(), Durability::Never);

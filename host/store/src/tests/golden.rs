@@ -23,7 +23,7 @@ fn journal_segments_and_records() {
         len: rows.len(),
         commit: 9,
         durable: 8,
-        place: catalog::Place {
+        place: catalog::PartitionKey {
             service: 1,
             partition: 3,
         },

@@ -1,4 +1,4 @@
-//! Tests of the store as its callers see it. Those of one layer stand beside the layer.
+//! Tests of the store through its public interface. Each layer's unit tests are in its own module.
 
 mod budget;
 mod crash;
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use super::*;
 
-/// Rows as a test expects them.
+/// The rows that a test expects.
 type Model = BTreeMap<(u64, Vec<u8>), Vec<u8>>;
 
 const ADDED: Liveness = Liveness {
@@ -43,7 +43,7 @@ fn put(store: &mut dyn Store, hash: u64, name: &[u8], object: &[u8]) -> Commit {
     store.apply(&batch).unwrap()
 }
 
-/// Everything a store has, read page by page.
+/// Reads all rows of a store, page by page.
 fn read_all(store: &mut dyn Store, max_rows: usize) -> Result<Model, StoreError> {
     let mut rows = Model::new();
     let mut last: Option<(u64, Vec<u8>)> = None;
@@ -71,11 +71,11 @@ fn read_all(store: &mut dyn Store, max_rows: usize) -> Result<Model, StoreError>
     }
 }
 
-/// Waits for a condition that another thread brings about.
+/// Waits until another thread makes `condition` true.
 fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while !condition() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(2));
     }
 }

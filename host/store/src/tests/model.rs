@@ -1,4 +1,4 @@
-//! Both backends against a `BTreeMap`.
+//! Property tests that compare both backends with a `BTreeMap`.
 
 use proptest::prelude::*;
 
@@ -73,14 +73,15 @@ impl Subject {
         let mut stores = engine
             .open_all(&[("ping", 7), ("kv", 1), ("kv", 2)])
             .unwrap();
-        // Neighbours that must never be seen.
+        // Rows in neighbouring partitions, which the tested store must never return.
         put(&mut *stores[0], u64::MAX, b"z", b"other");
         put(&mut *stores[2], 0, b"", b"other");
         self.store = Some(stores.swap_remove(1));
         self.engine = Some(engine);
     }
 
-    /// Closes in order, or just lets go once everything is durable; memory starts empty.
+    /// Reopens the store, after calling `close` or after just dropping it. A memory store restarts
+    /// empty.
     fn reopen(&mut self, model: &mut Model, close: bool) {
         if self.directory.is_none() {
             *self = Self::memory();
@@ -152,7 +153,7 @@ fn run(mut subject: Subject, steps: Vec<Step>) -> Result<(), TestCaseError> {
     let count = dots.len();
     dots.sort();
     dots.dedup();
-    prop_assert_eq!(dots.len(), count, "a dot came twice");
+    prop_assert_eq!(dots.len(), count, "a dot was reused");
     Ok(())
 }
 
@@ -269,7 +270,7 @@ proptest! {
 }
 
 proptest! {
-    // Opening again and again is slow, so these are fewer.
+    // Reopening is slow, so the disk backend runs fewer cases.
     #![proptest_config(ProptestConfig { cases: 16, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]

@@ -8,7 +8,7 @@ use std::process::Command;
 use super::*;
 
 const DIRECTORY: &str = "STORE_RECLAIM_DIRECTORY";
-/// Each batch adds one row and removes the one that is so much older.
+/// Each batch adds one row and removes the row from this many batches earlier.
 const WINDOW: u64 = 20;
 
 /// Buffers so large that only reclamation flushes.

@@ -37,10 +37,11 @@ impl Vnode {
         }
     }
 
-    /// Compares the old version's answers to a call, which took it `took`, with the candidate's.
+    /// Compares the old version's answers to a guest call with the candidate's. `took` is the old
+    /// version's duration.
     ///
     /// # Errors
-    /// When the commands have to run again, apart from each other.
+    /// If the commands must run again one by one.
     pub(crate) fn guard_batch(
         &mut self,
         call: &mut Call,
@@ -82,7 +83,7 @@ impl Vnode {
         Ok(())
     }
 
-    /// Has the candidate answer its frames of a call.
+    /// Calls the candidate with its frames and returns its answers.
     fn call_candidate(&mut self, call: &mut Call, budget: Duration) -> Result<Vec<u8>, GuestError> {
         let own = self.candidate.as_mut().and_then(|one| one.running());
         let (Some(own), Some(first)) = (own, call.staged.front()) else {
@@ -112,10 +113,10 @@ impl Vnode {
         own.state().trade_rows(serving.state());
         let answered = answer(own, first, frames, shared, budget);
         own.state().trade_rows(serving.state());
-        answered.inspect_err(|_| self.end())
+        answered.inspect_err(|_| self.stop_instance())
     }
 
-    /// Judges two answers to the `nth` command of a call that are not the same bytes.
+    /// Compares two answers to the `nth` command of a guest call whose bytes may differ.
     fn compare_answers(
         &mut self,
         guard: &Guard,

@@ -22,7 +22,7 @@ pub(crate) struct Candidate {
     pub(super) instance: Option<Result<Instance, GuestError>>,
 }
 
-/// Two results of one command that are not the same.
+/// Two differing results of one command.
 pub(super) struct Mismatch<'a> {
     pub(super) command: u16,
     pub(super) name: &'a str,
@@ -47,7 +47,7 @@ impl Candidate {
         self.instance = None;
     }
 
-    /// Whether it can take part in a call with the commands of other vnodes.
+    /// Whether the candidate can share a guest call with other vnodes.
     pub(crate) fn serves_any(&self) -> bool {
         matches!(&self.instance, Some(Ok(instance)) if instance.serves_any())
     }
@@ -60,7 +60,7 @@ impl Vnode {
         candidate.map_or(&self.guest_version, |candidate| &candidate.reference)
     }
 
-    /// How the vnode is guarded.
+    /// The vnode's current guard state.
     pub fn guard_state(&self) -> GuardState {
         let guard = self.guard.as_ref()?;
         Some((guard.rollout, self.candidate.is_some()))
@@ -79,7 +79,7 @@ impl Vnode {
         })
     }
 
-    /// Starts the candidate anew, if the vnode has one.
+    /// Restarts the candidate, if the vnode has one.
     pub(crate) fn start_candidate(&mut self) -> Result<(), GuestError> {
         let Some(mut candidate) = self.candidate.take() else {
             return Ok(());
@@ -156,7 +156,7 @@ impl Vnode {
 }
 
 impl Mismatch<'_> {
-    /// Counts it as a difference between the versions.
+    /// Records the mismatch as a difference between the versions.
     pub(super) fn record(&self, guard: &Guard) {
         let differences = self.new.differences_at(&self.old, self.name, self.key);
         guard.differed(self.command, differences);

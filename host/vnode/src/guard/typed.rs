@@ -14,13 +14,13 @@ use crate::job::{Job, Stopped};
 use crate::outcome::Outcome;
 use crate::{Guest, Vnode};
 
-/// The candidate has this part of the request timeout at most. It may use it twice, and the old
+/// The candidate gets at most the request timeout divided by this. It may run twice, and the old
 /// version must still answer in time.
 const TIMEOUT_SHARE: u32 = 4;
 
-/// What one version made of a job.
+/// One version's result for a job.
 struct Attempt {
-    /// `None` if its writes cannot be read.
+    /// `None` if the job's writes cannot be read.
     outcome: Option<Outcome>,
     /// The cursor of the next page.
     next: Option<Vec<u8>>,
@@ -28,7 +28,7 @@ struct Attempt {
 }
 
 impl Vnode {
-    /// Runs a job under a guard, and commits the result that counts.
+    /// Runs a job under a guard, and commits the result of the version that serves it.
     pub(crate) fn execute_guarded(
         &mut self,
         guard: &Guard,
@@ -47,9 +47,10 @@ impl Vnode {
                 _ => undo::commit((guard, is_strong), instance, prepared),
             });
         }
-        // Where the old version does not start, there is nothing to compare with.
+        // If the old version does not start, there is nothing to compare with.
         let alone = self.instance().is_err() || role == Role::New;
-        // Such a transaction may differ, but the results of its other commands must not count.
+        // A transaction with declared and compared commands may differ, but the new version's
+        // results for the compared ones must not be committed.
         let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
         if !alone && (guard.has_overrun() || is_mixed) {
             return self.execute_serving(job, budget);
@@ -67,14 +68,14 @@ impl Vnode {
             Err(error) => {
                 guard.failed(job.number, &error);
                 if !alone {
-                    // Otherwise the caller reports it.
+                    // If the new version ran alone, the caller reports the failure.
                     self.report_failure(&self.guest_version, &error);
                 }
                 let done = match alone {
                     true => Err(error.into()),
                     false => self.execute_serving(job, budget),
                 };
-                self.end();
+                self.stop_instance();
                 done
             }
         }
@@ -94,7 +95,8 @@ impl Vnode {
         }
         let key = job.first_key(&self.guest_version);
         if let Some(state) = self.state() {
-            // Otherwise the version that runs first would be charged for reading the disk.
+            // Preloads the row, so that the version that runs first is not charged for the disk
+            // read.
             let hash = state.placement().hash_of(key);
             drop(state.replica_mut().get(RowKey { hash, key }));
         }
@@ -116,7 +118,7 @@ impl Vnode {
         let (prepared, old) = attempt(self.instance()?, job, budget)?;
         let failed = new.is_err();
         match new {
-            // The old version would hardly have kept the shortened limit either.
+            // The old version would probably have exceeded the shortened limit too.
             Err(GuestError::Deadline) if limit < budget && old.took > limit / 2 => {}
             Err(error) => {
                 guard.failed(job.number, &error);
@@ -126,7 +128,7 @@ impl Vnode {
         }
         let done = self.instance()?.commit(prepared);
         if failed {
-            self.end();
+            self.stop_instance();
         }
         Ok(done)
     }
@@ -168,8 +170,8 @@ impl Vnode {
         Ok(())
     }
 
-    /// Runs the candidate on what `trade` lends it. With the full budget an overrun is tried once
-    /// more, since a stall of the machine must not roll a version back.
+    /// Runs the candidate on the state that `trade` swaps in. A timeout with the full budget is
+    /// retried once, since a stall of the machine must not cause a rollback.
     fn try_candidate<T>(
         &mut self,
         budget: Duration,
@@ -184,7 +186,7 @@ impl Vnode {
         if !overran || known || budget < self.budget() {
             return first;
         }
-        self.end();
+        self.stop_instance();
         drop(self.instance());
         self.with_candidate(trade, &run)
     }

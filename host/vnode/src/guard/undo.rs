@@ -1,8 +1,8 @@
 //! Records the writes of a new version that the old one has not confirmed, so that a rollback can
-//! list them and put the earlier values back. The record is bounded and lives in memory.
+//! list them and restore the earlier values. The record is bounded and lives in memory.
 //!
-//! Rows are restored in *groups*, wholly or not at all: in a strong service those that can change
-//! atomically, and in a causal one each by itself.
+//! Rows are restored in all-or-nothing *groups*. In a strong service a group is the rows that can
+//! change atomically; in a causal service it is a single row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,7 +19,7 @@ use crate::failure::Failure;
 
 /// The most keys that one node records for a rollout.
 const KEYS_MAX: usize = 100_000;
-/// The limit on their keys and earlier objects together.
+/// The limit on the total size of the recorded keys and their earlier objects.
 const BYTES_MAX: usize = 32 << 20;
 
 /// The keys that the new version has written on this node.
@@ -35,15 +35,16 @@ pub struct UndoLog {
 /// How to undo the last unbroken run of writes to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo {
-    /// The encoded object before the first of them.
+    /// The encoded object before the first write.
     before: Option<Vec<u8>>,
-    /// The digest of the object after the last.
+    /// The digest of the object after the last write.
     after: u64,
-    /// The replica's count before the first. The earlier value may refer to rows deleted since.
+    /// The replica's count of private deletions before the first write. The earlier value may refer
+    /// to rows deleted since.
     private_deletions: u64,
-    /// They must stay, because something that cannot be undone depends on them.
+    /// The writes must stay, because something that cannot be undone depends on them.
     is_final: bool,
-    /// Whether it has been undone.
+    /// Whether the writes have been undone.
     pub restored: bool,
 }
 
@@ -51,7 +52,7 @@ pub struct Undo {
 struct Write {
     group: u64,
     key: Vec<u8>,
-    /// The object that it has replaced, and the digests of that and of its own.
+    /// The replaced object. `replaced` is its digest, and `after` that of the new object.
     before: Option<Vec<u8>>,
     replaced: u64,
     after: u64,
@@ -72,7 +73,7 @@ impl UndoLog {
         entries.take(count).collect()
     }
 
-    /// All entries whose keys `is_wanted` picks.
+    /// All entries whose keys match `is_wanted`.
     pub fn select(&self, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<(Vec<u8>, Undo)> {
         let wanted = self.keys.iter().filter(|(key, _)| is_wanted(key));
         wanted
@@ -87,10 +88,10 @@ impl UndoLog {
         }
     }
 
-    /// Records the rows of a commit, which `is_final` if it cannot be undone.
+    /// Records the rows of a commit. `is_final` is true if the commit cannot be undone.
     fn record(&mut self, writes: Vec<Write>, mut is_final: bool) {
         for write in &writes {
-            // Somebody else has written in between, and may have built on the whole group.
+            // An unrecorded write has happened in between, and may depend on the whole group.
             let undo = self.keys.get(&write.key);
             if undo.is_some_and(|undo| !undo.is_final && undo.after != write.replaced) {
                 self.finalize(write.group);
@@ -108,7 +109,7 @@ impl UndoLog {
         }
     }
 
-    /// Returns false if there is no room.
+    /// Records one row. Returns false if the log is full.
     fn record_row(&mut self, write: Write) -> bool {
         let size = |before: &Option<Vec<u8>>| write.key.len() + before.as_ref().map_or(0, Vec::len);
         let known = self.keys.len();
@@ -141,7 +142,7 @@ impl UndoLog {
         true
     }
 
-    /// Keeps all writes to a group so far.
+    /// Marks all writes to a group so far as impossible to undo.
     fn finalize(&mut self, group: u64) {
         for key in self.restorable.remove(&group).unwrap_or_default() {
             self.keys.entry(key).and_modify(|undo| undo.is_final = true);
@@ -198,8 +199,8 @@ pub(super) fn commit<T>(
 }
 
 impl Vnode {
-    /// Puts back the groups among these keys that nobody has written since. Returns the rows that it
-    /// wrote, packed as in a [`Batch`](vnode_store::Batch).
+    /// Restores the groups among these keys that have not been written since. Returns the restored
+    /// rows, packed as in a [`Batch`](vnode_store::Batch).
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
         if self.service.is_strong() && !matches!(self.admission(), Admission::Run(_)) {
             return Err(Failure::Moving {
@@ -236,7 +237,7 @@ impl Vnode {
             })
         })?;
         // The guest may have cached what it wrote.
-        self.end();
+        self.stop_instance();
         let rows = commit
             .and(self.replica())
             .map(|replica| replica.committed().as_bytes());
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_never_restored_to_a_mix_of_two_moments() {
+    fn a_group_is_never_restored_to_a_mix_of_old_and_new_rows() {
         let mut log = UndoLog::default();
         log.record(
             vec![row("head", "0", (1, 2)), row("page1", "0", (1, 2))],
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_of_writes_is_undone_as_far_as_the_last_write_of_somebody_else() {
+    fn consecutive_writes_are_undone_back_to_the_last_unrecorded_write() {
         let mut log = UndoLog::default();
         write(&mut log, "k", "original", (1, 2));
         write(&mut log, "k", "first", (2, 3));

@@ -1,4 +1,4 @@
-//! What a vnode's commands produce: replies, and requests for other replicas.
+//! The output of a vnode's commands: replies, and requests for other replicas.
 
 use std::ops::Range;
 
@@ -15,18 +15,20 @@ use crate::strong::Exchange;
 use crate::tag::TagDigest;
 use crate::trace::Trace;
 
-/// What a run of commands produced: replies, RESP3 values in one buffer, and what other replicas have to hear.
+/// The output of a run of commands: RESP3 replies in one buffer, and requests for other replicas.
 #[derive(Debug, Default)]
 pub struct Replies {
     bytes: Vec<u8>,
     entries: Vec<Reply>,
-    /// What was written here and is to be written to other replicas before the replies in it are sent.
+    /// Local writes that must reach other replicas before their replies are sent.
     pub written: Vec<Written>,
-    /// Commands that may run when other replicas have been heard.
+    /// Commands that wait for a quorum read before they run.
     pub looked: Vec<Looked>,
-    /// For each of those, the digest of its tag if it may read rows that it does not declare.
+    /// For each entry of `looked`, the digest of its tag if it may read rows that it does not
+    /// declare.
     tags: Vec<Option<TagDigest>>,
-    /// Commands whose writes the store here refused, and why. Another replica may take them.
+    /// Commands whose writes the local store refused, with the reason. Another replica may run
+    /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
     /// Encoded requests of a strong range's primary.
     pub to_followers: Vec<(Exchange, Vec<u8>)>,
@@ -37,26 +39,26 @@ pub struct Replies {
     pub postponed: Postponed,
 }
 
-/// What one run of commands wrote.
+/// The writes of one run of commands, to be replicated.
 #[derive(Debug)]
 pub struct Written {
     /// The service.
     pub service: u16,
-    /// The partition whose vnode ran them.
+    /// The partition whose vnode ran the commands.
     pub partition: PartitionId,
-    /// The part of the ring to which they belong.
+    /// The range of the commands.
     pub range: PartitionId,
-    /// The same for all of them.
+    /// The quorums and timeout, which all the commands share.
     pub consistency: Consistency,
-    /// The rows of the batch.
+    /// The rows of the write batch.
     pub rows: Vec<u8>,
-    /// When it is on disk here.
+    /// The local commit that contains the rows.
     pub commit: Commit,
     /// When the last of the commands arrived.
     pub arrived: Instant,
-    /// The replies of those that wrote.
+    /// The replies of the commands that wrote.
     pub replies: HeldReplies,
-    /// Of the only command, if it is traced.
+    /// The trace, if this is a single traced command.
     pub trace: Option<Box<Trace>>,
 }
 
@@ -70,7 +72,8 @@ impl Written {
             && self.rows.len() + later.rows.len() <= COMBINED_BYTES_MAX
     }
 
-    /// Adds a later commit. A row that both have is sent once: its later object covers the earlier.
+    /// Adds a later commit. A row in both is sent once, since its later object supersedes the
+    /// earlier.
     fn absorb(&mut self, later: Written) {
         let objects = |rows| Changes::new(rows).filter_map(|one| Some((one.row, one.object?)));
         let mut rows = Batch::new();
@@ -90,8 +93,8 @@ impl Written {
 
 /// Commits are combined up to this size.
 const COMBINED_BYTES_MAX: usize = 4096;
-/// Longer replies are left to nobody: they may have to be sent twice.
-const LEFT_BYTES_MAX: usize = 1024;
+/// Longer replies are not delegated, because they might have to be sent twice.
+const DELEGATED_BYTES_MAX: usize = 1024;
 
 /// Replies that are not sent yet: RESP3 values in one buffer.
 #[derive(Debug, Default)]
@@ -103,10 +106,11 @@ pub struct HeldReplies {
 #[derive(Debug)]
 struct HeldReply {
     to: ReplyTo,
-    /// Where it ends.
+    /// The reply's end offset in the buffer.
     end: usize,
-    /// Which of the replicas gives it out itself when it has the write, by position.
-    left_to: Option<usize>,
+    /// The position of the replica to which the reply is delegated. Its node sends the reply once
+    /// it has the write.
+    delegated_to: Option<usize>,
 }
 
 impl HeldReplies {
@@ -117,21 +121,22 @@ impl HeldReplies {
         self.waiting.push(HeldReply {
             to,
             end,
-            left_to: None,
+            delegated_to: None,
         });
     }
 
-    /// Takes them all out, each with the replica that it was left to, if any.
+    /// Passes each reply to `take`, with the replica that it was delegated to, if any.
     pub fn each(self, mut take: impl FnMut(ReplyTo, &[u8], Option<usize>)) {
         let mut start = 0;
-        for HeldReply { to, end, left_to } in self.waiting {
+        for HeldReply { to, end, delegated_to } in self.waiting {
             let reply = self.bytes.get(start..end).unwrap_or_default();
-            take(to, reply, left_to);
+            take(to, reply, delegated_to);
             start = end;
         }
     }
 
-    /// Leaves to a replica the replies for which `end_of` knows where its node waits for them.
+    /// Delegates to `replica` each short reply for which `end_of` returns the link and id on which
+    /// its node waits.
     pub fn leave(
         &mut self,
         replica: usize,
@@ -141,10 +146,10 @@ impl HeldReplies {
         for held in &mut self.waiting {
             let range = start..held.end;
             start = held.end;
-            if range.len() <= LEFT_BYTES_MAX
+            if range.len() <= DELEGATED_BYTES_MAX
                 && let Some((end, id)) = end_of(&held.to)
             {
-                held.left_to = Some(replica);
+                held.delegated_to = Some(replica);
                 let reply = self.bytes.get(range).unwrap_or_default();
                 let reply = Bytes::copy_from_slice(reply);
                 left.push(Entrusted { end, id, reply });
@@ -153,38 +158,39 @@ impl HeldReplies {
         left
     }
 
-    /// Whether each is left to a replica.
+    /// Whether every reply is delegated to a replica.
     pub fn are_left(&self) -> bool {
-        self.waiting.iter().all(|held| held.left_to.is_some())
+        self.waiting.iter().all(|held| held.delegated_to.is_some())
     }
 
-    /// Leaves nothing to that replica any more.
+    /// Cancels all delegations to `replica`.
     pub fn take_back(&mut self, replica: usize) {
         for held in &mut self.waiting {
-            held.left_to = held.left_to.filter(|left_to| *left_to != replica);
+            held.delegated_to = held.delegated_to.filter(|delegated_to| *delegated_to != replica);
         }
     }
 }
 
-/// A command that waits until other replicas have been heard.
+/// A command that waits for its quorum read.
 #[derive(Debug)]
 pub struct Looked {
     /// The command.
     pub request: Box<Request>,
-    /// What is held here under each of its keys.
+    /// The local digest of each of the command's keys.
     pub held: SmallVec<[Held; 1]>,
 }
 
 /// One reply in `Replies`.
 #[derive(Debug)]
 pub struct Reply {
-    /// Who waits for it.
+    /// Where the reply goes.
     pub to: ReplyTo,
-    /// It may only be sent once this is durable.
+    /// The reply may be sent only once this commit is durable.
     pub after: Option<Commit>,
-    /// On disk, whatever `sync` says.
+    /// The reply waits for the disk regardless of the `sync` setting.
     pub on_disk: bool,
-    /// The commit is another command's, which this one may have seen. If it can never be durable there is no use in waiting.
+    /// `after` is another command's commit, which this command may have read. If that commit can
+    /// never become durable, the reply stops waiting.
     pub is_seen: bool,
     range: Range<usize>,
 }
@@ -203,7 +209,8 @@ impl Replies {
         });
     }
 
-    /// Has the reply that was added last wait for what its command has seen, if it waits for nothing of its own.
+    /// Makes the last reply wait for the commit `seen`, which its command may have read, unless it
+    /// waits for a commit of its own.
     pub fn rest_on(&mut self, seen: Option<Commit>) {
         if let Some(reply) = self
             .entries
@@ -214,7 +221,8 @@ impl Replies {
         }
     }
 
-    /// Adds the answer of a replica. `on_disk` has it wait for the disk, whatever `sync` says.
+    /// Adds a replica's reply. With `on_disk` it waits for the disk regardless of the `sync`
+    /// setting.
     pub fn answer(&mut self, to: ReplyTo, after: Option<Commit>, on_disk: bool, answer: &[u8]) {
         self.push(to, after, |out| out.extend_from_slice(answer));
         if let Some(reply) = self.entries.last_mut() {
@@ -222,7 +230,7 @@ impl Replies {
         }
     }
 
-    /// Adds an error.
+    /// Adds an error reply.
     pub fn fail(&mut self, to: ReplyTo, failure: &Failure) {
         self.push(to, None, |out| failure.write(out));
     }
@@ -248,7 +256,7 @@ impl Replies {
         self.looked.drain(..).zip(self.tags.drain(..))
     }
 
-    /// Whether there is nothing.
+    /// Whether there are no replies or requests to send.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
             && self.written.is_empty()
@@ -280,7 +288,7 @@ impl Replies {
         held
     }
 
-    /// Takes all replies out, each with its bytes, and keeps the memory.
+    /// Passes each reply with its bytes to `each`, and keeps the buffer for reuse.
     pub fn drain(&mut self, mut each: impl FnMut(Reply, &[u8])) {
         for reply in self.entries.drain(..) {
             let bytes = self.bytes.get(reply.range.clone()).unwrap_or_default();
@@ -297,18 +305,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_is_left_to_the_replica_whose_node_waits_for_it() {
+    fn reply_is_delegated_to_the_replica_on_the_receiving_node() {
         let to = |link| ReplyTo::Peer {
             executor: 0,
             link,
             id: link + 10,
         };
         let mut replies = HeldReplies::default();
-        let long = [b'x'; LEFT_BYTES_MAX + 1];
+        let long = [b'x'; DELEGATED_BYTES_MAX + 1];
         for (link, reply) in [(1, &b"+1"[..]), (2, b"+two"), (1, &long)] {
             replies.add(to(link), reply);
         }
-        let asked_over = |wanted| {
+        let received_over = |wanted| {
             move |to: &ReplyTo| match to {
                 ReplyTo::Peer { link, id, .. } if *link == wanted => {
                     Some((LinkEnd::default(), *id))
@@ -316,14 +324,14 @@ mod tests {
                 _ => None,
             }
         };
-        let left = replies.leave(4, asked_over(1));
+        let left = replies.leave(4, received_over(1));
         let left: Vec<_> = left.iter().map(|one| (one.id, &one.reply[..])).collect();
-        assert_eq!(left, [(11, &b"+1"[..])], "the long one is kept");
-        assert_eq!(replies.leave(5, asked_over(2)).len(), 1);
+        assert_eq!(left, [(11, &b"+1"[..])], "a long reply must not be delegated");
+        assert_eq!(replies.leave(5, received_over(2)).len(), 1);
         assert!(!replies.are_left());
         replies.take_back(5);
         let mut all = Vec::new();
-        replies.each(|_, reply, left_to| all.push((reply.len(), left_to)));
+        replies.each(|_, reply, delegated_to| all.push((reply.len(), delegated_to)));
         assert_eq!(all, [(2, Some(4)), (4, None), (long.len(), None)]);
     }
 

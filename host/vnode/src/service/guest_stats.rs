@@ -52,7 +52,7 @@ impl GuestStats {
         .map(|(reason, counter)| (reason, counter.load(Ordering::Relaxed)))
     }
 
-    /// Starts of instances that had not stopped in good order.
+    /// The number of instance restarts after a stop that was not clean.
     pub fn restarts(&self) -> u64 {
         self.restarts.load(Ordering::Relaxed)
     }

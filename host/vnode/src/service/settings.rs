@@ -72,7 +72,7 @@ pub(super) fn replication(settings: &Settings) -> Replication {
     }
 }
 
-/// The time for a command's reply on a node whose own limit is `most`.
+/// The service's request timeout, capped by the node's limit `most`.
 pub(super) fn request_timeout(settings: &Settings, most: Duration) -> Duration {
     let own = settings
         .limits

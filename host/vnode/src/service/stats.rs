@@ -1,4 +1,4 @@
-//! Counts how the commands of a guest version ended.
+//! Counts the outcomes of a guest version's commands.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,38 +8,39 @@ use vnode_replica::tasks::Kind;
 /// Upper bounds of the buckets of command durations, microseconds; the last bucket has none.
 pub use vnode_ring::rollout::gate::DURATION_BUCKETS_US;
 
-/// What one command of one service did on one executor and for the vnodes it lent. Read by the
-/// metrics.
+/// One executor's counters for one command, including runs that it offloaded to the blocking pool.
+/// Read by the metrics.
 #[derive(Debug, Default)]
 pub struct CommandStats {
-    /// Replies of the guest.
+    /// Successful replies.
     pub ok: AtomicU64,
-    /// Refusals of the guest, and failures that are neither of the following.
+    /// Refusals by the guest, and failures that no other counter covers.
     pub error: AtomicU64,
     /// Traps and broken contracts.
     pub trap: AtomicU64,
-    /// Deadlines.
+    /// Commands that timed out.
     pub timeout: AtomicU64,
-    /// Full mailboxes, and commands whose time was over before they had their turn.
+    /// Commands rejected by a full mailbox, or that timed out in the queue.
     pub busy: AtomicU64,
-    /// From arrival to reply, counted into `DURATION_BUCKETS_US` and one more.
+    /// A histogram of the time from arrival to reply, with `DURATION_BUCKETS_US` and an overflow
+    /// bucket.
     pub durations: [AtomicU64; DURATION_BUCKETS_US.len() + 1],
     /// Sum of the durations, microseconds.
     pub duration_us: AtomicU64,
 }
 
-/// How a command ended, for the counters.
+/// A command's outcome, as it is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// The guest replied.
     Ok,
-    /// It was refused.
+    /// The command was refused or failed.
     Error,
     /// The guest trapped.
     Trap,
-    /// The guest used up its time.
+    /// The guest exceeded its time budget.
     Timeout,
-    /// It never had its turn.
+    /// The command was rejected before it ran.
     Busy,
 }
 
@@ -63,14 +64,14 @@ impl CommandStats {
     }
 }
 
-/// What became of an attempt to run a timer, message or HTTP request.
+/// The outcome of an attempt to run a timer, message or HTTP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskOutcome {
-    /// It succeeded, or the task had changed.
+    /// The attempt succeeded, or the task had changed.
     Done,
-    /// The task was at fault.
+    /// The attempt failed because of the task itself.
     Rejected,
-    /// The cluster could not run it, or did not say whether it had.
+    /// The cluster could not run the task, or the result is unknown.
     Deferred,
 }
 

@@ -1,7 +1,7 @@
-//! What this node's clients get from one service: outcomes, and the size of values.
+//! The outcomes and value sizes that this node's clients see from one service.
 //!
-//! Vnodes keep counters of their own, per guest version, for the rollout gates. Those say how the
-//! guest behaved. These include what the guest never sees, such as a missed quorum.
+//! Vnodes keep separate counters per guest version, which measure the guest for the rollout gates.
+//! The counters here also include failures that the guest never sees, such as a missed quorum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use super::Ended;
 /// A stored value is at most this many times larger than the room reserved for it.
 pub const OVERSHOOT_MAX: usize = 4;
 
-/// By command number and executor, so that executors share no counter.
+/// Counters by command number and executor, so that executors share no counter.
 type Shards = BTreeMap<(usize, Option<usize>), Arc<Outcomes>>;
 
-/// Counts the answers that clients got for one command.
+/// Counts the replies that clients got from one service.
 pub struct Traffic {
     shards: Mutex<Shards>,
     largest_value: AtomicUsize,

@@ -1,5 +1,5 @@
-//! What the vnodes of a strong service share with the node's control task: the layout goes down,
-//! and proposals and requests for ticks come up.
+//! State shared between the vnodes of a strong service and the node's control task. The task
+//! publishes the layout; vnodes submit proposals and requests for ticks.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,10 +11,10 @@ use vnode_ring::strong::{Context, Group, Groups, MemberId, Reconfiguration};
 use vnode_ring::{ClusterMap, NodeName, PartitionId};
 use vnode_store::Commit;
 
-/// The ticks after which a member or a disk is too slow.
+/// The number of ticks after which a member or a disk counts as too slow.
 pub const PATIENCE: u16 = 8;
 
-/// This run of this node in one cluster.
+/// Identifies this node, its current run and its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// See [`Identity::cluster_of`].
@@ -32,28 +32,28 @@ impl Identity {
     }
 }
 
-/// What the node knows about all of a service's ranges; see [`Context`] for each field.
+/// Node-wide conditions that apply to all of a service's ranges; see [`Context`] for each field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conditions {
     /// The members that seem to be down.
     pub down: Vec<MemberId>,
-    /// The map seems to have a leader.
+    /// The cluster seems to have a Raft leader.
     pub can_reconfigure: bool,
-    /// The node should leave all sets.
+    /// The node should leave all in-sync sets.
     pub is_resigning: bool,
     /// All ranges should stop for a resize.
     pub is_sealing: bool,
 }
 
-/// Where the ranges of a service are and should be, as this node sees it at one moment.
+/// This node's snapshot of the current and the wanted members of a service's ranges.
 pub struct Layout {
     /// This node.
     pub identity: Identity,
     /// The map that the groups are from.
     pub map: Arc<ClusterMap>,
-    /// Where the ranges are.
+    /// The current in-sync set of each range.
     pub groups: Arc<Groups>,
-    /// Where they should be.
+    /// The wanted members of each range.
     pub placement: Arc<Vec<Vec<MemberId>>>,
     /// Every range has enough members to serve.
     pub is_replicated: bool,
@@ -113,7 +113,7 @@ impl Layout {
     }
 }
 
-/// See the module.
+/// The state shared between a strong service's vnodes and the node's control task.
 #[derive(Default)]
 pub struct Coordination {
     layout: RwLock<Option<Arc<Layout>>>,
@@ -174,7 +174,7 @@ impl Coordination {
         }
     }
 
-    /// What the vnodes want changed, without what is outdated already.
+    /// The reconfigurations that the vnodes propose, except outdated ones.
     pub fn proposals(&self) -> Vec<(PartitionId, Reconfiguration)> {
         let layout = self.layout();
         let mut proposals = self.proposals.lock();
@@ -203,14 +203,14 @@ impl Coordination {
         self.wants_ticks.load(Ordering::Acquire)
     }
 
-    /// The same, and withdraws the request.
+    /// Like [`wants_ticks`](Self::wants_ticks), but also clears the request.
     pub fn take_ticks(&self) -> bool {
         self.wants_ticks.swap(false, Ordering::AcqRel)
     }
 
     pub(super) fn await_disk(&self, commit: Commit) {
         self.awaited.fetch_max(commit.0, Ordering::Relaxed);
-        // The ticks also time the disk.
+        // Ticks are also needed to detect a slow disk.
         self.request_ticks();
     }
 

@@ -13,18 +13,18 @@ use crate::failure::Failure;
 use crate::request::{HeldReplies, Replies, Request};
 use crate::trace::{Step, first_word, traced};
 
-/// The replies of one call of the guest.
+/// The held replies of one guest call.
 pub(super) struct Held {
     replies: HeldReplies,
     /// The call has committed something.
     wrote: bool,
-    terms: Terms,
+    reply_deadline: ReplyDeadline,
     pub(super) deadline: Instant,
 }
 
-/// How the commands of one call want to be answered.
+/// The reply deadline and trace flag of the commands in one guest call.
 #[derive(Clone, Copy)]
-pub(crate) struct Terms {
+pub(crate) struct ReplyDeadline {
     arrived: Instant,
     within: Duration,
     is_traced: bool,
@@ -32,10 +32,10 @@ pub(crate) struct Terms {
     earlier: usize,
 }
 
-impl Terms {
-    /// For a call that is about to add its replies to `replies`, and ends with this command.
-    pub(crate) fn of(request: &Request, replies: &Replies) -> Terms {
-        Terms {
+impl ReplyDeadline {
+    /// For a guest call that ends with `request` and is about to add its replies to `replies`.
+    pub(crate) fn of(request: &Request, replies: &Replies) -> ReplyDeadline {
+        ReplyDeadline {
             arrived: request.arrived,
             within: request.consistency.within(),
             is_traced: request.trace.is_some(),
@@ -43,9 +43,9 @@ impl Terms {
         }
     }
 
-    /// The same for a page of a coverage command.
-    pub(crate) fn within(within: Duration, replies: &Replies) -> Terms {
-        Terms {
+    /// Like [`of`](Self::of), for a page of a coverage command.
+    pub(crate) fn within(within: Duration, replies: &Replies) -> ReplyDeadline {
+        ReplyDeadline {
             arrived: Instant::now(),
             within,
             is_traced: false,
@@ -55,8 +55,9 @@ impl Terms {
 }
 
 impl Vnode {
-    /// Takes the replies of a call back, and holds them.
-    pub(crate) fn hold(&mut self, terms: Terms, replies: &mut Replies) {
+    /// Takes a guest call's replies out of `replies`, and holds them until the in-sync set
+    /// confirms.
+    pub(crate) fn hold(&mut self, reply_deadline: ReplyDeadline, replies: &mut Replies) {
         let (Some(strong), Some(state)) = (&mut self.strong, self.guest.state()) else {
             return;
         };
@@ -69,10 +70,10 @@ impl Vnode {
             .take_written()
             .for_each(|batch| strong.machine.wrote(batch));
         let held = Held {
-            replies: replies.take_since(terms.earlier),
+            replies: replies.take_since(reply_deadline.earlier),
             wrote,
-            terms,
-            deadline: terms.arrived + terms.within,
+            reply_deadline,
+            deadline: reply_deadline.arrived + reply_deadline.within,
         };
         let partition = self.partition;
         match removed {
@@ -93,7 +94,7 @@ impl Held {
         replies: &mut Replies,
     ) {
         self.replies.each(|to, reply, _| {
-            if !self.terms.is_traced {
+            if !self.reply_deadline.is_traced {
                 return replies.answer(to, None, false, reply);
             }
             let step = |(nth, node): (usize, &vnode_ring::NodeName)| Step {
@@ -105,7 +106,7 @@ impl Held {
                 } else {
                     "ok".into()
                 },
-                took: self.terms.arrived.elapsed(),
+                took: self.reply_deadline.arrived.elapsed(),
                 version: (nth == 0).then(|| Arc::clone(version)),
                 part: None,
             };

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use vnode_replica::Memo;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::hold::Terms;
+use super::hold::ReplyDeadline;
 use crate::Vnode;
 use crate::failure::Failure;
 use crate::request::{Replies, Request, Work};
@@ -38,7 +38,7 @@ impl Vnode {
         stats: &[CommandStats],
         budget: Duration,
     ) -> Option<Box<Request>> {
-        let terms = Terms::of(&request, replies);
+        let reply_deadline = ReplyDeadline::of(&request, replies);
         let known = match request.work {
             Work::Watch => self.stamp(request.words.get(0), request.now_ms).map(Some),
             _ => self.first_reply(&request),
@@ -47,7 +47,7 @@ impl Vnode {
             Ok(Some(reply)) => replies.answer(request.reply_to, None, false, &reply),
             Err(failure) => replies.fail(request.reply_to, &failure),
             Ok(None) => {
-                // The steps are known only when the reply is released.
+                // The trace's steps are known only when the reply is released.
                 let trace = request.trace.take();
                 if let Some(mut request) = self.run_typed(request, replies, stats, budget) {
                     request.trace = trace;
@@ -55,11 +55,12 @@ impl Vnode {
                 }
             }
         }
-        self.hold(terms, replies);
+        self.hold(reply_deadline, replies);
         None
     }
 
-    /// The reply that a request with this token got before. A claim is its own first reply.
+    /// The stored reply for this request's token, if any. A token reservation stores its argument
+    /// as the reply if there is none.
     fn first_reply(&mut self, request: &Request) -> Result<Option<Vec<u8>>, Failure> {
         let (Some(memo), partition) = (memo_of(request), self.partition) else {
             return Ok(None);

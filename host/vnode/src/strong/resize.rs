@@ -16,16 +16,17 @@ impl Vnode {
         let partition = self.partition;
         let replica = self.replica().ok_or(Failure::Draining)?;
         let spans = rest.get_or_insert_with(|| vec![replica.whole_range()]);
-        let why = "cannot read its rows".into();
+        let why = "cannot read the range's rows".into();
         replica
             .read_page(spans)
             .ok_or(Failure::Store { partition, why })
     }
 
-    /// Applies what a page has of this vnode's range. False if that takes another call.
+    /// Applies the rows of a page that belong to this vnode's range. Returns false if another call
+    /// is needed to finish the page.
     ///
     /// # Errors
-    /// When the store refuses.
+    /// If the store rejects the write.
     pub fn inherit_page(&mut self, page: &Page) -> Result<bool, Failure> {
         let replica = self.replica().ok_or(Failure::Draining)?;
         if replica.stored_position(0).map_err(refusal)?.is_some() {
@@ -36,10 +37,10 @@ impl Vnode {
         Ok(is_whole)
     }
 
-    /// The position of the rows in a cluster.
+    /// The replication position stored with the rows for this cluster.
     ///
     /// # Errors
-    /// When it cannot be read.
+    /// If the position cannot be read.
     pub fn position(&mut self, cluster: u64) -> Result<Option<Position>, Failure> {
         let stored = self
             .replica()
@@ -48,10 +49,10 @@ impl Vnode {
         Ok(stored.map_err(refusal)?.flatten())
     }
 
-    /// Ends the copying: the rows are at this position.
+    /// Finishes the copy by storing the rows' replication position.
     ///
     /// # Errors
-    /// When the store refuses.
+    /// If the store rejects the write.
     pub fn inherit_position(
         &mut self,
         cluster: u64,

@@ -1,4 +1,4 @@
-//! What a command defers until after its commit: timers, messages, HTTP requests and publications.
+//! Effects that run after a command's commit: timers, messages, HTTP requests and publications.
 //!
 //! They are checked and collected here, and become rows only in the commit.
 
@@ -15,15 +15,16 @@ use vnode_store::StoreError;
 use super::VnodeState;
 use crate::{Refusal, TypedCommand};
 
-/// The effects of one command.
+/// The maximum number of effects per command.
 const EFFECTS_MAX: usize = 1024;
-/// The messages from one tag to one receiver, or its requests to one URL, with their dead letters.
+/// The maximum number of queued messages from one tag to one receiver, or requests to one URL,
+/// including dead letters.
 const QUEUE_MAX: usize = 1000;
-/// The same for messages that a backup has held back, so that it fails no commands.
+/// The higher queue limit while a backup holds messages back, so that the backup fails no commands.
 const HELD_QUEUE_MAX: usize = 100_000;
 /// The shortest period of a timer.
 const PERIOD_MIN_MS: u64 = 10;
-/// The parts of a publication.
+/// The size limits of a publication's channel and message.
 const CHANNEL_BYTES_MAX: usize = 1024;
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
@@ -43,42 +44,43 @@ const RESERVED_HEADERS: [&str; 7] = [
 #[derive(Debug, thiserror::Error)]
 pub enum EffectError {
     /// The running command has no tag to own the effect.
-    #[error("only a command of kind write that has a key can do this")]
+    #[error("only a command of kind write that has a key can have effects")]
     NoOwner,
-    /// The command that is to run later could not.
+    /// The command that is to run later is invalid.
     #[error("cannot run {0:.64} later: {1}")]
     Invocation(String, &'static str),
-    /// A limit.
+    /// A size or count exceeds its limit.
     #[error("{0} is over the limit of {1}")]
     TooBig(&'static str, usize),
-    /// Back-pressure.
+    /// The queue to the receiver is full.
     #[error(
         "this tag has {QUEUE_MAX} undelivered messages for that receiver; retry with backoff, and \
          see `host service dead-letters`"
     )]
     Backlog,
-    /// The operator has not allowed it.
+    /// The operator has not allowed the HTTP endpoint.
     #[error("{0:.200} is not an allowed endpoint; see `host service set --allow-http`")]
     Endpoint(String),
-    /// Any other mistake.
+    /// Any other invalid argument.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// The running command's part in the `effects` interface.
+/// The running command's state for the `effects` interface.
 #[derive(Default)]
 pub(super) struct Deferrals {
-    /// The hash of its first key, if it may have effects.
+    /// The hash of the command's first key, if it may have effects.
     owner: Option<u64>,
-    /// The hashes of its keys, if it may wait.
+    /// The hashes of the command's keys, if it may wait.
     awaitable: Vec<u64>,
     wait_ms: Option<u64>,
     ran_for: Option<TaskVersion>,
-    /// The message that it runs for.
+    /// The message that caused the command.
     cause: Option<Cause>,
-    /// Each with its owner, which may differ among commands that share a commit.
+    /// The uncommitted effects, each with its tag's hash, which may differ among commands that
+    /// share a commit.
     pub(super) pending: Vec<(u64, Deferred)>,
-    /// Those of the last commit.
+    /// The effects of the last commit.
     committed: Vec<Deferred>,
 }
 
@@ -249,8 +251,8 @@ impl VnodeState {
         Ok(())
     }
 
-    /// If the command has asked to wait: discards what it did, has the next change of its tags
-    /// reported, and returns its timeout.
+    /// If the command has asked to wait: discards its writes, watches its tags for the next change,
+    /// and returns its timeout.
     pub fn begin_wait(&mut self) -> Option<u64> {
         let timeout_ms = self.deferrals.wait_ms?;
         for hash in &self.deferrals.awaitable {
@@ -260,18 +262,18 @@ impl VnodeState {
         Some(timeout_ms)
     }
 
-    /// Has the commit of the running command complete a task of its tag.
+    /// Makes the running command's commit complete a task of its tag.
     pub fn complete_task(&mut self, task: TaskVersion) {
         self.deferrals.ran_for = Some(task);
     }
 
-    /// Notes the message for which the running command makes its effects.
+    /// Records the message that caused the running command's effects.
     #[doc(hidden)]
     pub fn set_cause(&mut self, cause: Cause) {
         self.deferrals.cause = Some(cause);
     }
 
-    /// What the last command has deferred, whether or not it is committed yet.
+    /// The last command's deferred effects, whether or not they are committed yet.
     pub fn deferred(&self) -> Vec<Deferred> {
         let pending = self.deferrals.pending.iter().map(|(_, effect)| effect);
         pending.chain(&self.deferrals.committed).cloned().collect()

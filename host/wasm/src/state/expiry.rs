@@ -1,4 +1,4 @@
-//! How long the values of a command last, and what its reads make of deadlines.
+//! Expiry within a command: the lifetimes of written values, and how reads treat deadlines.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -14,11 +14,11 @@ use crate::values::Stored;
 /// How long a written value lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
-    /// Until it is replaced or deleted.
+    /// The value lasts until it is replaced or deleted.
     Unlimited,
     /// Until this deadline, in milliseconds since 1970.
     Until(u64),
-    /// As long as the value that it replaces.
+    /// The value keeps the deadline of the value that it replaces.
     Unchanged,
 }
 
@@ -41,7 +41,7 @@ impl VnodeState {
         self.deadline_of(row)
     }
 
-    /// The same for a row, with the writes that are not committed yet.
+    /// A row's deadline, if it has one, taking uncommitted writes into account.
     pub fn deadline_of(&mut self, row: RowKey<'_>) -> Result<Option<u64>, Refusal> {
         Ok(match self.life(row)? {
             Life::Until(deadline_ms) => deadline_ms,
@@ -55,7 +55,7 @@ impl VnodeState {
         Ok(self.life(row)? == Life::Expired)
     }
 
-    /// What the running command sees of a row, without reading its value.
+    /// Whether a row is live, expired or absent for the running command, without reading its value.
     fn life(&mut self, row: RowKey<'_>) -> Result<Life, Refusal> {
         let object = match self.writes.get(&cursor::encode(row.hash, row.key)) {
             Some(write) => Some(write.object.as_slice()),
@@ -69,7 +69,7 @@ impl VnodeState {
         Ok(life)
     }
 
-    /// Records what a read has found. Returns whether that is a value.
+    /// Records an expired row that a read has found. Returns whether the row is live.
     #[inline]
     pub(super) fn observe(&mut self, row: RowKey<'_>, life: Life) -> Result<bool, Refusal> {
         if life == Life::Expired {

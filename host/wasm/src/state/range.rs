@@ -10,9 +10,9 @@ use vnode_store::{Page, RowKey, Scan};
 use super::VnodeState;
 use crate::Refusal;
 
-/// The rows of the store that one page examines, deleted and expired ones included.
+/// The maximum number of stored rows that one page examines, including deleted and expired ones.
 const PAGE_ROWS_MAX: usize = 10_000;
-/// A page ends with the row that takes it past so many bytes.
+/// A page ends with the row that takes it past this many bytes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The keys from `start` up to, but not including, `end`. All have one hash.
@@ -101,7 +101,8 @@ impl VnodeState {
         Ok((rows, rest))
     }
 
-    /// The same without the metrics. Adds the stored rows that it looks at to `examined`.
+    /// Like [`read_range`](Self::read_range), without the metrics. Adds the number of stored rows
+    /// that it visits to `examined`.
     fn range_page(
         &mut self,
         range: &KeyRange,
@@ -153,7 +154,8 @@ impl VnodeState {
         Ok((rows, rest))
     }
 
-    /// Deletes what [`read_range`](Self::read_range) returns. Returns how many rows that was.
+    /// Deletes the rows that [`read_range`](Self::read_range) would return, and returns their
+    /// number and the rest of the range.
     pub(crate) fn delete_range(
         &mut self,
         range: &KeyRange,

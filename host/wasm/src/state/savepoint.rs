@@ -4,13 +4,13 @@ use super::{VnodeState, Write};
 
 /// The uncommitted state before a command.
 pub(super) struct Savepoint {
-    /// What each write since has replaced in the buffer, oldest first.
+    /// The buffer entries that writes since the savepoint have replaced, oldest first.
     pub(super) replaced: Vec<(Vec<u8>, Option<Write>)>,
     effects: usize,
 }
 
 impl VnodeState {
-    /// Remembers the buffered writes and effects, in place of an earlier savepoint.
+    /// Sets a savepoint at the current writes and effects, replacing any earlier one.
     pub fn set_savepoint(&mut self) {
         self.savepoint = Some(Savepoint {
             replaced: Vec::new(),

@@ -5,7 +5,7 @@ use wasmtime::{Error, Result, StoreContextMut};
 
 use super::{Handle, Kind, Stream, WasiState};
 
-/// The most bytes that a guest is invited to write at once.
+/// The maximum write size that `check-write` reports to a guest.
 const WRITE_BYTES_MAX: u64 = 4096;
 
 const CANNOT_SLEEP: &str =
@@ -43,7 +43,8 @@ fn ready<T: WasiState>(mut store: StoreContextMut<'_, T>, all: &[Handle]) -> Res
     let ready = (0..).zip(all).filter(|(_, one)| !Kind::Timer.is(one));
     let ready: Vec<u32> = ready.map(|(position, _)| position).collect();
     if ready.is_empty() {
-        // A trap is explained by stderr if there is any, so the reason has to be there too.
+        // A trap's message is taken from stderr if there is any, so the reason is written there
+        // too.
         let state = store.data_mut();
         state.print(Stream::Stderr, CANNOT_SLEEP.as_bytes());
         return Err(Error::msg(CANNOT_SLEEP));

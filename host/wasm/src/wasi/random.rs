@@ -5,7 +5,7 @@ use wasmtime::{Error, Result};
 
 use super::WasiState;
 
-/// The most bytes of one call, which is also the limit of JavaScript's `getRandomValues`.
+/// The maximum number of bytes per call, which is also the limit of JavaScript's `getRandomValues`.
 const BYTES_MAX: usize = 65_536;
 
 pub(super) fn add_to_linker<T: WasiState>(linker: &mut Linker<T>, version: &str) -> Result<()> {

@@ -1,4 +1,4 @@
-//! The life of a vnode's guest: it starts, fails and is made again, gives way to another version, and ends.
+//! The lifecycle of a vnode's guest: start, restart after a failure, upgrade and stop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use super::guest_version::GuestVersion;
 use super::{Guest, TERMINATE_WITHIN, Vnode};
 
 impl Vnode {
-    /// Goes over to another version, which starts now if the vnode is to serve.
+    /// Switches to another guest version, and starts it now if `starts` is set.
     ///
     /// # Errors
-    /// Why that does not start. The vnode runs the old one again then.
+    /// If the new version does not start. The vnode then keeps the old version.
     pub fn take_over(
         &mut self,
         guest_version: Arc<GuestVersion>,
@@ -24,10 +24,10 @@ impl Vnode {
         self.assign(Assignment::plain(guest_version), starts)
     }
 
-    /// [`take_over`](Self::take_over) with a guard.
+    /// Like [`take_over`](Self::take_over), with an optional guard.
     ///
     /// # Errors
-    /// Why the assigned version does not start. The vnode keeps its last assignment then.
+    /// If the assigned version does not start. The vnode then keeps its previous assignment.
     pub fn assign(&mut self, assignment: Assignment, starts: bool) -> Result<(), String> {
         self.terminate("another version takes over", TERMINATE_WITHIN);
         self.rest();
@@ -47,7 +47,7 @@ impl Vnode {
         Err(error.to_string())
     }
 
-    /// Gives a vnode whose guest does not run another assignment, and returns the last one.
+    /// Replaces the assignment of a vnode whose guest is stopped, and returns the previous one.
     fn replace_assignment(&mut self, assignment: Assignment) -> Result<Assignment, String> {
         let (Guest::Ended(mut state)
         | Guest::Down {
@@ -55,7 +55,7 @@ impl Vnode {
             ..
         }) = self.take_guest()
         else {
-            return Err("the vnode is on its way out".into());
+            return Err("the vnode is shutting down".into());
         };
         let candidate = assignment.reference.map(Candidate::beside).map(Box::new);
         let before = Assignment {
@@ -75,7 +75,7 @@ impl Vnode {
         Ok(before)
     }
 
-    /// Starts the instances of an ended guest. The error is that of the assigned version.
+    /// Starts the instances of a stopped guest. Returns the error of the assigned version, if any.
     fn start_assigned(&mut self) -> Result<(), GuestError> {
         let mut started = Ok(());
         self.guest = match self.take_guest() {
@@ -110,7 +110,7 @@ impl Vnode {
         self.service.note_activity();
     }
 
-    /// Whether its guest is running and has not been used since the last call.
+    /// Whether the guest is running and has been unused since the previous check.
     pub fn check_idle(&mut self) -> bool {
         !std::mem::take(&mut self.used) && matches!(self.guest, Guest::Running(_))
     }
@@ -124,11 +124,12 @@ impl Vnode {
         }
     }
 
-    /// Serves nothing until another version takes over: the one that it has is not the one that it is to run.
+    /// Refuses commands until another version is assigned, because the current version is not the
+    /// one that the vnode must run.
     pub fn withhold(&mut self, why: &str) {
         (self.guard, self.candidate) = (None, None);
         self.end_shadow();
-        self.end();
+        self.stop_instance();
         if let Guest::Ended(state)
         | Guest::Down {
             state: Some(state), ..
@@ -143,7 +144,7 @@ impl Vnode {
         }
     }
 
-    /// Tells a guest that listens that it ends in good order, and gives it so much time.
+    /// Calls the guest's `terminate` hook, if it has one, with a time limit of `budget`.
     pub fn terminate(&mut self, reason: &str, budget: Duration) {
         let budget = budget.min(self.budget());
         if let Guest::Running(instance) = &mut self.guest {
@@ -151,11 +152,11 @@ impl Vnode {
         }
     }
 
-    /// Tells a guest that listens what happens to its vnode, and gives it so much time; starts it if need be. A guest that fails at
-    /// it, or does not run, agrees.
+    /// Calls a lifecycle hook, if the guest has hooks, with a time limit of `budget`. Starts the
+    /// guest if necessary. A guest that fails in the hook or does not start counts as agreeing.
     ///
     /// # Errors
-    /// Its refusal.
+    /// If the guest refuses the change.
     pub fn hear(&mut self, hook: &Hook, budget: Duration) -> Result<(), String> {
         if !self.serving().guest.has_lifecycle() {
             return Ok(());
@@ -170,17 +171,17 @@ impl Vnode {
         })
     }
 
-    /// Starts the guest if a start is due. Returns whether it runs.
+    /// Starts the guest if a start is due. Returns whether the guest is running.
     pub fn try_start(&mut self) -> bool {
         self.instance().is_ok()
     }
 
-    /// Time of one command.
+    /// The time budget of one command.
     pub(super) fn budget(&self) -> Duration {
         self.guest_version.guest.limits().command_budget
     }
 
-    /// The running instance, started if that is due.
+    /// Returns the running instance, starting it first if a start is due.
     pub(super) fn instance(&mut self) -> Result<&mut Instance, Failure> {
         if self.needs_start() {
             self.restarts += u64::from(!self.resting);
@@ -195,13 +196,13 @@ impl Vnode {
                     version = &**self.guest_version.version(),
                     %error,
                     backtrace = error.backtrace().map(tracing::field::display),
-                    "vnode does not start; its commands are refused and it is tried again"
+                    "vnode does not start; refusing its commands until a retry succeeds"
                 );
             }
         }
         match &mut self.guest {
             Guest::Running(instance) => Ok(instance),
-            Guest::Ended(_) => Err(Failure::Usage("the vnode has ended".into())),
+            Guest::Ended(_) => Err(Failure::Usage("the vnode has stopped".into())),
             Guest::Down { why, .. } => Err(Failure::Down {
                 partition: self.partition,
                 service: self.service.placement.service.clone(),
@@ -210,11 +211,12 @@ impl Vnode {
         }
     }
 
-    /// The guest failed: counts it and ends the instance. The next command has a new one made around the same state.
+    /// Counts a guest failure and stops the instance. The next command starts a new instance on the
+    /// same state.
     pub(super) fn drop_instance(&mut self, error: &GuestError, budget: Duration) {
         if self.needs_more_time(error, budget) {
             self.overruns += 1;
-            return self.end();
+            return self.stop_instance();
         }
         self.traps += 1;
         self.report_failure(self.serving(), error);
@@ -224,9 +226,9 @@ impl Vnode {
             version = &**self.serving().version(),
             %error,
             backtrace = error.backtrace().map(tracing::field::display),
-            "guest failed; its instance is made again"
+            "guest failed; restarting its instance"
         );
-        self.end();
+        self.stop_instance();
     }
 
     /// Counts a failure of a guest for the metrics, and keeps it for `host logs`.
@@ -236,8 +238,8 @@ impl Vnode {
         self.service.log.trap(partition, version.version(), error);
     }
 
-    /// Ends the instance and keeps its state.
-    pub(super) fn end(&mut self) {
+    /// Stops the instance and keeps its state.
+    pub(super) fn stop_instance(&mut self) {
         self.guest = match self.take_guest() {
             Guest::Running(instance) => Guest::Ended(Box::new(instance.into_state())),
             // The candidate may have served alone, and starts again with the next command.
@@ -251,7 +253,7 @@ impl Vnode {
         }
     }
 
-    /// Takes the guest out, for a moment.
+    /// Moves the guest out, leaving a placeholder that the caller must replace.
     pub(super) fn take_guest(&mut self) -> Guest {
         let none = Guest::Down {
             state: None,

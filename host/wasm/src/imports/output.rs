@@ -1,7 +1,7 @@
-//! What a guest logs and prints, on its way to the node's log.
+//! Forwards a guest's log lines, stdout and stderr to the node's log.
 //!
 //! Stdout is logged line by line. Stderr is held until the call ends, because after a trap it is
-//! the best explanation there is and becomes the error instead.
+//! the best explanation available and becomes the error message instead.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use crate::GuestLog;
 use crate::bindings::vnode::host::log::Level;
 use crate::wasi::Stream;
 
-/// Bytes of one line in the log, and of the stderr of one call.
+/// The size limit of one log line, and of the stderr of one call, in bytes.
 const LINE_BYTES_MAX: usize = 4096;
-/// Lines of one command that reach the log.
+/// The maximum number of lines that are logged per command.
 const LINES_MAX: usize = 64;
 
 /// The labels of a guest's line in the log.
@@ -21,28 +21,28 @@ pub(super) struct Origin {
     pub(super) service: String,
     pub(super) partition: String,
     pub(super) version: String,
-    /// The buffer of `host logs`, and the partition as it is noted there.
+    /// The buffer of `host logs`. `number` is the partition that is recorded there.
     pub(super) log: Option<Arc<GuestLog>>,
     pub(super) number: Option<u16>,
 }
 
 /// The output of the running call.
-pub(crate) struct Said {
-    /// The line that is not complete yet.
+pub(crate) struct GuestOutput {
+    /// The current, incomplete line.
     stdout: Vec<u8>,
     stderr: Vec<u8>,
     /// Set once the call has printed something that is to be logged.
     printer: Option<Origin>,
-    /// Lines that may still reach the log.
+    /// The number of lines that may still be logged.
     room: usize,
-    /// The level and origin of the first line that did not, and how many there are.
+    /// The level and origin of the first suppressed line, and the number of suppressed lines.
     more: Option<(Level, Origin, usize)>,
 }
 
-impl Said {
-    /// Room for what one command says.
-    pub(crate) fn new() -> Said {
-        Said {
+impl GuestOutput {
+    /// An empty buffer with the line limit of one command.
+    pub(crate) fn new() -> GuestOutput {
+        GuestOutput {
             stdout: Vec::new(),
             stderr: Vec::new(),
             printer: None,
@@ -51,13 +51,13 @@ impl Said {
         }
     }
 
-    /// Starts anew for a call of so many commands.
+    /// Starts a call that runs this many commands.
     pub(crate) fn begin(&mut self, commands: usize) {
         self.end();
         self.room = LINES_MAX.saturating_mul(commands);
     }
 
-    /// Logs what is still held, and how many lines of the call were too many.
+    /// Logs the buffered output, and the number of suppressed lines.
     pub(crate) fn end(&mut self) {
         if let Some(origin) = self.printer.take() {
             self.end_line(&origin);
@@ -71,7 +71,7 @@ impl Said {
         }
     }
 
-    /// Takes printed text, which is not logged without an `origin`.
+    /// Captures printed text. Without an `origin` it is not logged.
     pub(super) fn print(&mut self, stream: Stream, text: &[u8], origin: Option<Origin>) {
         match (stream, &origin) {
             (Stream::Stderr, _) => append(&mut self.stderr, text),
@@ -88,10 +88,10 @@ impl Said {
         self.printer = origin;
     }
 
-    /// What came through stderr, as one line. It is then not logged.
+    /// Takes the captured stderr as one line, so that it is not logged.
     pub(crate) fn take_stderr(&mut self) -> Option<String> {
         let text = crate::one_line(&String::from_utf8_lossy(&take(&mut self.stderr)));
-        // Rust ends a panic message with a hint for programs that have an environment.
+        // Strips Rust's `RUST_BACKTRACE` hint, which is useless to a guest without an environment.
         let text = text
             .split(" note: run with `RUST_BACKTRACE")
             .next()
@@ -119,8 +119,8 @@ impl Said {
     }
 }
 
-/// Some instances end with their call.
-impl Drop for Said {
+/// Flushes the output of instances that are dropped right after their call.
+impl Drop for GuestOutput {
     fn drop(&mut self) {
         self.end();
     }
@@ -168,46 +168,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_kept_for_each_command_of_a_call_and_the_rest_is_counted() {
-        let mut said = Said::new();
-        let left_out = |said: &mut Said, lines: usize| {
+    fn line_limit_scales_with_commands_and_excess_lines_are_counted() {
+        let mut output = GuestOutput::new();
+        let left_out = |output: &mut GuestOutput, lines: usize| {
             for _ in 0..lines {
-                said.line(Level::Info, "again", &Origin::default());
+                output.line(Level::Info, "again", &Origin::default());
             }
-            said.more.as_ref().map(|(_, _, count)| *count)
+            output.more.as_ref().map(|(_, _, count)| *count)
         };
-        said.begin(3);
-        assert_eq!(left_out(&mut said, 3 * LINES_MAX), None);
-        assert_eq!(left_out(&mut said, 5), Some(5));
-        said.end();
-        assert_eq!(left_out(&mut said, 0), None);
-        said.begin(1);
-        assert_eq!(left_out(&mut said, LINES_MAX + 1), Some(1));
+        output.begin(3);
+        assert_eq!(left_out(&mut output, 3 * LINES_MAX), None);
+        assert_eq!(left_out(&mut output, 5), Some(5));
+        output.end();
+        assert_eq!(left_out(&mut output, 0), None);
+        output.begin(1);
+        assert_eq!(left_out(&mut output, LINES_MAX + 1), Some(1));
     }
 
     #[test]
     fn stdout_is_logged_when_a_line_or_the_call_ends() {
-        let mut said = Said::new();
+        let mut output = GuestOutput::new();
         for (text, logged) in [("o", 0), ("ne\ntwo\n\nthr", 2), ("ee", 2)] {
-            said.print(Stream::Stdout, text.as_bytes(), Some(Origin::default()));
-            assert_eq!(LINES_MAX - said.room, logged, "{text:?}");
+            output.print(Stream::Stdout, text.as_bytes(), Some(Origin::default()));
+            assert_eq!(LINES_MAX - output.room, logged, "{text:?}");
         }
-        assert_eq!(said.stdout, b"three");
-        said.end();
-        assert_eq!(LINES_MAX - said.room, 3);
+        assert_eq!(output.stdout, b"three");
+        output.end();
+        assert_eq!(LINES_MAX - output.room, 3);
     }
 
     #[test]
     fn stderr_is_logged_unless_it_explains_a_trap_or_the_guest_is_muted() {
         for (traps, muted, logged) in [(false, false, 2), (true, false, 0), (false, true, 0)] {
-            let mut said = Said::new();
-            said.print(Stream::Stderr, b"a\nb\n", (!muted).then(Origin::default));
+            let mut output = GuestOutput::new();
+            output.print(Stream::Stderr, b"a\nb\n", (!muted).then(Origin::default));
             if traps {
-                assert_eq!(said.take_stderr().as_deref(), Some("a b"));
+                assert_eq!(output.take_stderr().as_deref(), Some("a b"));
             }
-            said.end();
-            assert_eq!(LINES_MAX - said.room, logged);
-            assert_eq!(said.take_stderr(), None);
+            output.end();
+            assert_eq!(LINES_MAX - output.room, logged);
+            assert_eq!(output.take_stderr(), None);
         }
     }
 }
