@@ -18,7 +18,7 @@ from vnode._command import Command
 
 
 def _load() -> vnode.Service:
-    # The standard library imports these on first use, when there are no files any more.
+    # The standard library imports these on first use, which is too late: a component has no files.
     for module in ("_strptime", "encodings.idna"):
         import_module(module)
     _ambient.install()
@@ -97,6 +97,6 @@ class Service(exports.Service):
         return [command.name for command in _commands if command.waits]
 
 
-# Instances share the snapshot's pages until they write to them, as a collection would.
+# Freeze the heap, or garbage collection would write to the snapshot pages that instances share.
 gc.collect()
 gc.freeze()

@@ -1,68 +1,68 @@
-//! The types that a function of [`commands!`](crate::commands) can take.
+//! The parameter types of a [`commands!`](crate::commands) method.
 //!
-//! | Parameter | Words |
+//! | Parameter | Arguments consumed |
 //! |---|---|
 //! | [`Key`] | one, by which the command is routed |
 //! | `&[u8]`, `&str`, `i64`, `u64`, `u32`, `f64` | one |
 //! | `Option<T>` | one or none, after the required ones |
-//! | `Vec<T>` | one or more, as the last |
-//! | `&Command` | none; it has the time and the other context |
+//! | `Vec<T>` | one or more; must be the last parameter |
+//! | `&Command` | none; gives access to the timestamp and other context |
 //!
-//! Implement [`Arg`] for a type of your own to take it from one word.
+//! Implement [`Arg`] to parse your own type from one argument.
 
 use std::ops::Deref;
 
 use crate::bytes::integer;
 use crate::{Command, Error, Result};
 
-/// A word that is a key.
+/// An argument that is a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key<'a>(pub &'a [u8]);
 
-/// The words of a command that have not been taken yet.
+/// The arguments of a command that have not been consumed yet.
 #[derive(Debug)]
 pub struct Args<'a> {
     command: &'a Command<'a>,
     next: usize,
 }
 
-/// How many words a parameter takes.
+/// How many arguments a parameter consumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Count {
-    /// None.
+    /// No argument.
     Zero,
-    /// Exactly one.
+    /// Exactly one argument.
     One,
-    /// One or none.
+    /// One argument or none.
     Optional,
-    /// One or more.
+    /// One or more arguments.
     Many,
 }
 
 /// A parameter of a command.
 pub trait Arg<'a>: Sized {
-    /// How many words it takes.
+    /// How many arguments the parameter consumes.
     const COUNT: Count = Count::One;
-    /// Whether those words are keys.
+    /// Whether those arguments are keys.
     const IS_KEY: bool = false;
 
-    /// Takes its words.
+    /// Consumes and parses the parameter's arguments.
     fn take(args: &mut Args<'a>) -> Result<Self>;
 }
 
 impl<'a> Args<'a> {
-    /// The words after the command's name.
+    /// The arguments after the command's name.
     pub fn of(command: &'a Command<'a>) -> Self {
         Args { command, next: 1 }
     }
 
-    /// Takes the next word.
+    /// Consumes the next argument.
     pub fn word(&mut self) -> Result<&'a [u8]> {
         self.next += 1;
         self.command.bytes(self.next - 1)
     }
 
-    /// Fails if words are left.
+    /// Fails if any arguments are left.
     pub fn finish(&mut self) -> Result<()> {
         match self.is_empty() {
             true => Ok(()),
@@ -76,8 +76,8 @@ impl<'a> Args<'a> {
 }
 
 impl<'a> Key<'a> {
-    /// The key `{self}suffix`, which is stored with this one. Fails if this one is empty or has a
-    /// brace, since it is then no tag.
+    /// Returns the key `{self}suffix`, which is stored with this key. Fails if this key is empty or
+    /// contains a brace, because it then cannot be a tag.
     pub fn row(self, suffix: impl AsRef<[u8]>) -> Result<Vec<u8>> {
         if self.0.is_empty() || self.0.iter().any(|byte| b"{}".contains(byte)) {
             return Err("the key must not be empty or contain braces".into());
@@ -134,7 +134,7 @@ impl Arg<'_> for i64 {
     }
 }
 
-/// At most `i64::MAX`.
+/// Accepts values up to `i64::MAX`.
 impl Arg<'_> for u64 {
     fn take(args: &mut Args<'_>) -> Result<Self> {
         u64::try_from(i64::take(args)?).map_err(|_| Error::not_an_integer())
@@ -156,7 +156,7 @@ impl<'a> Arg<'a> for &'a Command<'a> {
 }
 
 impl<'a, T: Arg<'a>> Arg<'a> for Option<T> {
-    const COUNT: Count = around(T::COUNT, Count::Optional);
+    const COUNT: Count = wrapped_count(T::COUNT, Count::Optional);
     const IS_KEY: bool = T::IS_KEY;
 
     fn take(args: &mut Args<'a>) -> Result<Self> {
@@ -165,7 +165,7 @@ impl<'a, T: Arg<'a>> Arg<'a> for Option<T> {
 }
 
 impl<'a, T: Arg<'a>> Arg<'a> for Vec<T> {
-    const COUNT: Count = around(T::COUNT, Count::Many);
+    const COUNT: Count = wrapped_count(T::COUNT, Count::Many);
     const IS_KEY: bool = T::IS_KEY;
 
     fn take(args: &mut Args<'a>) -> Result<Self> {
@@ -173,7 +173,7 @@ impl<'a, T: Arg<'a>> Arg<'a> for Vec<T> {
     }
 }
 
-const fn around(inner: Count, outer: Count) -> Count {
+const fn wrapped_count(inner: Count, outer: Count) -> Count {
     assert!(
         matches!(inner, Count::One),
         "an Option or Vec parameter must hold a type that takes one word"

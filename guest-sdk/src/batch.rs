@@ -1,6 +1,6 @@
-//! The batch door: many commands in one call, packed as `wit/batch.wit` says.
+//! The batch interface: many commands in one call, encoded as `wit/batch.wit` specifies.
 //!
-//! A buffer that does not follow the layout is the host's mistake, and there is no way to answer it: the call traps.
+//! A malformed buffer is a host bug that no reply can report, so the call traps.
 
 use std::rc::Rc;
 
@@ -9,15 +9,15 @@ use crate::door::Instance;
 use crate::frame;
 use crate::vnode::{Vnode, not_active};
 
-/// Words of most commands, the name included; a longer one makes room for itself.
+/// Initial capacity of the argument list, counting the name. It fits most commands.
 const USUAL_WORDS: usize = 8;
 
-/// Runs the commands of `frames` in order and answers each.
+/// Runs the commands in `frames` in order and returns their encoded answers.
 pub fn run<T: Vnode>(instance: &mut Option<Instance<T>>, frames: Vec<u8>) -> Vec<u8> {
     match answer(instance, frames) {
         Some(answers) => answers,
         None => {
-            eprintln!("the frames of handle-batch do not follow their layout");
+            eprintln!("handle-batch received malformed frames");
             std::process::abort()
         }
     }
@@ -51,10 +51,10 @@ fn answer<T: Vnode>(instance: &mut Option<Instance<T>>, frames: Vec<u8>) -> Opti
         frame::open(&buffer, now_ms, spec.writes(), |frame| {
             let mut positions = spec.key_positions(words.len());
             for _ in 0..keys {
-                let key = frame::place_of(words.get(positions.next()?)?, &buffer)?;
+                let key = frame::subslice_range(words.get(positions.next()?)?, &buffer)?;
                 let value = match reader.u8()? {
                     0 => frame::Value::Absent,
-                    1 => frame::Value::Present(frame::place_of(reader.bytes()?, &buffer)?),
+                    1 => frame::Value::Present(frame::subslice_range(reader.bytes()?, &buffer)?),
                     2 => frame::Value::Unsent,
                     _ => return None,
                 };
@@ -84,7 +84,7 @@ fn answer<T: Vnode>(instance: &mut Option<Instance<T>>, frames: Vec<u8>) -> Opti
     Some(answers)
 }
 
-/// Reads the layout; none when the buffer ends too early.
+/// Decodes frame fields. Each method returns `None` if the buffer is too short.
 struct Reader<'a> {
     rest: &'a [u8],
 }
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
         self.take().map(u64::from_le_bytes)
     }
 
-    /// The next counted bytes.
+    /// Reads a length-prefixed byte string.
     #[inline]
     fn bytes(&mut self) -> Option<&'a [u8]> {
         let length = self.take().map(u32::from_le_bytes)?;
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn every_frame_has_its_answer_in_order() {
+    fn frames_are_answered_in_order() {
         let mut instance = init::<Kv>(Identity::default()).ok();
         let mut expected = Vec::new();
         expected.extend(b"\0\0\0\x09\0\0\0$3\r\nold\r\n");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_is_of_the_partition_that_its_frame_names() {
+    fn command_context_has_the_partition_of_its_frame() {
         #[derive(Default)]
         struct Place;
 
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_buffer_that_breaks_the_layout_is_refused() {
+    fn malformed_frames_are_rejected() {
         let mut instance = init::<Kv>(Identity::default()).ok();
         let whole = frames().concat();
         let mut ends = vec![0];
@@ -226,10 +226,10 @@ mod tests {
         }
         for at in 0..whole.len() {
             for byte in [1, 2, 0x7f, 0xff] {
-                let mut bent = whole.clone();
-                bent[at] = byte;
-                // Any answer will do, as long as there is one or the refusal.
-                let _ = answer(&mut instance, bent);
+                let mut corrupted = whole.clone();
+                corrupted[at] = byte;
+                // Success and rejection are both fine; it only must not panic.
+                let _ = answer(&mut instance, corrupted);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Bytes that came out of the store or go into a reply, and the numbers in them.
+//! The byte string type of stored values and replies, and integer parsing.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -6,10 +6,11 @@ use std::rc::Rc;
 
 use crate::{Error, Result};
 
-/// Bytes that are cheap to pass on: a value from [`store::get`](crate::store::get) goes into a reply without a copy.
+/// A byte string that is cheap to pass on: a value from [`store::get`](crate::store::get) goes into
+/// a reply without a copy.
 ///
-/// They may be a part of the buffer that brought them. A vnode that keeps bytes in its own fields keeps
-/// [`into_vec`](Self::into_vec) instead, or it keeps that whole buffer.
+/// It may be a slice of a larger shared buffer. To keep it in a vnode's fields, call
+/// [`into_vec`](Self::into_vec); otherwise the whole buffer stays allocated.
 #[derive(Clone)]
 pub struct Bytes(Form);
 
@@ -30,7 +31,7 @@ impl Bytes {
         Self(Form::Part(Rc::clone(buffer), range))
     }
 
-    /// The bytes in memory of their own.
+    /// Converts into an owned vector, copying if the bytes are part of a shared buffer.
     pub fn into_vec(self) -> Vec<u8> {
         match self.0 {
             Form::Owned(bytes) => bytes,
@@ -38,12 +39,12 @@ impl Bytes {
         }
     }
 
-    /// The decimal integer that they spell, as Redis reads one.
+    /// Parses the bytes as a decimal integer, by Redis' rules.
     pub fn int(&self) -> Result<i64> {
         integer(self)
     }
 
-    /// The text that they are in UTF-8.
+    /// Returns the bytes as UTF-8 text, or an error if they are invalid.
     pub fn text(&self) -> Result<&str> {
         std::str::from_utf8(self).map_err(|_| Error::err("value is not UTF-8 text"))
     }
@@ -116,7 +117,7 @@ impl fmt::Debug for Bytes {
     }
 }
 
-/// The integer that `digits` spells: the shortest spelling only, so no `+1`, `01` or ` 1`.
+/// Parses a decimal integer in canonical form only, so `+1`, `01` and ` 1` are rejected.
 pub(crate) fn integer(digits: &[u8]) -> Result<i64> {
     let (negative, rest) = match digits {
         [b'-', rest @ ..] => (true, rest),
@@ -133,7 +134,7 @@ pub(crate) fn integer(digits: &[u8]) -> Result<i64> {
         if digit > 9 {
             return Err(Error::not_an_integer());
         }
-        // Counted downwards: the least integer has no positive counterpart.
+        // Accumulate as a negative number, because `i64::MIN` has no positive counterpart.
         number = number
             .checked_mul(10)
             .and_then(|n| n.checked_sub(digit))
@@ -151,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_read_as_redis_reads_them() {
+    fn integers_are_parsed_as_in_redis() {
         for number in [0, 7, -7, 1200, i64::MAX, i64::MIN] {
             assert_eq!(integer(number.to_string().as_bytes()), Ok(number));
         }
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_equals_the_bytes_that_it_is() {
+    fn slice_of_a_shared_buffer_behaves_like_owned_bytes() {
         let buffer = Rc::new(b"hello world".to_vec());
         let part = Bytes::part(&buffer, 6..11);
         assert_eq!(part, "world");

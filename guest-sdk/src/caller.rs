@@ -1,4 +1,4 @@
-//! Who has sent the running command.
+//! The user who sent the running command.
 //!
 //! ```
 //! use guest_sdk::prelude::*;
@@ -9,12 +9,13 @@
 //! ```
 
 use crate::Result;
-use crate::store::beyond_frame;
+use crate::store::defer_if_batched;
 
-/// The name of the user. It is `None` in a cluster without users, and for the commands of timers,
-/// messages and HTTP responses. A command that asks runs through the typed interface.
+/// The user's name. It is `None` in a cluster without users, and for commands run by timers,
+/// messages and HTTP responses. A command that calls this runs through the typed interface instead
+/// of the faster batch interface.
 pub fn name() -> Result<Option<String>> {
-    beyond_frame()?;
+    defer_if_batched()?;
     Ok(source::name())
 }
 

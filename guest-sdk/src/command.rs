@@ -1,13 +1,13 @@
-//! One call of a command: its words, and what the host knows besides.
+//! One invocation of a command: its arguments and context.
 
 use crate::bytes::integer;
 use crate::spec::CommandSpec;
 use crate::{Error, Reply, Result};
 
-/// One call of a command that [`COMMANDS`](crate::Vnode::COMMANDS) lists. Its number of words already agrees with the
-/// declared arity.
+/// One invocation of a command in [`COMMANDS`](crate::Vnode::COMMANDS). The host has already
+/// checked the number of arguments against the declared arity.
 ///
-/// Positions count as Redis counts them: word 0 is the name, word 1 the first argument.
+/// As in Redis, position 0 is the command's name and position 1 is its first argument.
 #[derive(Clone, Copy, Debug)]
 pub struct Command<'a> {
     index: usize,
@@ -16,47 +16,48 @@ pub struct Command<'a> {
     context: Context<'a>,
 }
 
-/// What the host knows of one call besides its words. It is the only clock and the only source of chance: the same
-/// command in the same context gives the same answer.
+/// The inputs of a command besides its arguments. Take time and randomness from here, so that the
+/// same command in the same context gives the same reply.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// Wall clock of the coordinating node when it took the command, milliseconds since 1970.
+    /// The coordinating node's wall clock when it accepted the command, in milliseconds since 1970.
     pub now_ms: u64,
     /// Random bits for this command.
     pub seed: u64,
-    /// Names the command in the whole cluster; a retry inside the cluster keeps it.
+    /// Identifies the command across the cluster. Retries inside the cluster keep the same id.
     pub request_id: u64,
     /// The partition whose vnode runs the command.
     pub partition: u32,
     /// Name of the node that runs the command.
     pub node: &'a str,
-    /// What part this vnode plays for the key.
+    /// Whether this vnode is an owner or a fallback for the key.
     pub replica: Replica,
 }
 
-/// What part a vnode plays for the key of a command.
+/// A vnode's role for a command's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replica {
-    /// It owns a place in the key's preference list.
+    /// The vnode runs on the partition's owner, as part of the key's preference list.
     Primary,
-    /// It stands in for an owner that cannot be reached.
+    /// The vnode stands in for an unreachable owner.
     Fallback,
 }
 
-/// Who an instance is. Fixed for its life.
+/// The vnode that an instance serves. It never changes during the instance's life.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Name of the service.
     pub service: String,
     /// The partition served.
     pub partition: u32,
-    /// The partition's boundary in the 160-bit ring, decimal.
+    /// The partition's boundary in the 160-bit ring, as a decimal number.
     pub partition_index: String,
     /// Number of partitions of the ring.
     pub ring_size: u32,
     /// Name of the node.
     pub node: String,
-    /// Unique to this vnode's life on its disk: two vnodes that can write concurrently never share it.
+    /// A writer id, unique to this incarnation of the vnode on its disk. Two vnodes that can write
+    /// concurrently never share it.
     pub actor: u64,
 }
 
@@ -93,43 +94,43 @@ impl<'a> Command<'a> {
         self.spec.name
     }
 
-    /// Its index in `COMMANDS`, for a vnode that dispatches by a table.
+    /// The command's index in `COMMANDS`, for dispatching through a table.
     pub fn index(&self) -> usize {
         self.index
     }
 
-    /// Number of words, the name included.
+    /// The number of arguments, counting the command's name.
     pub fn words(&self) -> usize {
         self.words.len()
     }
 
-    /// Time, chance and place.
+    /// The command's timestamp, random seed, partition and node.
     pub fn context(&self) -> &Context<'a> {
         &self.context
     }
 
-    /// The word at `position`, if the client sent one.
+    /// The argument at `position`, if the client sent one.
     pub fn get(&self, position: usize) -> Option<&'a [u8]> {
         self.words.get(position).copied()
     }
 
-    /// The word at `position`.
+    /// The argument at `position`, or an arity error if it is missing.
     pub fn bytes(&self, position: usize) -> Result<&'a [u8]> {
         self.get(position).ok_or_else(|| self.wrong_arity())
     }
 
-    /// The word at `position`, which must be text.
+    /// The argument at `position`, which must be UTF-8 text.
     pub fn text(&self, position: usize) -> Result<&'a str> {
         let word = self.bytes(position)?;
         std::str::from_utf8(word).map_err(|_| Error::err("value is not UTF-8 text"))
     }
 
-    /// The word at `position`, which must be a decimal 64-bit integer.
+    /// The argument at `position`, which must be a decimal 64-bit integer.
     pub fn int(&self, position: usize) -> Result<i64> {
         integer(self.bytes(position)?)
     }
 
-    /// The word at `position`, which must be a number.
+    /// The argument at `position`, which must be a number other than NaN.
     pub fn float(&self, position: usize) -> Result<f64> {
         let text = self.text(position).ok();
         let number = text.and_then(|text| text.parse().ok());
@@ -138,25 +139,25 @@ impl<'a> Command<'a> {
             .ok_or_else(|| Error::err("value is not a valid float"))
     }
 
-    /// All words from `position` on.
+    /// All arguments from `position` on.
     pub fn rest(&self, position: usize) -> &'a [&'a [u8]] {
         self.words.get(position..).unwrap_or_default()
     }
 
-    /// The words that the spec declares to be keys.
+    /// The arguments that the spec declares as keys.
     pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
         let words = self.words;
         let positions = self.spec.key_positions(words.len());
         positions.filter_map(|position| words.get(position).copied())
     }
 
-    /// Whether the word at `position` is this keyword, whatever its case.
+    /// Whether the argument at `position` equals `keyword`, ignoring case.
     pub fn is(&self, position: usize, keyword: &str) -> bool {
         self.get(position)
             .is_some_and(|word| word.eq_ignore_ascii_case(keyword.as_bytes()))
     }
 
-    /// Redis' words for a call with too few or too many arguments.
+    /// Redis' error for a call with too few or too many arguments.
     pub fn wrong_arity(&self) -> Error {
         Error::err(format!(
             "wrong number of arguments for '{}' command",
@@ -164,7 +165,7 @@ impl<'a> Command<'a> {
         ))
     }
 
-    /// The answer for a command that `COMMANDS` lists and `handle` has no arm for.
+    /// The error for a command that is in `COMMANDS` but has no match arm in `handle`.
     pub fn unknown(&self) -> Result<Reply> {
         Err(Error::err(format!(
             "command '{}' is declared but not handled",

@@ -1,4 +1,4 @@
-//! Between the contract's types and this crate's.
+//! Conversions between the generated WIT types and this crate's types.
 
 use crate::bindings::exports::vnode::host::vnode as wit;
 use crate::bindings::vnode::host::types::{self, Node};
@@ -8,7 +8,7 @@ use crate::reply::is_decimal;
 use crate::spec::{Aggregate, CommandSpec, Kind};
 use crate::{Error, Identity, Reply};
 
-/// A reply in pre-order.
+/// Flattens a reply into nodes in pre-order.
 pub(crate) fn lower(reply: Reply) -> types::Reply {
     // Nearly every reply is one node.
     let mut nodes = Vec::with_capacity(1);
@@ -16,7 +16,7 @@ pub(crate) fn lower(reply: Reply) -> types::Reply {
     nodes
 }
 
-/// Several replies, one after another.
+/// Flattens several replies into one list of nodes.
 pub(crate) fn lower_all(replies: Vec<Reply>) -> types::Reply {
     let mut nodes = Vec::with_capacity(replies.len());
     for reply in replies {

@@ -1,11 +1,12 @@
-//! What a [`CommandSpec`](crate::CommandSpec) cannot say about a command.
+//! Command properties that [`CommandSpec`](crate::CommandSpec) lacks.
 
 use std::ops::Range;
 
 use crate::bytes::integer;
 use crate::service_bindings::exports::vnode::host::commands as wit;
 
-/// Counted keys and RESP2 forms of one command; see [`Vnode::details`](crate::Vnode::details).
+/// A command's key-count argument and RESP2 reply shape; see
+/// [`Vnode::details`](crate::Vnode::details).
 ///
 /// ```
 /// use guest_sdk::Details;
@@ -22,33 +23,35 @@ pub struct Details {
 }
 
 impl Details {
-    /// Those of an ordinary command.
+    /// The details of an ordinary command.
     pub const NONE: Details = Details {
         key_count: None,
         flat_pairs: false,
         null_array_from: None,
     };
 
-    /// The word at `position` says how many of the following words are keys. They must be stored
-    /// with the declared keys, and [`wait`](crate::effects::wait) follows them too.
+    /// Declares that the argument at `position` gives the number of keys following it. Those keys
+    /// must be stored with the declared keys, and [`wait`](crate::effects::wait) watches them too.
     pub const fn key_count(mut self, position: u32) -> Details {
         self.key_count = Some(position);
         self
     }
 
-    /// RESP2 clients get a reply that is an array of arrays as one flat array.
+    /// Flattens an array of arrays into one array for RESP2 clients.
     pub const fn flat_pairs(mut self) -> Details {
         self.flat_pairs = true;
         self
     }
 
-    /// RESP2 clients get a reply of nil as the null array, if the call has at least so many words.
+    /// Sends a nil reply to RESP2 clients as the null array, if the command has at least `words`
+    /// arguments, counting its name.
     pub const fn null_array_from(mut self, words: u32) -> Details {
         self.null_array_from = Some(words);
         self
     }
 
-    /// The positions of the counted keys among these words. Empty if the count is no number.
+    /// The positions of the keys that the key-count argument announces. Empty if that argument is
+    /// not a number.
     pub fn counted_keys(&self, words: &[impl AsRef<[u8]>]) -> Range<usize> {
         let positions = self.key_count.and_then(|at| {
             let at = at as usize;

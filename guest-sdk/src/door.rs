@@ -1,4 +1,4 @@
-//! The two doors of a guest as the host calls them, for any [`Vnode`]. Only `export!` and the test kit come here.
+//! Implements the WIT exports for any [`Vnode`]. Only `export!` and the test kit use this module.
 
 use crate::bindings::exports::vnode::host::{batch, vnode as wit};
 use crate::bindings::vnode::host::types;
@@ -9,22 +9,23 @@ use crate::service_bindings::exports::vnode::host::{commands, service};
 use crate::vnode::{Consistency, Lifecycle, Merge, Migrate, Vnode, not_active};
 use crate::{Details, Error, Identity, Page, Result, convert};
 
-/// A vnode at work.
+/// An initialised vnode with its identity.
 #[derive(Debug)]
 pub struct Instance<T> {
     pub(crate) vnode: T,
     pub(crate) identity: Identity,
 }
 
-/// What `export!` makes in the guest's crate: the place of the one instance, and the crate's version.
+/// Implemented by `export!` in the guest's crate. Provides the single instance and the crate's
+/// version.
 pub trait Export {
-    /// The vnode exported.
+    /// The exported vnode type.
     type Vnode: Vnode;
 
     /// Version of the crate.
     const VERSION: &'static str;
 
-    /// Runs `f` on the instance, which is none before `init`.
+    /// Runs `f` on the instance, which is `None` before `init`.
     fn with<R>(f: impl FnOnce(&mut Option<Instance<Self::Vnode>>) -> R) -> R;
 }
 
@@ -47,7 +48,7 @@ pub fn describe<T: Vnode>(version: &str) -> wit::Descriptor {
     }
 }
 
-/// Makes the instance.
+/// Creates and initialises the instance.
 pub fn init<T: Vnode>(identity: Identity) -> Result<Instance<T>, String> {
     let mut vnode = T::default();
     vnode.init(&identity)?;
@@ -84,7 +85,7 @@ pub fn coverage<T: Vnode>(
     })
 }
 
-/// Joins concurrent values.
+/// Merges concurrent values.
 pub fn merge<T: Vnode>(key: &[u8], values: Vec<Vec<u8>>) -> Vec<u8> {
     match T::MERGE {
         Merge::Custom(join) => join(key, &values),
@@ -92,7 +93,7 @@ pub fn merge<T: Vnode>(key: &[u8], values: Vec<Vec<u8>>) -> Vec<u8> {
     }
 }
 
-/// Puts values from one schema into another.
+/// Converts values from one schema to another.
 pub fn migrate<T: Migrate>(
     written: u32,
     wanted: u32,
@@ -109,7 +110,8 @@ pub fn migrate<T: Migrate>(
         return older.collect();
     }
     Err(format!(
-        "{} goes from schemas {oldest} to {own} to schema {own}, and back to {}, not from {written} to {wanted}",
+        "{} cannot migrate from schema {written} to {wanted}; it upgrades schemas \
+         {oldest}..={own} to {own}, and downgrades as far as {}",
         T::NAME,
         T::BACK_TO
     ))
@@ -227,23 +229,23 @@ where
     }
 
     fn handoff_finished(node: String) {
-        tell::<E>(|vnode| vnode.handoff_finished(&node));
+        notify::<E>(|vnode| vnode.handoff_finished(&node));
     }
 
     fn handoff_cancelled(node: String) {
-        tell::<E>(|vnode| vnode.handoff_cancelled(&node));
+        notify::<E>(|vnode| vnode.handoff_cancelled(&node));
     }
 
     fn deleted() {
-        tell::<E>(Lifecycle::deleted);
+        notify::<E>(Lifecycle::deleted);
     }
 
     fn terminate(reason: String) {
-        tell::<E>(|vnode| vnode.terminate(&reason));
+        notify::<E>(|vnode| vnode.terminate(&reason));
     }
 }
 
-fn tell<E: Export>(f: impl FnOnce(&mut E::Vnode)) {
+fn notify<E: Export>(f: impl FnOnce(&mut E::Vnode)) {
     E::with(|instance| {
         if let Some(instance) = instance {
             f(&mut instance.vnode);

@@ -1,4 +1,4 @@
-//! What a command leaves for later: timers, messages, HTTP requests and publications.
+//! Effects that run after a command commits: timers, messages, HTTP requests and publications.
 //!
 //! Each is part of the command's transaction, so it is dropped if the command fails. The command
 //! must be a `write` with a key, whose `{tag}` owns the timers and sends the messages. Guests that
@@ -39,19 +39,19 @@
 use std::time::Duration;
 
 use crate::Result;
-use crate::store::{beyond_frame, rows};
+use crate::store::{defer_if_batched, rows};
 
 /// A write command to run later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Its name.
+    /// The command's name.
     pub command: String,
     /// The arguments after the name.
     pub args: Vec<Vec<u8>>,
 }
 
 impl Call {
-    /// A command without arguments yet.
+    /// Creates a call of `command` with no arguments.
     pub fn new(command: impl Into<String>) -> Call {
         Call {
             command: command.into(),
@@ -70,13 +70,13 @@ impl Call {
 /// A request to an endpoint that the operator has allowed with `--allow-http`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
-    /// Such as `POST`.
+    /// The HTTP method, such as `POST`.
     pub method: String,
-    /// Redirects are not followed.
+    /// The URL to request. Redirects are not followed.
     pub url: String,
-    /// The host adds `Idempotency-Key`, which is the same in every attempt.
+    /// Request headers. The host adds `Idempotency-Key`, which is the same in every attempt.
     pub headers: Vec<(String, String)>,
-    /// Only `POST`, `PUT` and `PATCH` have one.
+    /// The request body. Only `POST`, `PUT` and `PATCH` send one.
     pub body: Vec<u8>,
     /// A command of this tag that gets the status and the body as two more arguments.
     pub on_response: Option<Call>,
@@ -122,7 +122,7 @@ impl Http {
 /// One call of the host's `effects` interface.
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
-    /// Its name, when it is due, its period and its command.
+    /// The timer's name, due time, period and command.
     SetTimer(Vec<u8>, u64, Option<u64>, Call),
     CancelTimer(Vec<u8>),
     Send(Option<String>, Call),
@@ -180,19 +180,20 @@ pub fn publish(channel: impl AsRef<[u8]>, message: impl AsRef<[u8]>) -> Result<(
     ))
 }
 
-/// Has this command run again when a row of its tag changes, in place of replying. Return the reply
-/// for a timeout afterwards: it counts only in the last run, `timeout` after the client's request.
-/// Zero waits for ever. The command may be a `read`, and must be in [`WAITS`](crate::Vnode::WAITS).
+/// Blocks the client until a row of the command's tag changes, and then runs the command again.
+/// After calling this, return the reply for a timeout: it is sent only in the last run, `timeout`
+/// after the client's request. Zero waits for ever. The command may be a `read`, and must be in
+/// [`WAITS`](crate::Vnode::WAITS).
 pub fn wait(timeout: Duration) -> Result<()> {
     apply(Effect::Wait(milliseconds(timeout)))
 }
 
 fn apply(effect: Effect) -> Result<()> {
-    beyond_frame()?;
+    defer_if_batched()?;
     rows::effect(effect)
 }
 
-/// Rounds up, since 0 has a meaning of its own.
+/// Rounds up to whole milliseconds, because 0 means no timeout.
 fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -1,14 +1,14 @@
-//! Why a command was refused: the first word and the text of a client's error.
+//! A command's error, with the code and message that the client sees.
 
 use std::borrow::Cow;
 use std::fmt;
 
-/// What a vnode's functions return.
+/// The result type of a vnode's functions.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A refusal. Nothing that the command wrote is kept, and the client sees `-CODE message`.
+/// A command's failure. Its writes are discarded, and the client sees `-CODE message`.
 ///
-/// A text becomes an `ERR`, so `?` and `.into()` work on plain strings:
+/// A string converts to an `ERR`, so `?` and `.into()` work on plain strings:
 ///
 /// ```
 /// use guest_sdk::prelude::*;
@@ -23,15 +23,16 @@ pub struct Error {
 }
 
 impl Error {
-    /// An error with its own first word, such as `WRONGTYPE`. What cannot stand in such a word is left out.
+    /// An error with a custom code, such as `WRONGTYPE`. The code is upper-cased, and characters
+    /// that are invalid in a code are dropped.
     pub fn new(code: impl Into<Cow<'static, str>>, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
-            code: word(code.into()),
+            code: sanitize_code(code.into()),
             message: one_line(message.into()),
         }
     }
 
-    /// An error of the general kind, `ERR`.
+    /// An error with the generic code `ERR`.
     pub fn err(message: impl Into<Cow<'static, str>>) -> Self {
         Self {
             code: Cow::Borrowed("ERR"),
@@ -39,27 +40,27 @@ impl Error {
         }
     }
 
-    /// Redis' words for an option that does not exist or does not fit.
+    /// Redis' error for an unknown or misplaced option.
     pub fn syntax() -> Self {
         Self::err("syntax error")
     }
 
-    /// Redis' words for text where a 64-bit integer belongs.
+    /// Redis' error for an argument that is not a 64-bit integer.
     pub fn not_an_integer() -> Self {
         Self::err("value is not an integer or out of range")
     }
 
-    /// Redis' words for a sum that leaves the 64-bit integers.
+    /// Redis' error for a sum that overflows 64 bits.
     pub fn overflow() -> Self {
         Self::err("increment or decrement would overflow")
     }
 
-    /// The first word.
+    /// The error code, which is the first word that the client sees.
     pub fn code(&self) -> &str {
         &self.code
     }
 
-    /// The text after the first word.
+    /// The text after the code.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -85,14 +86,15 @@ impl From<String> for Error {
     }
 }
 
-/// For the functions that answer the operator in plain text, such as [`Vnode::init`](crate::Vnode::init).
+/// Lets `?` work in functions whose errors are plain text for the operator, such as
+/// [`Vnode::init`](crate::Vnode::init).
 impl From<Error> for String {
     fn from(error: Error) -> Self {
         error.to_string()
     }
 }
 
-/// The text without CR and LF, which would end a line of the protocol early.
+/// Replaces CR and LF with spaces, because they would end a RESP line early.
 pub(crate) fn one_line(text: Cow<'static, str>) -> Cow<'static, str> {
     if text.contains(['\r', '\n']) {
         Cow::Owned(text.replace(['\r', '\n'], " "))
@@ -101,8 +103,8 @@ pub(crate) fn one_line(text: Cow<'static, str>) -> Cow<'static, str> {
     }
 }
 
-/// What of the text the host takes for a first word: 1 to 32 of A-Z, 0-9 and `_`, starting with a letter.
-fn word(code: Cow<'static, str>) -> Cow<'static, str> {
+/// Reduces `code` to a valid error code: 1 to 32 of A-Z, 0-9 and `_`, starting with a letter.
+fn sanitize_code(code: Cow<'static, str>) -> Cow<'static, str> {
     let fits = |c: &char| c.is_ascii_uppercase() || c.is_ascii_digit() || *c == '_';
     let kept: String = code
         .chars()
@@ -123,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_is_one_word_and_a_message_one_line() {
+    fn codes_are_sanitized_and_messages_lose_line_breaks() {
         let error = Error::new("no auth!\r\n", "a\r\nb");
         assert_eq!((error.code(), error.message()), ("NOAUTH", "a  b"));
         let long = "E".repeat(33);

@@ -1,7 +1,8 @@
-//! The store as the batch door sees it: the values of one command's declared keys, and what the command does to them.
+//! The store inside the batch interface: the values of one command's declared keys, and its writes
+//! to them.
 //!
-//! Everything else defers the command: the host runs it again through the other door. While no frame is open, the
-//! store's functions go to the host.
+//! Any other store access defers the command, and the host runs it again through the typed
+//! interface. While no frame is open, the store's functions call the host.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -14,15 +15,16 @@ thread_local! {
     static FRAME: RefCell<Frame> = const { RefCell::new(Frame::closed()) };
 }
 
-/// Most memory kept for the next frame's writes; a large value must not stay for the instance's life.
+/// The most write-buffer capacity kept between frames, so that one large value does not pin memory
+/// for the instance's life.
 const WRITTEN_BYTES_KEPT: usize = 64 * 1024;
 
-/// One command's declared keys. Its vectors are kept from frame to frame, so a frame allocates nothing.
+/// One command's declared keys. The vectors are reused between frames to avoid allocations.
 pub(crate) struct Frame {
-    /// What the ranges point into; none while no frame is open.
+    /// The buffer that the ranges index; `None` while no frame is open.
     buffer: Option<Rc<Vec<u8>>>,
     slots: Vec<Slot>,
-    /// The values put that do not lie in the buffer, one after another.
+    /// The written values that are not slices of `buffer`, concatenated.
     written: Vec<u8>,
     now_ms: u64,
     may_write: bool,
@@ -33,42 +35,42 @@ struct Slot {
     key: Range<usize>,
     value: Value,
     effect: Effect,
-    /// Of the value that the effect puts.
+    /// The lifetime of the value that `effect` writes.
     lifetime: Lifetime,
 }
 
-/// What the host sent for a key.
+/// The value that the host sent for a key.
 pub(crate) enum Value {
     Absent,
     Present(Range<usize>),
-    /// Nothing, because the command is blind.
+    /// No value was sent, because the command is blind.
     Unsent,
 }
 
 enum Effect {
     None,
-    /// A part of what the host sent, which lies in the buffer: most often a word of the command.
+    /// Writes a slice of the host's buffer, usually an argument of the command.
     Pass(Range<usize>),
-    /// Other bytes, kept in `written`.
+    /// Writes other bytes, which are kept in `written`.
     Put(Range<usize>),
     Delete,
 }
 
-/// Where `part` lies in `buffer`, if it is a part of it.
+/// The position of `part` in `buffer`, if it is a subslice of it.
 #[inline]
-pub(crate) fn place_of(part: &[u8], buffer: &[u8]) -> Option<Range<usize>> {
+pub(crate) fn subslice_range(part: &[u8], buffer: &[u8]) -> Option<Range<usize>> {
     let start = part.as_ptr().addr().checked_sub(buffer.as_ptr().addr())?;
     let end = start.checked_add(part.len())?;
     (end <= buffer.len()).then_some(start..end)
 }
 
-/// Runs `f` on the open frame, if one is.
+/// Runs `f` on the open frame; returns `None` if no frame is open.
 #[inline]
 pub(crate) fn with<R>(f: impl FnOnce(&mut Frame) -> R) -> Option<R> {
     FRAME.with_borrow_mut(|frame| frame.buffer.is_some().then(|| f(frame)))
 }
 
-/// Opens a frame for one command; its keys follow with [`Frame::add`].
+/// Opens a frame for one command. `f` adds its keys with [`Frame::add`].
 pub(crate) fn open<R>(
     buffer: &Rc<Vec<u8>>,
     now_ms: u64,
@@ -124,7 +126,7 @@ impl Frame {
         }
     }
 
-    /// Adds a declared key and what the store has under it.
+    /// Adds a declared key and its stored value.
     #[inline]
     pub(crate) fn add(&mut self, key: Range<usize>, value: Value) {
         self.slots.push(Slot {
@@ -135,7 +137,8 @@ impl Frame {
         });
     }
 
-    /// Marks the command as deferred. Whatever it answers, the host runs it through the other door.
+    /// Marks the command as deferred. Its result is ignored, and the host runs it again through the
+    /// typed interface.
     pub(crate) fn defer(&mut self) -> Error {
         self.deferred = true;
         Error::err("deferred")
@@ -162,7 +165,7 @@ impl Frame {
         let sent = self
             .buffer
             .as_ref()
-            .and_then(|buffer| place_of(value, buffer));
+            .and_then(|buffer| subslice_range(value, buffer));
         let effect = match sent {
             _ if matches!(lifetime, Lifetime::Until(ms) if ms <= self.now_ms) => Effect::Delete,
             Some(range) => Effect::Pass(range),
@@ -199,7 +202,8 @@ impl Frame {
         Ok(had)
     }
 
-    /// A write by a command that may not write is deferred too: the host has the words for refusing it.
+    /// Finds the slot to write. A write by a read-only command is deferred, so that the host
+    /// produces the error.
     #[inline]
     fn find_to_write(&mut self, key: &[u8]) -> Result<usize> {
         if self.may_write {
@@ -226,11 +230,11 @@ impl Frame {
             .get(at)
             .zip(buffer)
             .and_then(|(slot, buffer)| buffer.get(slot.key.clone()));
-        // Most vnodes pass the very word on, and then there is nothing to compare.
+        // Most vnodes pass the argument slice itself, so equal pointers avoid the byte comparison.
         mine.is_some_and(|mine| std::ptr::eq(mine, key) || mine == key)
     }
 
-    /// Says that all went well, and what the command wrote.
+    /// Appends the ok tag and the command's writes.
     fn effects(&self, answers: &mut Vec<u8>) {
         let written = || {
             self.slots
@@ -277,7 +281,7 @@ fn length(length: usize) -> [u8; 4] {
     u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-/// Positions of keys came as 16 bits, so they fit.
+/// Encodes a key position. The host sent the key count as 16 bits, so it fits.
 fn short(position: usize) -> [u8; 2] {
     u16::try_from(position).unwrap_or(u16::MAX).to_le_bytes()
 }

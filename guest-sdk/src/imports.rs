@@ -1,4 +1,4 @@
-//! The store of a guest at work: the host's.
+//! The store backend of a WebAssembly build, which calls the host's imports.
 
 use crate::bindings::vnode::host::{effects, expiry, ranges, store as host};
 use crate::effects::{Call, Effect};

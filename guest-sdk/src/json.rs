@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use crate::args::{Arg, Args};
 use crate::{Error, Result, store};
 
-/// A parameter of [`commands!`](crate::commands) whose word is JSON.
+/// A [`commands!`](crate::commands) parameter whose argument is parsed as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Json<T>(pub T);
 
@@ -26,12 +26,12 @@ pub fn put(key: impl AsRef<[u8]>, value: &impl Serialize) -> Result<()> {
     store::put(key, encode(value)?)
 }
 
-/// The bytes of a value, for a reply or for [`store::put_for`].
+/// Serializes a value as JSON, for a reply or for [`store::put_for`].
 pub fn encode(value: &impl Serialize) -> Result<Vec<u8>> {
     serde_json::to_vec(value).map_err(|why| Error::err(format!("cannot encode as JSON: {why}")))
 }
 
-/// The value in these bytes, such as those of a [`Row`](store::Row).
+/// Parses JSON bytes, such as the value of a [`Row`](store::Row).
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     serde_json::from_slice(bytes).map_err(|why| Error::err(format!("invalid JSON: {why}")))
 }

@@ -1,9 +1,9 @@
 #![doc = include_str!("../README.md")]
 //!
-//! Where to read on: [`Vnode`] is what a guest implements, [`store`] what it remembers with, [`Command`] and [`Reply`]
-//! what goes in and out, [`CommandSpec`] what it declares, [`testing`] how it is tested without a host.
-//! [`commands!`] derives those declarations from function signatures, and [`effects`] has timers
-//! and messages.
+//! Start with [`Vnode`], the trait that a guest implements. [`store`] holds the durable state,
+//! [`Command`] and [`Reply`] are a command's input and output, and [`CommandSpec`] declares a
+//! command. [`commands!`] derives those declarations from function signatures, [`effects`] has
+//! timers and messages, and [`testing`] runs a guest without a host.
 
 pub mod args;
 #[doc(hidden)]
@@ -59,7 +59,7 @@ pub mod prelude {
     };
 }
 
-/// The contract, as generated from `wit/`.
+/// Bindings generated from `wit/`.
 #[doc(hidden)]
 #[allow(
     missing_docs,
@@ -81,7 +81,8 @@ pub mod bindings {
     });
 }
 
-/// The optional part of the contract. It is apart from the rest so that only the guests that ask for it export it.
+/// Bindings of the optional `lifecycle` interface, separate so that only guests that opt in export
+/// it.
 #[doc(hidden)]
 #[allow(
     missing_docs,
@@ -103,7 +104,7 @@ pub mod lifecycle_bindings {
     });
 }
 
-/// The other optional part of the contract.
+/// Bindings of the optional `migration` interface.
 #[doc(hidden)]
 #[allow(
     missing_docs,
@@ -125,7 +126,7 @@ pub mod migration_bindings {
     });
 }
 
-/// The part of the contract through which a guest declares its consistency and command details.
+/// Bindings of the interfaces that declare a guest's consistency and command details.
 #[doc(hidden)]
 #[allow(
     missing_docs,
@@ -147,11 +148,12 @@ pub mod service_bindings {
     });
 }
 
-/// Exports a [`Vnode`] from the guest's crate: once, at the top of `lib.rs`.
+/// Exports a [`Vnode`] from the guest's crate. Call it once, at the top of `lib.rs`.
 ///
-/// `export!(Kv)` exports the two doors for commands, `export!(Kv, lifecycle)` also what [`Lifecycle`] hears,
-/// `export!(Kv, migration)` what [`Migrate`] does, and `export!(Kv, lifecycle, migration)` both. A vnode that the host would refuse
-/// does not compile:
+/// `export!(Kv)` exports the typed and batch interfaces. `export!(Kv, lifecycle)` adds the
+/// [`Lifecycle`] hooks, `export!(Kv, migration)` adds [`Migrate`], and
+/// `export!(Kv, lifecycle, migration)` adds both. A vnode that the host would reject does not
+/// compile:
 ///
 /// ```compile_fail
 /// use guest_sdk::prelude::*;
@@ -161,7 +163,7 @@ pub mod service_bindings {
 ///
 /// impl Vnode for Forgetful {
 ///     const NAME: &'static str = "forgetful";
-///     // It writes, and does not say what becomes of concurrent versions.
+///     // Error: it has a write command but no merge policy.
 ///     const COMMANDS: &'static [CommandSpec] = &[write("SET").key(1).arity(3)];
 ///
 ///     fn handle(&mut self, command: &Command) -> Result<Reply> {

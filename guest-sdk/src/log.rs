@@ -1,5 +1,5 @@
-//! Lines for the node's log. They carry the service, partition and version on their own; never put values of users in
-//! them.
+//! Writes to the node's log. The host adds the service, partition and guest version to each line.
+//! Never log user data.
 //!
 //! ```
 //! use guest_sdk::prelude::*;
@@ -14,18 +14,18 @@ pub use crate::{
     __log_warn as warn,
 };
 
-/// How much a line matters.
+/// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     /// Something failed.
     Error,
-    /// Something will fail unless someone looks.
+    /// A problem that needs attention.
     Warn,
-    /// Something worth knowing happened.
+    /// A notable event.
     Info,
-    /// For the author of the vnode.
+    /// Diagnostics for the guest's author.
     Debug,
-    /// For the author of the vnode, in every command.
+    /// Per-command diagnostics for the guest's author.
     Trace,
 }
 
@@ -48,35 +48,35 @@ pub fn write(level: Level, message: fmt::Arguments<'_>) {
     eprintln!("{level:?}: {message}");
 }
 
-/// Something failed.
+/// Logs a line at error level.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_error {
     ($($line:tt)+) => { $crate::log::write($crate::log::Level::Error, ::std::format_args!($($line)+)) };
 }
 
-/// Something will fail unless someone looks.
+/// Logs a line at warn level.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_warn {
     ($($line:tt)+) => { $crate::log::write($crate::log::Level::Warn, ::std::format_args!($($line)+)) };
 }
 
-/// Something worth knowing happened.
+/// Logs a line at info level.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_info {
     ($($line:tt)+) => { $crate::log::write($crate::log::Level::Info, ::std::format_args!($($line)+)) };
 }
 
-/// For the author of the vnode.
+/// Logs a line at debug level.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_debug {
     ($($line:tt)+) => { $crate::log::write($crate::log::Level::Debug, ::std::format_args!($($line)+)) };
 }
 
-/// For the author of the vnode, in every command.
+/// Logs a line at trace level.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_trace {

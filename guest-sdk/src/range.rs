@@ -2,13 +2,13 @@
 
 use crate::Result;
 use crate::bindings::vnode::host::ranges as wit;
-use crate::store::{Projection, Row, beyond_frame, rows};
+use crate::store::{Projection, Row, defer_if_batched, rows};
 
 /// Keys with one prefix, which must contain a whole `{tag}` or start with a
 /// [private prefix](crate::store::private_prefix). They compare byte by byte, so pad
 /// numbers with zeros or store them big-endian.
 ///
-/// Reading costs one seek plus the rows that are passed, however many the tag has.
+/// Reading costs one seek plus the rows visited, however many rows the tag has.
 ///
 /// ```
 /// use guest_sdk::store::{self, Range};
@@ -70,19 +70,19 @@ impl Range {
         self
     }
 
-    /// Only the first `rows` rows. Without a limit, all must fit into the command's time and
-    /// memory.
+    /// Only the first `rows` rows. Without a limit, the whole range must fit within the command's
+    /// time and memory limits.
     pub fn limit(mut self, rows: u32) -> Range {
         self.limit = rows;
         self
     }
 
-    /// The keys with their values.
+    /// Reads the keys with their values.
     pub fn rows(self) -> Result<Vec<Row>> {
         self.read(Projection::Rows)
     }
 
-    /// The keys alone.
+    /// Reads only the keys.
     pub fn keys(self) -> Result<Vec<Vec<u8>>> {
         let rows = self.read(Projection::Keys)?;
         Ok(rows.into_iter().map(|row| row.key).collect())
@@ -104,12 +104,13 @@ impl Range {
         Ok(all)
     }
 
-    /// Calls `page` with what is left of the keys and of the limit. Returns the number of rows.
+    /// Calls `page` with the remaining range and limit until either runs out. Returns the total
+    /// number of rows.
     fn for_each_page(
         self,
         mut page: impl FnMut(&wit::Range, u32) -> Result<(u32, Option<wit::Range>)>,
     ) -> Result<u32> {
-        beyond_frame()?;
+        defer_if_batched()?;
         let (mut keys, mut done) = (self.keys, 0);
         loop {
             let (count, rest) = page(&keys, self.limit - done)?;

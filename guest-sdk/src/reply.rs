@@ -1,4 +1,4 @@
-//! What a command answers: one RESP3 value.
+//! A command's reply: one RESP3 value.
 
 use std::borrow::Cow;
 
@@ -6,8 +6,8 @@ use crate::{Bytes, Error};
 
 /// One RESP3 value.
 ///
-/// Most replies are one builder away, and whatever has a plain meaning converts: an integer, bytes, text, an option
-/// (none is nil), a vector (an array).
+/// Build one with a constructor, or convert with `into()` from an integer, bytes, text, an
+/// `Option` (`None` is nil) or a `Vec` (an array).
 ///
 /// ```
 /// use guest_sdk::prelude::*;
@@ -27,23 +27,23 @@ pub enum Reply {
     Double(f64),
     /// A decimal integer of any length.
     BigNumber(String),
-    /// A short text, such as `OK`. CR and LF in it become spaces on the way out.
+    /// A short text, such as `OK`. CR and LF are replaced with spaces when it is sent.
     Simple(Cow<'static, str>),
-    /// Bytes.
+    /// A byte string.
     Bulk(Bytes),
-    /// Text with the format that it is in.
+    /// Text with its format.
     Verbatim(Format, String),
     /// An error inside an aggregate. A command that fails as a whole returns `Err` instead.
     Error(Error),
-    /// Values in order.
+    /// An array of values.
     Array(Vec<Reply>),
-    /// Keys and their values, in order.
+    /// A map, as ordered key-value pairs.
     Map(Vec<(Reply, Reply)>),
-    /// Values without an order.
+    /// An unordered set of values.
     Set(Vec<Reply>),
 }
 
-/// What kind of text a verbatim reply is.
+/// The format of a verbatim reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Plain text.
@@ -62,7 +62,7 @@ impl Format {
 }
 
 impl Reply {
-    /// `OK`.
+    /// The simple string `OK`.
     pub fn ok() -> Self {
         Self::simple("OK")
     }
@@ -77,12 +77,12 @@ impl Reply {
         Self::Int(number)
     }
 
-    /// The length of something.
+    /// An integer reply from a length or count.
     pub fn count(count: usize) -> Self {
         Self::Int(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// Bytes.
+    /// A byte string.
     pub fn bulk(bytes: impl Into<Bytes>) -> Self {
         Self::Bulk(bytes.into())
     }
@@ -97,22 +97,23 @@ impl Reply {
         Self::Verbatim(Format::Text, text.into())
     }
 
-    /// A decimal integer of any length; anything else is sent as bytes.
+    /// A decimal integer of any length. Text that is not a decimal integer is sent as a byte
+    /// string.
     pub fn big_number(digits: impl Into<String>) -> Self {
         Self::BigNumber(digits.into())
     }
 
-    /// An error among other values.
+    /// An error as a member of an aggregate.
     pub fn error(error: impl Into<Error>) -> Self {
         Self::Error(error.into())
     }
 
-    /// Values in order.
+    /// An array of values.
     pub fn array<R: Into<Self>>(items: impl IntoIterator<Item = R>) -> Self {
         Self::Array(items.into_iter().map(Into::into).collect())
     }
 
-    /// Keys and their values.
+    /// A map of key-value pairs.
     pub fn map<K: Into<Self>, V: Into<Self>>(pairs: impl IntoIterator<Item = (K, V)>) -> Self {
         let pairs = pairs.into_iter();
         Self::Map(
@@ -122,12 +123,12 @@ impl Reply {
         )
     }
 
-    /// Values without an order.
+    /// An unordered set of values.
     pub fn set<R: Into<Self>>(items: impl IntoIterator<Item = R>) -> Self {
         Self::Set(items.into_iter().map(Into::into).collect())
     }
 
-    /// The members of an array or a set; none for any other value.
+    /// The members of an array or a set; empty for any other value.
     pub fn items(&self) -> &[Self] {
         match self {
             Self::Array(items) | Self::Set(items) => items,
@@ -146,7 +147,7 @@ impl Reply {
     }
 }
 
-/// Whether `digits` may stand where the protocol wants a big number.
+/// Whether `digits` is a valid RESP big number.
 pub(crate) fn is_decimal(digits: &str) -> bool {
     let digits = digits.strip_prefix('-').unwrap_or(digits);
     !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit())

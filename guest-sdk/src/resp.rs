@@ -1,4 +1,4 @@
-//! A reply as it stands on the wire: RESP3. The batch door answers with it, so it allocates nothing of its own.
+//! Encodes replies as RESP3 for the batch interface, directly into the output buffer.
 
 use crate::reply::{Reply, is_decimal};
 
@@ -78,7 +78,7 @@ fn line(sign: u8, text: &str, out: &mut Vec<u8>) {
 }
 
 fn head(sign: u8, count: usize, out: &mut Vec<u8>) {
-    // Nearly all are this short, and to append bytes whose number the compiler knows takes no call.
+    // Fast path for the common small counts: appending a fixed-size array needs no `memcpy` call.
     if count < 1000 {
         let digit = |number: usize| b'0' + u8::try_from(number % 10).unwrap_or_default();
         let (a, b, c) = (digit(count / 100), digit(count / 10), digit(count));
@@ -120,7 +120,7 @@ mod tests {
     use crate::Error;
 
     #[test]
-    fn every_kind_of_value_has_its_line() {
+    fn every_reply_type_is_encoded_as_resp3() {
         let table: [(Reply, &str); 20] = [
             (Reply::nil(), "_\r\n"),
             (true.into(), "#t\r\n"),

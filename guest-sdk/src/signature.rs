@@ -1,4 +1,4 @@
-//! Derives a [`CommandSpec`] from a function's signature, while the guest compiles.
+//! Derives a [`CommandSpec`] from a method's signature at compile time.
 
 use crate::args::Count;
 use crate::{CommandSpec, Kind};
@@ -47,14 +47,14 @@ use crate::{CommandSpec, Kind};
 /// assert_eq!(Scores::SPECS, [spec]);
 /// ```
 ///
-/// A signature that a client could not fill is a compile error:
+/// A signature that cannot be mapped to arguments is a compile error:
 ///
 /// ```compile_fail
 /// # use guest_sdk::{args::Key, prelude::*};
 /// # struct Scores;
 /// guest_sdk::commands! {
 ///     impl Scores {
-///         /// A required word after an optional one
+///         /// A required argument after an optional one
 ///         #[write]
 ///         fn add(&mut self, _points: Option<i64>, _player: Key) -> Result<i64> { Ok(0) }
 ///     }
@@ -84,7 +84,7 @@ macro_rules! commands {
                 $crate::signature::with_words(spec, PARAMETERS).syntax(SYNTAX.as_str())
             }),+];
 
-            /// Parses a command's words and calls its method.
+            /// Parses a command's arguments and calls its method.
             pub(crate) fn dispatch(
                 &mut self,
                 command: &$crate::Command,
@@ -123,15 +123,15 @@ macro_rules! commands {
 /// One parameter of a command's method.
 #[derive(Clone, Copy, Debug)]
 pub struct Parameter {
-    /// Its name.
+    /// The parameter's name.
     pub name: &'static str,
-    /// How many words it takes.
+    /// How many arguments it consumes.
     pub count: Count,
-    /// Whether they are keys.
+    /// Whether those arguments are keys.
     pub is_key: bool,
 }
 
-/// `spec` with the arity and the keys of these parameters.
+/// Returns `spec` with the arity and key positions that these parameters imply.
 pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> CommandSpec {
     let (mut position, mut required, mut previous) = (0_i32, 1, Count::One);
     while let [parameter, rest @ ..] = parameters {
@@ -178,7 +178,7 @@ pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> 
     })
 }
 
-/// Whether a method is that of a command.
+/// Whether `method` is the method that implements `command`.
 pub fn names(method: &str, command: &str) -> bool {
     unraw(method).eq_ignore_ascii_case(command)
 }
@@ -204,7 +204,7 @@ impl Text {
         len: 0,
     };
 
-    /// The name of the command of a method.
+    /// The command name for a method: its name in upper case.
     pub const fn name(method: &str) -> Text {
         let mut text = Text::EMPTY.and(unraw(method));
         text.bytes.make_ascii_uppercase();

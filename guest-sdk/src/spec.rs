@@ -1,6 +1,7 @@
-//! What a vnode declares of each command, written as a constant and checked while it compiles.
+//! Command declarations, which are constants and are validated at compile time.
 
-/// One command, from [`read`], [`write()`], [`each`], [`coverage`], [`coverage_write`] or [`any`].
+/// The declaration of one command. Start with [`read`], [`write()`], [`each`], [`coverage`],
+/// [`coverage_write`] or [`any`].
 ///
 /// ```
 /// use guest_sdk::prelude::*;
@@ -10,73 +11,74 @@
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandSpec {
-    /// Upper case.
+    /// The name, in upper case.
     pub name: &'static str,
-    /// One line for people.
+    /// A one-line description.
     pub summary: &'static str,
-    /// Arguments in a line, as in Redis' documentation.
+    /// The arguments as Redis' documentation writes them.
     pub syntax: &'static str,
-    /// Number of words with the name; -N means N or more.
+    /// The number of arguments, counting the name; -N means N or more.
     pub arity: i32,
-    /// How it travels.
+    /// How the command is routed and replicated.
     pub kind: Kind,
-    /// Which words are keys.
+    /// Which arguments are keys.
     pub keys: Option<Keys>,
-    /// Whether it never looks at the values under its keys.
+    /// True if the command never reads its keys' values.
     pub blind: bool,
-    /// What becomes of several replies.
+    /// How several replies are combined.
     pub aggregate: Aggregate,
-    /// Replication, if not the service's.
+    /// Overrides the service's replication settings.
     pub quorum: Quorum,
 }
 
-/// How a command travels.
+/// How a command is routed and replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Once, on the merged view of r replicas; may not write.
+    /// Runs once, on the merged view of r replicas; may not write.
     Read,
-    /// Once, on the coordinating replica; what it wrote goes to the others.
+    /// Runs once on the coordinating replica, which sends the writes to the other replicas.
     Write,
-    /// On every replica; must be idempotent.
+    /// Runs on every replica; must be idempotent.
     Each,
-    /// Through [`Vnode::coverage`](crate::Vnode::coverage), on a minimal set of vnodes that covers the ring; may not
-    /// write.
+    /// Runs through [`Vnode::coverage`](crate::Vnode::coverage) on a minimal set of vnodes that
+    /// covers the ring; may not write.
     Coverage,
-    /// Like [`Coverage`](Self::Coverage), and may write; what it wrote goes to the other replicas.
+    /// Like [`Coverage`](Self::Coverage), but may write. Its writes are replicated.
     CoverageWrite,
-    /// Once; without a key on a random partition.
+    /// Runs once. Without a key it runs on a random partition.
     Any,
 }
 
-/// Which words are keys. Positions count as Redis counts them: the command's name is 0.
+/// Which arguments are keys. As in Redis, the command's name is at position 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keys {
     /// Position of the first key.
     pub first: u32,
-    /// Position of the last key; -1 is the last word.
+    /// Position of the last key; -1 is the last argument.
     pub last: i32,
     /// Distance from one key to the next.
     pub step: u32,
-    /// Put in front of a key when it is hashed, never when it is stored; only for [`Kind::Any`].
+    /// Prepended to a key for hashing only, never for storage. Only for [`Kind::Any`].
     pub prefix: &'static str,
 }
 
-/// What several replies become.
+/// How the replies from several partitions are combined into one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregate {
-    /// There is only ever one.
+    /// There is only one reply.
     Single,
     /// Integers are added.
     Sum,
-    /// Arrays are joined.
+    /// Arrays are concatenated.
     Concat,
-    /// The first reply, once all are ok.
+    /// The first reply is returned if all replies are ok.
     AllOk,
     /// A page of a scan with a cursor as in Redis' SCAN.
     Cursor,
 }
 
-/// Replicas of a key, and how many of them a read and a write wait for. `None` leaves it to the level above.
+/// The number of replicas, and the read and write quorums. `None` inherits: a command from its
+/// service, and a service from the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
     /// Replicas of each key.
@@ -88,7 +90,7 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Leaves everything to the level above.
+    /// Inherits all three settings.
     pub const DEFAULT: Self = Self {
         n: None,
         r: None,
@@ -96,7 +98,7 @@ impl Quorum {
     };
 }
 
-/// A command that looks and never writes.
+/// A read-only command.
 pub const fn read(name: &'static str) -> CommandSpec {
     CommandSpec::new(name, Kind::Read)
 }
@@ -106,17 +108,18 @@ pub const fn write(name: &'static str) -> CommandSpec {
     CommandSpec::new(name, Kind::Write)
 }
 
-/// A command that every replica runs for itself; it must be idempotent.
+/// A command that runs on every replica; it must be idempotent.
 pub const fn each(name: &'static str) -> CommandSpec {
     CommandSpec::new(name, Kind::Each)
 }
 
-/// A command that looks at the whole ring.
+/// A read-only command that runs over the whole ring.
 pub const fn coverage(name: &'static str) -> CommandSpec {
     CommandSpec::new(name, Kind::Coverage)
 }
 
-/// A command that looks at the whole ring and may write. It runs once for each part, and its writes are replicated.
+/// A command that runs over the whole ring and may write. It runs once for each part of the ring,
+/// and its writes are replicated.
 pub const fn coverage_write(name: &'static str) -> CommandSpec {
     CommandSpec::new(name, Kind::CoverageWrite)
 }
@@ -141,13 +144,13 @@ impl CommandSpec {
         }
     }
 
-    /// Number of words with the name; -N means N or more.
+    /// Sets the number of arguments, counting the name; -N means N or more.
     pub const fn arity(mut self, words: i32) -> Self {
         self.arity = words;
         self
     }
 
-    /// The one key stands at this position; the name is 0.
+    /// Declares a single key at this position. The command's name is at position 0.
     #[expect(
         clippy::cast_possible_wrap,
         reason = "`check` refuses a position that wraps"
@@ -156,11 +159,11 @@ impl CommandSpec {
         self.keys(position, position as i32, 1)
     }
 
-    /// Keys stand from `first` to `last` (-1 is the last word), `step` apart.
+    /// Declares keys at positions `first` to `last` (-1 is the last argument), `step` apart.
     ///
-    /// With [`sum`](Self::sum), [`concat`](Self::concat) or [`all_ok`](Self::all_ok) the host calls the vnode once for each
-    /// key, which has the words up to the next key with it; the words before the first key and after the last are in
-    /// every call.
+    /// With [`sum`](Self::sum), [`concat`](Self::concat) or [`all_ok`](Self::all_ok), the command
+    /// runs once per key. Each run gets one key with the arguments up to the next key, plus all
+    /// arguments before the first key and after the last.
     pub const fn keys(mut self, first: u32, last: i32, step: u32) -> Self {
         self.keys = Some(Keys {
             first,
@@ -171,8 +174,8 @@ impl CommandSpec {
         self
     }
 
-    /// Hashes the key with `prefix` in front, so that the command runs elsewhere than the key is stored. Only for
-    /// [`any`].
+    /// Prepends `prefix` to the key for hashing, so the command runs on a different partition from
+    /// the one that stores the key. Only for [`any`].
     pub const fn prefix(mut self, prefix: &'static str) -> Self {
         if let Some(keys) = &mut self.keys {
             keys.prefix = prefix;
@@ -180,20 +183,20 @@ impl CommandSpec {
         self
     }
 
-    /// Never looks at the values under its keys, as a plain SET: the host spares fetching them. A blind command that
-    /// does look gets the right answer, only slower.
+    /// Declares that the command never reads its keys' values, like a plain SET, so the host skips
+    /// fetching them. A blind command that does read them is still correct, but slower.
     pub const fn blind(mut self) -> Self {
         self.blind = true;
         self
     }
 
-    /// Arguments in a line, such as `key [COUNT count]`.
+    /// Sets the argument synopsis, such as `key [COUNT count]`.
     pub const fn syntax(mut self, syntax: &'static str) -> Self {
         self.syntax = syntax;
         self
     }
 
-    /// One line for people.
+    /// Sets the one-line description.
     pub const fn summary(mut self, summary: &'static str) -> Self {
         self.summary = summary;
         self
@@ -205,43 +208,44 @@ impl CommandSpec {
         self
     }
 
-    /// Joins the replies, which are arrays.
+    /// Concatenates the replies, which are arrays.
     pub const fn concat(mut self) -> Self {
         self.aggregate = Aggregate::Concat;
         self
     }
 
-    /// Answers the first reply once all are ok.
+    /// Returns the first reply if all replies are ok.
     pub const fn all_ok(mut self) -> Self {
         self.aggregate = Aggregate::AllOk;
         self
     }
 
-    /// Pages like Redis' SCAN: the host keeps the cursor that the client sees as argument 1.
+    /// Paginates like Redis' SCAN. The host manages the cursor that the client passes as argument
+    /// 1.
     pub const fn cursor(mut self) -> Self {
         self.aggregate = Aggregate::Cursor;
         self
     }
 
-    /// Replicas of the key.
+    /// Sets the number of replicas.
     pub const fn n(mut self, replicas: u32) -> Self {
         self.quorum.n = Some(replicas);
         self
     }
 
-    /// Replicas that a read waits for.
+    /// Sets how many replicas a read waits for.
     pub const fn r(mut self, replicas: u32) -> Self {
         self.quorum.r = Some(replicas);
         self
     }
 
-    /// Replicas that a write waits for.
+    /// Sets how many replicas a write waits for.
     pub const fn w(mut self, replicas: u32) -> Self {
         self.quorum.w = Some(replicas);
         self
     }
 
-    /// Whether a call of so many words, the name included, agrees with the arity.
+    /// Whether the arity allows `words` arguments, counting the name.
     pub const fn takes(&self, words: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 {
@@ -251,17 +255,17 @@ impl CommandSpec {
         }
     }
 
-    /// Whether running it may change what is stored.
+    /// Whether the command may write to the store.
     pub const fn writes(&self) -> bool {
         matches!(self.kind, Kind::Write | Kind::Each | Kind::CoverageWrite)
     }
 
-    /// Whether it runs through [`Vnode::coverage`](crate::Vnode::coverage).
+    /// Whether the command runs through [`Vnode::coverage`](crate::Vnode::coverage).
     pub const fn covers(&self) -> bool {
         matches!(self.kind, Kind::Coverage | Kind::CoverageWrite)
     }
 
-    /// Positions of the keys in a call of so many words, the name included.
+    /// The positions of the keys in a call with `words` arguments, counting the name.
     pub fn key_positions(&self, words: usize) -> impl Iterator<Item = usize> + Clone + use<> {
         let (first, last, step) = match self.keys {
             None => (1, 0, 1),
@@ -276,8 +280,9 @@ impl CommandSpec {
         (first..=last).step_by(step)
     }
 
-    /// What does not fit together. The host refuses the same things when it loads the guest.
-    pub(crate) const fn flaw(&self) -> Option<&'static str> {
+    /// Returns the reason why this spec is invalid, if it is. The host applies the same checks when
+    /// it loads the guest.
+    pub(crate) const fn validation_error(&self) -> Option<&'static str> {
         if !is_name(self.name, true) {
             return Some(
                 "a command's name must be 1 to 32 of A-Z, 0-9, `.`, `-` or `_`, starting with a letter",
@@ -285,7 +290,7 @@ impl CommandSpec {
         }
         if self.arity == 0 {
             return Some(
-                "a command has no arity: add .arity(words), the name included; -N means N or more",
+                "a command has no arity: add .arity(n), counting the name; -N means N or more",
             );
         }
         let keyed = matches!(self.kind, Kind::Read | Kind::Write | Kind::Each);
@@ -312,13 +317,13 @@ impl CommandSpec {
                     && !matches!(self.aggregate, Aggregate::Single) =>
             {
                 return Some(
-                    "a command that runs once for each key counts its last key from the end: -1 is the last word",
+                    "a per-key command needs a negative last key position, such as -1",
                 );
             }
             _ => {}
         }
         if let Some(n) = self.quorum.n
-            && (more(self.quorum.r, n) || more(self.quorum.w, n))
+            && (exceeds(self.quorum.r, n) || exceeds(self.quorum.w, n))
         {
             return Some(
                 "a command waits for more replicas than it has: .r() and .w() are at most .n()",
@@ -339,15 +344,15 @@ impl CommandSpec {
     }
 }
 
-/// Whether more replicas are wanted than there are.
-const fn more(wanted: Option<u32>, replicas: u32) -> bool {
+/// Whether the quorum `wanted` exceeds the number of replicas.
+const fn exceeds(wanted: Option<u32>, replicas: u32) -> bool {
     match wanted {
         Some(wanted) => wanted > replicas,
         None => false,
     }
 }
 
-/// Whether the host takes the name: of a command (upper case) or of a service.
+/// Whether the host accepts `name` as a command name (upper case) or as a service name.
 pub(crate) const fn is_name(name: &str, command: bool) -> bool {
     let mut rest = name.as_bytes();
     if rest.is_empty() || rest.len() > 32 {
@@ -367,14 +372,14 @@ pub(crate) const fn is_name(name: &str, command: bool) -> bool {
     true
 }
 
-/// The first thing wrong with a list of commands.
-pub(crate) const fn flaw(commands: &[CommandSpec]) -> Option<&'static str> {
+/// Returns the first validation error in a list of commands.
+pub(crate) const fn validation_error(commands: &[CommandSpec]) -> Option<&'static str> {
     if commands.is_empty() || commands.len() > 256 {
         return Some("COMMANDS must list 1 to 256 commands");
     }
     let mut rest = commands;
     while let [spec, tail @ ..] = rest {
-        if let Some(why) = spec.flaw() {
+        if let Some(why) = spec.validation_error() {
             return Some(why);
         }
         let mut others = tail;
@@ -419,7 +424,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_positions_count_as_redis_counts() {
+    fn key_positions_follow_redis_conventions() {
         let positions = |spec: CommandSpec, words| spec.key_positions(words).collect::<Vec<_>>();
         assert_eq!(positions(read("GET").key(1), 2), [1]);
         assert_eq!(positions(write("DEL").keys(1, -1, 1), 4), [1, 2, 3]);
@@ -429,11 +434,11 @@ mod tests {
     }
 
     #[test]
-    fn flaws_are_found() {
-        assert_eq!(read("GET").arity(2).key(1).flaw(), None);
-        assert_eq!(coverage("SCAN").arity(-2).cursor().flaw(), None);
-        assert_eq!(any("PING").arity(-1).key(1).prefix("p").flaw(), None);
-        assert_eq!(write("MOVE").arity(3).keys(1, 2, 1).flaw(), None);
+    fn invalid_specs_are_rejected() {
+        assert_eq!(read("GET").arity(2).key(1).validation_error(), None);
+        assert_eq!(coverage("SCAN").arity(-2).cursor().validation_error(), None);
+        assert_eq!(any("PING").arity(-1).key(1).prefix("p").validation_error(), None);
+        assert_eq!(write("MOVE").arity(3).keys(1, 2, 1).validation_error(), None);
         let bad = [
             read("get").arity(2).key(1),
             read("").arity(2).key(1),
@@ -450,9 +455,9 @@ mod tests {
             read("GET").arity(2).key(1).r(3).n(2),
         ];
         for spec in bad {
-            assert!(spec.flaw().is_some(), "{spec:?}");
+            assert!(spec.validation_error().is_some(), "{spec:?}");
         }
-        assert!(flaw(&[]).is_some());
-        assert!(flaw(&[any("A").arity(1), any("A").arity(1)]).is_some());
+        assert!(validation_error(&[]).is_some());
+        assert!(validation_error(&[any("A").arity(1), any("A").arity(1)]).is_some());
     }
 }

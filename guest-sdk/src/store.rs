@@ -1,10 +1,10 @@
-//! The rows of this vnode: durable bytes under keys, kept, replicated, handed off and repaired by the host.
+//! This vnode's durable key-value rows. The host stores, replicates, hands off and repairs them.
 //!
-//! A command is a transaction. It sees its own writes at once; they are kept as a whole when it returns `Ok` and
-//! forgotten otherwise.
+//! A command is a transaction and sees its own writes immediately. They are committed atomically if
+//! it returns `Ok`, and discarded otherwise.
 //!
-//! A key is stored where it hashes to, so a command may write its own keys, and others with the same `{tag}`
-//! (`{user:1}:name` and `{user:1}:mail` live together).
+//! A key's hash decides where it is stored, so a command may write only its own keys and keys with
+//! the same `{tag}`. For example, `{user:1}:name` and `{user:1}:mail` are stored together.
 //!
 //! In a native build, such as `cargo test`, the same functions work on rows in memory; see
 //! [`testing`](crate::testing).
@@ -24,50 +24,51 @@ pub(crate) use crate::memory as rows;
 pub struct Row {
     /// The key.
     pub key: Vec<u8>,
-    /// Its value; empty when the scan asked for keys only.
+    /// The value; empty if the scan requested only keys.
     pub value: Vec<u8>,
 }
 
 /// One page of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scan {
-    /// Rows in the order of the ring, not of their keys.
+    /// The rows in ring order, not key order.
     pub rows: Vec<Row>,
-    /// Where the next page starts; none when this was the last. Only this tells whether there are more rows.
+    /// The cursor of the next page; `None` if this is the last page. A short page may not be the
+    /// last.
     pub next: Option<Vec<u8>>,
 }
 
 /// Which part of each row a scan copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Projection {
-    /// Keys alone.
+    /// Only keys.
     Keys,
     /// Keys and values.
     Rows,
 }
 
-/// All versions of one key that no other version replaces, and the causal context that covers them.
+/// The concurrent versions (siblings) of one key, and the causal context that covers them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Object {
-    /// Opaque. A write that carries it replaces exactly what was seen here.
+    /// The opaque causal context. A write with this context replaces exactly these values.
     pub context: Vec<u8>,
-    /// The values, latest first; more than one when writers did not know of each other.
+    /// The values, latest first. There are several after concurrent writes.
     pub values: Vec<Vec<u8>>,
 }
 
 /// How long a value lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
-    /// Until it is replaced or deleted.
+    /// The value lasts until it is replaced or deleted.
     Unlimited,
-    /// Until this deadline, in milliseconds since 1970 like [`now_ms`](crate::Context::now_ms). One
-    /// that has passed deletes the key.
+    /// The value lasts until this deadline, in milliseconds since 1970 like
+    /// [`now_ms`](crate::Context::now_ms). A deadline in the past deletes the key.
     Until(u64),
-    /// As long as the value that it replaces; unlimited if there is none.
+    /// The value keeps the deadline of the value that it replaces; unlimited if there is none.
     Unchanged,
 }
 
-/// The value of `key`, or none. Of concurrent versions it is what [`MERGE`](crate::Vnode::MERGE) makes of them.
+/// The value of `key`, if any. Concurrent versions are resolved by [`MERGE`](crate::Vnode::MERGE).
 pub fn get(key: impl AsRef<[u8]>) -> Result<Option<Bytes>> {
     let key = key.as_ref();
     match frame::with(|frame| frame.get(key)) {
@@ -100,13 +101,13 @@ pub fn put_for(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lifetime: Lifetim
     }
 }
 
-/// When `key` expires, in milliseconds since 1970; none if it has no value, or one that lasts.
+/// When `key` expires, in milliseconds since 1970; `None` if it has no value or does not expire.
 pub fn deadline(key: impl AsRef<[u8]>) -> Result<Option<u64>> {
-    beyond_frame()?;
+    defer_if_batched()?;
     rows::deadline(key.as_ref())
 }
 
-/// Removes `key`; says whether it had a value.
+/// Removes `key`, and returns whether it had a value.
 pub fn delete(key: impl AsRef<[u8]>) -> Result<bool> {
     let key = key.as_ref();
     match frame::with(|frame| frame.delete(key)) {
@@ -115,24 +116,25 @@ pub fn delete(key: impl AsRef<[u8]>) -> Result<bool> {
     }
 }
 
-/// The rows after `cursor` (none is the start). The cursor is opaque and stays good whatever is written meanwhile. In a
-/// coverage command only rows of the asked part of the ring appear.
+/// Returns the rows after `cursor`, or from the start if it is `None`. The cursor is opaque and
+/// stays valid across writes. A coverage command sees only the rows in the requested part of the
+/// ring.
 ///
-/// There may be fewer rows than `limit`, and up to 1000 more of keys with the same `{tag}` as the last one; only
-/// [`Scan::next`] tells whether there are more.
+/// There may be fewer than `limit` rows, or up to 1000 extra rows with the same `{tag}` as the last
+/// one. Use [`Scan::next`] to find out whether there are more.
 pub fn scan(cursor: Option<&[u8]>, limit: u32, projection: Projection) -> Result<Scan> {
-    beyond_frame()?;
+    defer_if_batched()?;
     rows::scan(cursor, limit, projection)
 }
 
-/// Number of rows; in a coverage command, of the asked part of the ring. Expired rows may count
-/// until the host has freed them.
+/// The number of rows. A coverage command counts only the requested part of the ring. Expired rows
+/// may be counted until the host has freed them.
 pub fn count() -> Result<u64> {
-    beyond_frame()?;
+    defer_if_batched()?;
     rows::count()
 }
 
-/// The prefix of the *private rows* of the tag of `key`, which may be any bytes.
+/// Returns the key prefix for the *private rows* of the tag of `key`; `key` may be any bytes.
 ///
 /// Keys that start with it are stored with `key` and work everywhere, also in a [`Range`]. But
 /// [`scan`] and [`count`] leave them out, and clients cannot name them. Only the guest removes
@@ -147,30 +149,34 @@ pub fn count() -> Result<u64> {
 /// # Ok::<(), guest_sdk::Error>(())
 /// ```
 pub fn private_prefix(key: impl AsRef<[u8]>) -> Result<Vec<u8>> {
-    beyond_frame()?;
+    defer_if_batched()?;
     rows::private_prefix(key.as_ref())
 }
 
-/// Every concurrent version of `key` with its causal context; for a key never written, no values and an empty context.
+/// Returns every concurrent version of `key` with the causal context. A key that was never written
+/// has no values and an empty context.
 pub fn get_object(key: impl AsRef<[u8]>) -> Result<Object> {
-    beyond_frame()?;
+    defer_if_batched()?;
     rows::get_object(key.as_ref())
 }
 
-/// Stores `value` so that it replaces the versions that `context` covers and stands beside all others; an empty
-/// context covers none. Answers the context for the caller's next write: it covers the new version and what `context`
-/// covered, and no value beside it that the caller has not seen.
+/// Stores `value`, replacing the versions that `context` covers and keeping all others as siblings.
+/// An empty context covers no version.
+///
+/// Returns the context for the caller's next write. It covers the new version and everything that
+/// `context` covered, but no sibling that the caller has not seen.
 pub fn put_object(
     key: impl AsRef<[u8]>,
     value: impl AsRef<[u8]>,
     context: impl AsRef<[u8]>,
 ) -> Result<Vec<u8>> {
-    beyond_frame()?;
+    defer_if_batched()?;
     rows::put_object(key.as_ref(), value.as_ref(), context.as_ref())
 }
 
-/// Defers the command when it runs in the batch door, where only the values of its declared keys are at hand.
-pub(crate) fn beyond_frame() -> Result<(), Error> {
+/// Defers the command if it is running in the batch interface, which has only the values of its
+/// declared keys.
+pub(crate) fn defer_if_batched() -> Result<(), Error> {
     match frame::with(frame::Frame::defer) {
         Some(deferred) => Err(deferred),
         None => Ok(()),

@@ -1,4 +1,4 @@
-//! The trait that a guest implements, and what its constants say.
+//! The traits that a guest implements, and the types of their constants.
 
 use std::ops::RangeInclusive;
 
@@ -7,10 +7,12 @@ use crate::{Command, Details, Error, Identity, Reply, Result};
 
 /// The logic of one vnode: a name, a list of commands and one function.
 ///
-/// One instance serves one partition and sees one call at a time. Its fields are a cache that may vanish between any
-/// two calls; whatever must last is in the [`store`](crate::store). `Default` makes the instance,
-/// [`init`](Self::init) completes it. A vnode without fields has nothing to remember, so one instance may run the commands of
-/// several partitions, which is faster; a `static` is then theirs together.
+/// An instance serves one partition and runs one call at a time. It is created with `Default` and
+/// then passed to [`init`](Self::init). Its fields are a cache that can be discarded between any
+/// two calls, so keep durable state in the [`store`](crate::store).
+///
+/// If the type has no fields, one instance may serve several partitions, which is faster. Those
+/// partitions then share every `static`.
 ///
 /// ```
 /// use guest_sdk::prelude::*;
@@ -29,51 +31,53 @@ use crate::{Command, Details, Error, Identity, Reply, Result};
 /// guest_sdk::export!(Greeter);
 /// ```
 pub trait Vnode: Default {
-    /// Name of the service: letters, digits, `-` and `_`, starting with a letter. `vnode` is the host's own.
+    /// Name of the service: letters, digits, `-` and `_`, starting with a letter. The name `vnode`
+    /// is reserved for the host.
     const NAME: &'static str;
 
-    /// The commands. Flaws in them are compile errors.
+    /// The commands. An invalid declaration is a compile error.
     const COMMANDS: &'static [CommandSpec];
 
-    /// How a new service of this vnode is replicated, unless its operator says otherwise. A vnode
-    /// that reads a value and then decides what to write needs [`Consistency::Strong`].
+    /// The default consistency of a new service; the operator can override it. A vnode that reads a
+    /// value and then decides what to write needs [`Consistency::Strong`].
     const CONSISTENCY: Consistency = Consistency::Causal;
 
-    /// The commands that leave their short names to any other service that has them, whichever was
-    /// deployed first. They still answer as `SERVICE.COMMAND`.
+    /// The commands that give up their short name (`GET` rather than `KV.GET`) to any other service
+    /// with the same command, whichever was deployed first. They stay available as
+    /// `SERVICE.COMMAND`.
     const YIELDS: &'static [&'static str] = &[];
 
     /// The commands that may [wait](crate::effects::wait) for their tag to change.
     const WAITS: &'static [&'static str] = &[];
 
-    /// What becomes of versions that were written without knowing of each other. A causal vnode
-    /// with a command that writes must choose.
+    /// How concurrent versions of a key are resolved. A causal vnode with a write command must set
+    /// it.
     const MERGE: Merge = Merge::Nothing;
 
-    /// Version for people; none stands for the version of the crate that exports the vnode.
+    /// The guest's human-readable version. `None` uses the version of the exporting crate.
     const VERSION: Option<&'static str> = None;
 
-    /// Schemas of stored values that this vnode reads; it writes the last of them.
+    /// The schemas of stored values that this vnode reads. It writes the last one.
     const SCHEMA: RangeInclusive<u32> = 1..=1;
 
-    /// Replication, if not the cluster's.
+    /// Overrides the cluster's default replication settings.
     const QUORUM: Quorum = Quorum::DEFAULT;
 
-    /// Runs one command as a transaction: what it wrote is kept as a whole when it returns `Ok`, and forgotten when it
-    /// returns `Err` or panics.
+    /// Runs one command as a transaction. Its writes are committed atomically if it returns `Ok`,
+    /// and discarded if it returns `Err` or panics.
     ///
-    /// The host may run a command a second time, having dropped what the first run wrote, so nothing that matters may
-    /// hang on the instance's own fields.
+    /// The host may discard a run's writes and run the command again, so correctness must not
+    /// depend on the instance's fields.
     fn handle(&mut self, command: &Command) -> Result<Reply>;
 
-    /// Runs one page of a coverage command; `cursor` is none for the first page of a vnode, then what the page before
-    /// named as next. Each page is a transaction of its own.
+    /// Runs one page of a coverage command. `cursor` is `None` for a vnode's first page, and
+    /// otherwise the previous page's `next`. Each page is a separate transaction.
     fn coverage(&mut self, command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
         let _ = cursor;
         command.unknown().map(|reply| Page::last([reply]))
     }
 
-    /// More about the command with this index in [`COMMANDS`](Self::COMMANDS).
+    /// Extra properties of the command with this index in [`COMMANDS`](Self::COMMANDS).
     fn details(index: usize) -> Details {
         let _ = index;
         Details::NONE
@@ -87,39 +91,42 @@ pub trait Vnode: Default {
     }
 }
 
-/// Hears about what happens to the vnode around its commands; `export!(Kv, lifecycle)` exports it. A vnode without
-/// it misses nothing that it needs, because the host moves, counts and removes the rows.
+/// Hooks for handoff, deletion and shutdown, exported by `export!(Kv, lifecycle)`. Most vnodes need
+/// none, because the host itself moves, counts and removes the rows.
 pub trait Lifecycle: Vnode {
-    /// The rows are about to be sent to `node`. An error delays the transfer; the host asks again later.
+    /// Called before the rows are sent to `node`. An error delays the transfer, and the host
+    /// retries later.
     fn handoff_starting(&mut self, node: &str) -> Result<(), String> {
         let _ = node;
         Ok(())
     }
 
-    /// All rows are at `node`, which owns the partition now.
+    /// Called when `node` has received all rows and owns the partition.
     fn handoff_finished(&mut self, node: &str) {
         let _ = node;
     }
 
-    /// The transfer to `node` was given up; this vnode stays the owner.
+    /// Called when the transfer to `node` is cancelled. This node remains the owner.
     fn handoff_cancelled(&mut self, node: &str) {
         let _ = node;
     }
 
-    /// The rows were removed here, after a transfer or because the partition went away.
+    /// Called when the local rows have been removed, after a transfer or because the partition no
+    /// longer exists.
     fn deleted(&mut self) {}
 
-    /// The instance ends in an orderly way. Not called after a trap.
+    /// Called before an orderly shutdown of the instance. Not called after a trap.
     fn terminate(&mut self, reason: &str) {
         let _ = reason;
     }
 }
 
-/// Puts stored values from one schema into another; `export!(Kv, migration)` exports it. The vnode is then handed values of
-/// the last schema of [`SCHEMA`](Vnode::SCHEMA) only, and the host keeps in mind which is in which.
+/// Converts stored values between schemas, exported by `export!(Kv, migration)`. The host records
+/// each value's schema, and the vnode only sees values in the last schema of
+/// [`SCHEMA`](Vnode::SCHEMA).
 ///
-/// Both functions have to depend on their arguments alone: they run without an instance and without a store, and each
-/// replica calls them for itself.
+/// Both functions must depend only on their arguments. They run without an instance or a store,
+/// and each replica calls them independently.
 ///
 /// ```
 /// use guest_sdk::prelude::*;
@@ -130,7 +137,7 @@ pub trait Lifecycle: Vnode {
 /// impl Vnode for Names {
 ///     const NAME: &'static str = "names";
 ///     const COMMANDS: &'static [CommandSpec] = &[read("NAME").arity(2).key(1).syntax("key").summary("A name")];
-///     /// Schema 1 has the name alone, schema 2 a title in front, behind which is a line break.
+///     /// Schema 1 is only the name. Schema 2 is a title, a line break and the name.
 ///     const SCHEMA: std::ops::RangeInclusive<u32> = 1..=2;
 ///
 ///     fn handle(&mut self, command: &Command) -> Result<Reply> {
@@ -153,15 +160,17 @@ pub trait Lifecycle: Vnode {
 /// guest_sdk::export!(Names, migration);
 /// ```
 pub trait Migrate: Vnode {
-    /// The oldest schema into which [`older`](Self::older) can put what this vnode writes. Until a rollout is final, what is
-    /// stored has to be in a schema that the version before reads; the default says that this vnode cannot go back.
+    /// The oldest schema that [`older`](Self::older) can convert to. Until a rollout is final,
+    /// values must be stored in a schema that the previous version reads. The default means that
+    /// this vnode cannot downgrade values.
     const BACK_TO: u32 = *Self::SCHEMA.end();
 
-    /// A value of schema `from` in the schema that this vnode writes.
+    /// Upgrades a value from schema `from` to the schema that this vnode writes.
     fn newer(from: u32, key: &[u8], value: &[u8]) -> Result<Vec<u8>, String>;
 
-    /// A value of the schema that this vnode writes in schema `to`. Of one that [`newer`](Self::newer) has made it makes what that was
-    /// given, byte by byte: the host tries so with all that is stored before a rollout begins.
+    /// Downgrades a value from the schema that this vnode writes to schema `to`. It must invert
+    /// [`newer`](Self::newer) byte for byte; the host checks this on all stored values before a
+    /// rollout begins.
     fn older(to: u32, key: &[u8], value: &[u8]) -> Result<Vec<u8>, String> {
         let _ = (key, value);
         Err(format!("this vnode cannot go back to schema {to}"))
@@ -171,43 +180,43 @@ pub trait Migrate: Vnode {
 /// How a service is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
-    /// Available on both sides of a network split. Two replicas may run commands on the same old
-    /// value, and [`Merge`] decides what stays.
+    /// Stays available on both sides of a network partition. Two replicas may run commands on the
+    /// same old value, and [`Merge`] resolves the results.
     Causal,
-    /// The commands on one `{tag}` run one after another, and each sees all earlier ones, whatever
-    /// fails. The minority side of a split refuses commands.
+    /// The commands on one `{tag}` are linearizable, even during failures. The minority side of a
+    /// network partition rejects commands.
     Strong,
 }
 
-/// What becomes of versions of a key that were written without knowing of each other.
+/// How concurrent versions of a key are resolved.
 #[derive(Clone, Copy, Debug)]
 pub enum Merge {
     /// The vnode stores nothing.
     Nothing,
-    /// The latest by clock stays, the others are lost.
+    /// The version with the latest timestamp wins, and the others are discarded.
     LastWrite,
-    /// All stay until a write replaces them; [`store::get`](crate::store::get) answers the latest.
+    /// All versions are kept until a write replaces them; [`store::get`](crate::store::get) returns
+    /// the latest.
     Siblings,
-    /// The function joins them.
+    /// The given function merges the versions.
     Custom(MergeFn),
 }
 
-/// Joins concurrent values of a key. Their order and grouping must not matter, and merging a value with itself must
-/// give that value.
+/// Merges concurrent values of a key. It must be commutative, associative and idempotent.
 pub type MergeFn = fn(key: &[u8], values: &[Vec<u8>]) -> Vec<u8>;
 
-/// One part of a coverage command's answer.
+/// One page of a coverage command's reply.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
-    /// What this page adds to the reply: the members of the array for `concat` and `cursor`, one integer for `sum`,
-    /// one reply for `all_ok`.
+    /// The values that this page adds to the reply: array members for `concat` and `cursor`, one
+    /// integer for `sum`, or one reply for `all_ok`.
     pub items: Vec<Reply>,
-    /// Where the next page starts; none when the vnode is done.
+    /// The cursor of the next page; `None` if this is the vnode's last page.
     pub next: Option<Vec<u8>>,
 }
 
 impl Page {
-    /// A page, and where the next one starts.
+    /// A page with the cursor of the next page, if there is one.
     pub fn new<R: Into<Reply>>(items: impl IntoIterator<Item = R>, next: Option<Vec<u8>>) -> Self {
         Self {
             items: items.into_iter().map(Into::into).collect(),
@@ -215,7 +224,7 @@ impl Page {
         }
     }
 
-    /// The only page, or the last.
+    /// The last or only page.
     pub fn last<R: Into<Reply>>(items: impl IntoIterator<Item = R>) -> Self {
         Self::new(items, None)
     }
@@ -231,9 +240,9 @@ pub const fn check<T: Vnode>() {
         panic!("NAME must be 1 to 32 letters, digits, `-` or `_`, starting with a letter");
     }
     if T::NAME.eq_ignore_ascii_case("vnode") {
-        panic!("NAME is the host's own, as in VNODE.RING; choose another one");
+        panic!("the NAME `vnode` is reserved for the host's commands; choose another");
     }
-    if let Some(why) = spec::flaw(T::COMMANDS) {
+    if let Some(why) = spec::validation_error(T::COMMANDS) {
         panic!("{}", why);
     }
     if matches!(
@@ -242,7 +251,9 @@ pub const fn check<T: Vnode>() {
     ) && spec::any_writes(T::COMMANDS)
     {
         panic!(
-            "a command writes, so say what becomes of concurrent versions: const MERGE: Merge = Merge::LastWrite, Siblings or Custom(merge); or rule them out: const CONSISTENCY: Consistency = Consistency::Strong"
+            "a causal vnode that writes must resolve concurrent versions: set const MERGE: Merge = \
+             Merge::LastWrite, Siblings or Custom(merge); or prevent them with \
+             const CONSISTENCY: Consistency = Consistency::Strong"
         );
     }
     if *T::SCHEMA.start() > *T::SCHEMA.end() {
@@ -250,7 +261,7 @@ pub const fn check<T: Vnode>() {
     }
 }
 
-/// The error of a call before `init`, which a host never makes.
+/// The error for a call before `init`. A host never makes such a call.
 pub(crate) fn not_active() -> Error {
     Error::new("NOTACTIVE", "this vnode was not initialised")
 }
@@ -272,8 +283,8 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "the host's own")]
-    fn the_name_of_the_host_is_refused() {
+    #[should_panic(expected = "reserved for the host")]
+    fn reserved_service_name_is_rejected() {
         check::<Taken>();
     }
 }

@@ -56,7 +56,7 @@ impl Vnode for Notes {
 }
 
 #[test]
-fn a_signature_gives_the_declaration() {
+fn command_specs_are_derived_from_signatures() {
     let note = write("NOTE")
         .arity(-3)
         .key(1)
@@ -74,7 +74,7 @@ fn a_signature_gives_the_declaration() {
 }
 
 #[test]
-fn words_become_parameters_or_errors() -> Result<()> {
+fn arguments_are_parsed_into_parameters_or_rejected() -> Result<()> {
     let mut notes = TestVnode::<Notes>::new();
     for line in [
         "NOTE b 1 one",
@@ -95,7 +95,7 @@ fn words_become_parameters_or_errors() -> Result<()> {
 }
 
 #[test]
-fn each_key_of_an_aggregate_is_a_transaction_of_its_own() -> Result<()> {
+fn aggregated_command_runs_one_transaction_per_key() -> Result<()> {
     let mut notes = TestVnode::<Notes>::new();
     assert_eq!(notes.call("MARK 5 a b")?, Reply::int(10));
     assert_eq!(notes.call("MARK 5 c bad d"), Err("bad key".into()));

@@ -1,9 +1,10 @@
-//! Both doors give the same answers and leave the same rows, whatever a vnode does with its keys.
+//! The batch and typed interfaces give the same replies and store the same rows for any sequence of
+//! store calls.
 
 use guest_sdk::prelude::*;
 use guest_sdk::testing::{Door, TestVnode};
 
-/// Runs little programs over its keys, to reach every path of the store.
+/// A vnode that runs short programs of store calls on its keys, to exercise every store path.
 #[derive(Default)]
 struct Machine;
 
@@ -21,7 +22,7 @@ impl Vnode for Machine {
             .syntax("program key [key ...]"),
     ];
 
-    /// Each letter of word 1 is a step on the next key; its result is a member of the reply.
+    /// Each letter of argument 1 is a store call on the next key. The reply lists their results.
     fn handle(&mut self, command: &Command) -> Result<Reply> {
         let mut keys = command.keys().cycle();
         let mut replies = Vec::new();
@@ -36,7 +37,8 @@ impl Vnode for Machine {
                 .map(|()| Reply::ok())?,
                 b'd' => Reply::Bool(store::delete(key)?),
                 b'o' => Reply::count(store::get_object(key)?.values.len()),
-                // Contexts count writes, and the packed door makes one of two writes to one key.
+                // The context is not returned: it counts writes, and the batch interface coalesces
+                // writes to one key.
                 b'v' => store::put_object(key, "sibling", "").map(|_| Reply::ok())?,
                 b's' => Reply::array(
                     store::scan(None, 2, Projection::Rows)?
@@ -53,7 +55,7 @@ impl Vnode for Machine {
                     };
                     store::put(twin, "twin").map(|()| Reply::ok())?
                 }
-                // A vnode that goes on after an error must not slip past the deferral.
+                // A vnode that ignores the error must still be deferred.
                 b'i' => Reply::Bool(store::count().is_ok()),
                 b'e' => return Err(Error::new("WRONGTYPE", "told to fail")),
                 _ => return command.unknown(),
@@ -63,7 +65,7 @@ impl Vnode for Machine {
     }
 }
 
-/// A generator good enough to mix steps, and the same in every run.
+/// A small deterministic random number generator.
 struct Dice(u64);
 
 impl Dice {
@@ -78,13 +80,14 @@ impl Dice {
 }
 
 #[test]
-fn both_doors_have_one_meaning() {
+fn batch_and_typed_interfaces_behave_identically() {
     for seed in 0..300 {
         let mut dice = Dice(seed);
         let mut batch = TestVnode::<Machine>::new().through(Door::Batch);
         let mut typed = TestVnode::<Machine>::new().through(Door::Typed);
         for time in 0..40 {
-            // Mostly the steps that the packed door can do, so that it is not always the typed one that answers.
+            // Prefer steps that the batch interface supports, so that not every command is
+            // deferred.
             let steps = if dice.roll(3) == 0 {
                 &b"gpdovscxtie"[..]
             } else {
@@ -102,7 +105,7 @@ fn both_doors_have_one_meaning() {
                 program,
             ];
             for _ in 0..=dice.roll(3) {
-                // One tag, since the keys of a command lie together.
+                // All keys of a command must share one tag.
                 words.push([b"{t}", &[b'a' + u8::try_from(dice.roll(4)).unwrap()][..]].concat());
             }
             for vnode in [&mut batch, &mut typed] {
@@ -120,7 +123,7 @@ fn both_doors_have_one_meaning() {
 }
 
 #[test]
-fn a_failed_command_leaves_nothing() {
+fn failed_command_writes_nothing() {
     for door in [Door::Batch, Door::Typed] {
         let mut vnode = TestVnode::<Machine>::new().through(door);
         vnode.call("RUN p a").unwrap();
@@ -149,7 +152,7 @@ fn a_command_sees_its_own_writes() {
 }
 
 #[test]
-fn a_key_given_twice_is_one_key() {
+fn repeated_key_argument_refers_to_one_row() {
     for door in [Door::Batch, Door::Typed] {
         let mut vnode = TestVnode::<Machine>::new().through(door);
         assert_eq!(vnode.call("RUN pgdd a a"), vnode.call("RUN pgdd b b"));
@@ -158,7 +161,7 @@ fn a_key_given_twice_is_one_key() {
 }
 
 #[test]
-fn writes_stay_within_the_keys_place() {
+fn writes_need_a_write_command_and_the_same_tag() {
     let mut vnode = TestVnode::<Machine>::new();
     vnode.call("RUN t a").unwrap();
     assert_eq!(vnode.value("{a}:twin"), Some(b"twin".to_vec()));

@@ -51,7 +51,7 @@ impl Vnode for Desk {
 }
 
 #[test]
-fn a_timer_of_its_own_tag_repeats_until_it_is_cancelled() -> Result<()> {
+fn timer_needs_the_same_tag_and_repeats_until_cancelled() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("EVERY k other").unwrap_err();
     desk.call("EVERY k k")?;
@@ -63,7 +63,7 @@ fn a_timer_of_its_own_tag_repeats_until_it_is_cancelled() -> Result<()> {
 }
 
 #[test]
-fn a_failing_message_holds_the_next_until_it_is_a_dead_letter() -> Result<()> {
+fn failing_message_blocks_the_next_until_it_is_dead_lettered() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("TELL k desk NOPE x").unwrap_err();
     for message in ["desk FAIL x", "desk NOTE y", "other NOPE z"] {
@@ -80,7 +80,7 @@ fn a_failing_message_holds_the_next_until_it_is_a_dead_letter() -> Result<()> {
 }
 
 #[test]
-fn a_response_runs_its_command_unless_a_host_would_retry() -> Result<()> {
+fn http_response_runs_its_command_unless_the_status_is_retried() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("HOOK k")?;
     let request = desk.take_requests().remove(0);

@@ -1,4 +1,4 @@
-//! Which schemas a vnode is asked to go between, and which it refuses.
+//! Which schema conversions a vnode accepts and which it rejects.
 
 use guest_sdk::door::migrate;
 use guest_sdk::migration_bindings::exports::vnode::host::migration::Row;
@@ -33,7 +33,7 @@ impl Migrate for Ledger {
 }
 
 /// Migrates one value under the key `k`, as text.
-fn one(written: u32, wanted: u32, value: &str) -> Result<String, String> {
+fn migrate_one(written: u32, wanted: u32, value: &str) -> Result<String, String> {
     let row = Row {
         key: b"k".to_vec(),
         value: value.into(),
@@ -43,18 +43,18 @@ fn one(written: u32, wanted: u32, value: &str) -> Result<String, String> {
 }
 
 #[test]
-fn values_go_to_the_last_schema_and_back_as_far_as_the_vnode_says() {
-    assert_eq!(one(2, 4, "v"), Ok("up from 2kv".into()));
-    assert_eq!(one(4, 3, "v"), Ok("down to 3v".into()));
-    assert_eq!(one(4, 3, ""), Err("nothing to put back".into()));
+fn values_upgrade_to_the_latest_schema_and_downgrade_as_far_as_back_to() {
+    assert_eq!(migrate_one(2, 4, "v"), Ok("up from 2kv".into()));
+    assert_eq!(migrate_one(4, 3, "v"), Ok("down to 3v".into()));
+    assert_eq!(migrate_one(4, 3, ""), Err("nothing to put back".into()));
     for (written, wanted) in [(1, 4), (5, 4), (4, 2), (2, 3), (4, 5)] {
-        let refused = one(written, wanted, "v").expect_err("no such way");
-        assert!(refused.contains("ledger goes"), "{refused}");
+        let refused = migrate_one(written, wanted, "v").expect_err("the conversion is unsupported");
+        assert!(refused.contains("ledger cannot migrate"), "{refused}");
     }
 }
 
 #[test]
-fn without_values_it_says_what_it_can() {
+fn migrating_no_rows_reports_whether_a_conversion_is_supported() {
     let can = |written, wanted| migrate::<Ledger>(written, wanted, &[]).is_ok();
     assert!(can(2, 4) && can(4, 3));
     assert!(!can(1, 4) && !can(4, 2));

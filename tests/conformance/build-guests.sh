@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the guests that only tests use, and the examples in Python and TypeScript:
-# build-guests.sh [rust|python|javascript|typescript]...   (all of them without a word)
+# build-guests.sh [rust|python|javascript|typescript]...   (default: all)
 #
 # They go to target/guests/{badge,clerk,clerk-*,dice,hostile,liar,shelf,traveller,vault,vault-stray,polyglot-*,queue,chat}.wasm. A guest is built again only when its sources, the contract
 # or the version of its compiler change. What a language needs is installed under target/. Exit code 75: a registry
@@ -15,7 +15,7 @@ out=$root/target/guests
 mkdir -p "$out"
 cd "$root"
 
-# Runs an installer; its words are only shown when it fails.
+# Runs an installer; its output is shown only if it fails.
 install() {
   local log
   log=$(mktemp)
@@ -26,7 +26,7 @@ install() {
   exit 1
 }
 
-# fresh NAME VERSION FILE...: whether NAME.wasm was made of just these.
+# fresh NAME VERSION FILE...: whether NAME.wasm was built from exactly these inputs.
 fresh() {
   local name=$1 version=$2
   shift 2
@@ -34,19 +34,19 @@ fresh() {
   [ -f "$out/$name.wasm" ] && [ "$(cat "$out/.$name.sum" 2>/dev/null)" = "$sum" ]
 }
 
-# place NAME FILE: puts a component in its place, whole or not at all.
+# place NAME FILE: installs a component atomically.
 place() {
   cp "$2" "$out/.$1.tmp" && mv "$out/.$1.tmp" "$out/$1.wasm"
   echo "== built target/guests/$1.wasm"
 }
 
-# keep NAME FILE: the same, and what it was made of.
+# keep NAME FILE: installs a component and records its inputs.
 keep() {
   place "$1" "$2" && echo "$sum" >"$out/.$1.sum"
 }
 
 rust() {
-  # All or none: the makes of one guest take each other's place in Cargo's folder, and none of them is ever fresh there.
+  # Rebuild all or none: a guest's variants overwrite each other in Cargo's target folder.
   local last=clerk-migrates-slow
   if fresh "$last" "$(rustc --version)" wit guest-sdk/Cargo.toml guest-sdk/src tests/guests; then return; fi
   echo "== guests in Rust that only tests use"
@@ -56,7 +56,7 @@ rust() {
     made "$name" "$name"
   done
   made polyglot polyglot-rust
-  # The makes of one guest that a rollout meets.
+  # The variants of the clerk guest that rollout tests use.
   for make in two trap-key trap-all trap-init loop refuse hoard slow slower wrong stray rare silent schema \
     less quirks migrates-wrong \
     migrates migrates-one-way migrates-trap migrates-lossy migrates-loop migrates-slow; do
@@ -73,7 +73,7 @@ rust() {
   echo "$sum" >"$out/.$last.sum"
 }
 
-# made NAME AS: puts what cargo has made in its place, if it is not there.
+# made NAME AS: installs Cargo's output as AS, unless it is already installed.
 made() {
   local made=target/test-guests/wasm32-wasip2/release/$1.wasm
   cmp -s "$made" "$out/$2.wasm" || place "$2" "$made"
@@ -123,7 +123,7 @@ javascript() {
 }
 
 build() (
-  # One at a time: several tests may ask for the same guest.
+  # Build under a lock, because several tests may need the same guest.
   exec 9>"$out/.$1.lock"
   if command -v flock >/dev/null; then flock 9; fi
   "$1"
@@ -134,7 +134,7 @@ if [ $# -gt 0 ]; then
   exit
 fi
 for language in rust python javascript typescript; do
-  # `set -e` does not reach into a condition, so the exit code is looked at by hand.
+  # `set -e` is disabled inside a condition, so check the exit code explicitly.
   code=0
   "$0" "$language" || code=$?
   if [ "$code" = 75 ] && [ "$language" != rust ]; then

@@ -1,12 +1,14 @@
-//! Files that are no guest. Each is refused with one line that says what is wrong, and nothing is written.
+//! Files that are not valid guests. Each is rejected with a one-line reason, and nothing is
+//! written.
 
 use std::path::Path;
 
-use crate::guests::{Made, liar, replaced, rust};
+use crate::guests::{TempGuest, liar, replaced, rust};
 
-/// Asserts that `host inspect` and a node refuse these files with exit code 1 and a first line with these words.
+/// Asserts that `host inspect` and a node reject these files with exit code 1 and all `words` in
+/// the first line.
 fn refused(files: &[&Path], flags: &[&str], words: &[&str]) {
-    let made = Made::new(b"");
+    let made = TempGuest::new(b"");
     let data = made.folder().join("data");
     let (data, file) = (tests::arg(&data), tests::arg(&files[files.len() - 1]));
     let mut node = vec!["--port", "0", "--data", data];
@@ -29,12 +31,12 @@ fn refused(files: &[&Path], flags: &[&str], words: &[&str]) {
             assert!(first.contains(word), "{word:?} is not in: {text}");
         }
         assert!(text.contains(file), "the file is not named: {text}");
-        assert!(!Path::new(data).exists(), "something was written");
+        assert!(!Path::new(data).exists(), "a data directory was created");
     }
 }
 
 fn bytes_refused(bytes: &[u8], words: &[&str]) {
-    refused(&[Made::new(bytes).path()], &[], words);
+    refused(&[TempGuest::new(bytes).path()], &[], words);
 }
 
 fn text_refused(component: &str, words: &[&str]) {
@@ -46,16 +48,16 @@ fn kv() -> Vec<u8> {
 }
 
 #[test]
-fn garbage_collection_needs_a_setting() {
+fn wasm_gc_components_need_the_guest_gc_flag() {
     let text = "(component (core module (type (struct (field i32)))))";
-    let made = Made::new(&wat::parse_str(text).expect("a component"));
+    let made = TempGuest::new(&wat::parse_str(text).expect("a component"));
     refused(&[made.path()], &["--guest-gc=false"], &["--guest-gc"]);
-    // It compiles, and is no guest for other reasons.
+    // With the flag the component compiles, and is rejected for not being a guest.
     refused(&[made.path()], &["--guest-gc"], &["this host serves"]);
 }
 
 #[test]
-fn what_is_not_webassembly_is_called_so() {
+fn non_wasm_file_is_rejected_as_not_a_component() {
     let not = ["not a WebAssembly component"];
     bytes_refused(b"", &not);
     bytes_refused(b"\0asm", &not);
@@ -67,27 +69,27 @@ fn what_is_not_webassembly_is_called_so() {
 }
 
 #[test]
-fn a_core_module_is_told_from_a_component() {
+fn core_module_is_rejected_with_a_hint_about_the_target() {
     let module = wat::parse_str("(module (func (export \"run\")))").unwrap();
     bytes_refused(&module, &["core WebAssembly module", "wasm32-wasip2"]);
 }
 
 #[test]
-fn a_component_that_is_cut_or_damaged_is_not_valid() {
+fn truncated_or_corrupted_component_is_rejected() {
     let kv = kv();
     for part in [8 + 1, kv.len() / 3, kv.len() - 1] {
         bytes_refused(&kv[..part], &["not valid"]);
     }
-    let mut bent = kv.clone();
-    for at in (64..bent.len()).step_by(997) {
-        bent[at] ^= 0x55;
+    let mut corrupted = kv.clone();
+    for at in (64..corrupted.len()).step_by(997) {
+        corrupted[at] ^= 0x55;
     }
-    bytes_refused(&bent, &["not valid"]);
+    bytes_refused(&corrupted, &["not valid"]);
     bytes_refused(&[&kv[..8], &[0xff; 64]].concat(), &["not valid"]);
 }
 
 #[test]
-fn a_component_of_another_version_is_named_with_its_version() {
+fn wit_version_mismatch_error_names_the_version() {
     let of = |interface: &str| {
         let (from, to) = (format!("{interface}@0.1.0"), format!("{interface}@0.2.0"));
         replaced(&kv(), from.as_bytes(), to.as_bytes())
@@ -103,7 +105,7 @@ fn a_component_of_another_version_is_named_with_its_version() {
 }
 
 #[test]
-fn an_import_that_is_not_offered_is_named() {
+fn unsupported_import_is_named_in_the_error() {
     for import in [
         "wasi:sockets/types@0.3.0",
         "wasi:keyvalue/store@0.2.0",
@@ -123,7 +125,7 @@ fn an_import_that_is_not_offered_is_named() {
 }
 
 #[test]
-fn a_component_without_a_vnode_says_what_it_exports() {
+fn missing_vnode_export_error_lists_the_actual_exports() {
     text_refused(
         "(component)",
         &["exports nothing", "vnode:host/vnode@0.1.0"],
@@ -133,7 +135,7 @@ fn a_component_without_a_vnode_says_what_it_exports() {
 }
 
 #[test]
-fn a_vnode_of_other_types_is_not_taken() {
+fn vnode_export_with_wrong_types_is_rejected() {
     let empty = "(component (instance $i) (export \"vnode:host/vnode@0.1.0\" (instance $i)))";
     text_refused(empty, &["other types", "vnode:host@0.1.0"]);
 }
@@ -157,7 +159,7 @@ fn two_guests_of_one_name_are_refused_with_both_files() {
 }
 
 #[test]
-fn limits_of_memory_and_tables_are_named_when_a_guest_does_not_fit() {
+fn guest_exceeding_the_table_limit_is_rejected_at_describe() {
     let hostile = rust("hostile");
     refused(&[&hostile], &["--table-elements-max", "1"], &["describe"]);
 }

@@ -7,12 +7,13 @@ use std::sync::{Mutex, PoisonError};
 
 use tests::{Node, Starter, arg, root};
 
-/// What `build-guests.sh` says when a registry cannot be reached.
+/// The exit code of `build-guests.sh` when a registry cannot be reached.
 const UNREACHABLE: i32 = 75;
 
 static BUILT: Mutex<BTreeMap<String, bool>> = Mutex::new(BTreeMap::new());
 
-/// Builds the guests of a language, once in each run. False when that needs a registry that cannot be reached.
+/// Builds the guests of a language, once per test run. Returns false if a required registry is
+/// unreachable.
 fn build(language: &str) -> bool {
     let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(done) = built.get(language) {
@@ -32,13 +33,14 @@ fn build(language: &str) -> bool {
     done
 }
 
-/// A guest in Rust that only tests use.
+/// The path of a test-only Rust guest, built if necessary.
 pub(crate) fn rust(name: &str) -> PathBuf {
     assert!(build("rust"), "crates cannot be fetched");
     tests::guest(name)
 }
 
-/// A guest in another language. None, and a loud word, when its compiler cannot be installed.
+/// The path of a guest in another language. If its compiler cannot be installed, reports the test
+/// as skipped and returns `None`.
 pub(crate) fn foreign(language: &str, name: &str) -> Option<PathBuf> {
     if build(language) {
         return Some(tests::guest(name));
@@ -47,27 +49,27 @@ pub(crate) fn foreign(language: &str, name: &str) -> Option<PathBuf> {
     None
 }
 
-/// A file that goes away with its folder.
-pub(crate) struct Made {
+/// A guest file in a temporary folder that is deleted on drop.
+pub(crate) struct TempGuest {
     folder: tempfile::TempDir,
     path: PathBuf,
 }
 
-impl Made {
-    /// A file of these bytes.
-    pub(crate) fn new(bytes: &[u8]) -> Made {
+impl TempGuest {
+    /// Writes these bytes to a new temporary file.
+    pub(crate) fn new(bytes: &[u8]) -> TempGuest {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("guest.wasm");
         std::fs::write(&path, bytes).expect("a file");
-        Made { folder, path }
+        TempGuest { folder, path }
     }
 
-    /// Where it is.
+    /// The file's path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A folder for what comes of it.
+    /// The file's folder, which tests may use for other files.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -78,20 +80,21 @@ impl Made {
     }
 }
 
-/// The liar that breaks this promise; see tests/guests/liar.
-pub(crate) fn liar(promise: &str) -> Made {
+/// The `liar` guest, patched to break the given part of the contract; see tests/guests/liar.
+pub(crate) fn liar(promise: &str) -> TempGuest {
     let bytes = std::fs::read(rust("liar")).expect("a component");
     let mut word = format!("liar-mode:{promise}").into_bytes();
     assert!(word.len() < 32, "{promise} is too long");
     word.resize(32, b'.');
-    Made::new(&replaced(
+    TempGuest::new(&replaced(
         &bytes,
         b"liar-mode:honest................",
         &word,
     ))
 }
 
-/// A component with some of its bytes replaced by as many others.
+/// A copy of a component in which every occurrence of `from` is replaced by `to`, which has the
+/// same length.
 pub(crate) fn replaced(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     assert_eq!(from.len(), to.len());
     let mut bytes = bytes.to_vec();
@@ -105,12 +108,13 @@ pub(crate) fn replaced(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A small node in memory with `kv` and another guest, and these flags.
+/// Starts a small in-memory node with `kv`, the given guest and these flags.
 pub(crate) fn beside_kv(guest: &Path, flags: &[&str]) -> Node {
     starter(guest, flags).start()
 }
 
-/// The same for the hostile guest, whose loops are to run into the default time limits.
+/// Like `beside_kv` for the `hostile` guest, with the default time limits so that its loops exceed
+/// them.
 pub(crate) fn hostile(flags: &[&str]) -> Node {
     starter(&rust("hostile"), flags)
         .default_time_limits()

@@ -1,12 +1,12 @@
-//! `host check`: good guests pass, and for each promise there is a guest that fails it.
+//! `host check` passes correct guests, and fails a guest that breaks any one rule of the contract.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::guests::{Made, liar};
+use crate::guests::{TempGuest, liar};
 use tests::{arg, root};
 
-/// Lines of `host check` that begin with that word, and whether it exits as if all were well.
+/// Runs `host check`, and returns its output and whether it succeeded.
 fn check(file: &Path) -> (String, bool) {
     let output = tests::run(&["check", arg(&file)]);
     let text = tests::text(&output);
@@ -27,7 +27,7 @@ fn passes(file: &Path) {
 }
 
 #[test]
-fn guests_of_the_repository_keep_the_contract() {
+fn built_in_guests_pass_host_check() {
     for name in ["kv", "ping", "counter"] {
         passes(&tests::guest(name));
     }
@@ -41,7 +41,7 @@ fn an_honest_guest_without_the_sdk_passes_every_check() {
         .lines()
         .filter(|line| line.starts_with(" skip"))
         .count();
-    // None of its replies is joined.
+    // The guest has no command whose replies are aggregated.
     assert!(
         good && skipped == 1 && text.contains(" skip  aggregates"),
         "{text}"
@@ -49,7 +49,7 @@ fn an_honest_guest_without_the_sdk_passes_every_check() {
 }
 
 #[test]
-fn each_broken_promise_fails_its_check() {
+fn each_contract_violation_fails_the_matching_check() {
     for (promise, name) in [
         ("binary-trap", "arguments"),
         ("two-values", "arguments"),
@@ -83,15 +83,15 @@ fn each_broken_promise_fails_its_check() {
 }
 
 #[test]
-fn a_check_of_what_is_no_guest_says_so_and_fails() {
-    let made = Made::new(b"not wasm");
+fn checking_a_non_component_fails_with_a_reason() {
+    let made = TempGuest::new(b"not wasm");
     let output = tests::run(&["check", made.arg()]);
     assert_eq!(output.status.code(), Some(1));
     assert!(tests::text(&output).contains("not a WebAssembly component"));
 }
 
 #[test]
-fn json_of_a_check_has_a_line_for_each_finding() {
+fn json_report_has_an_entry_for_each_check() {
     let output = tests::run(&["check", "--format", "json", arg(&tests::guest("counter"))]);
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let checks = report["checks"].as_array().expect("an array");
@@ -105,7 +105,7 @@ fn json_of_a_check_has_a_line_for_each_finding() {
     );
 }
 
-/// Makes a project of a template and builds it, with the dependencies that the repository has.
+/// Creates a project from a template and builds it with the repository's lock file.
 fn project(template: &str, folder: &Path) -> PathBuf {
     let name = format!("my-{template}");
     let made = tests::finish(tests::command().current_dir(folder).args([
@@ -132,7 +132,7 @@ fn project(template: &str, folder: &Path) -> PathBuf {
 }
 
 #[test]
-fn every_template_builds_and_keeps_the_contract() {
+fn every_template_builds_and_passes_host_check() {
     let folder = tempfile::tempdir().expect("a folder");
     for template in ["kv", "counter", "ping", "empty"] {
         passes(&project(template, folder.path()));

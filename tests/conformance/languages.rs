@@ -1,4 +1,5 @@
-//! One guest in three languages: in Python and in JavaScript, made from the same contract without the SDK, and in Rust with it.
+//! One guest in three languages: Python and JavaScript directly against the WIT, and Rust with the
+//! SDK.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -9,10 +10,10 @@ use crate::guests::{foreign, rust};
 use tests::resp::{Client, Reply};
 use tests::{Node, Starter, arg};
 
-/// Keys of the scan test: several pages on every partition.
+/// The number of keys in the scan test, enough for several pages on every partition.
 const KEYS: usize = 500;
 
-/// What all of them say they are.
+/// The service name that all three guests declare.
 const SERVICE: &str = "polyglot";
 
 struct Guest {
@@ -40,7 +41,7 @@ impl Guest {
     }
 }
 
-/// The guest in that language, unless its compiler cannot be installed.
+/// The guest in this language, or `None` if its compiler cannot be installed.
 fn written_in(language: &str) -> Option<PathBuf> {
     match language {
         "rust" => Some(rust("polyglot-rust")),
@@ -49,18 +50,18 @@ fn written_in(language: &str) -> Option<PathBuf> {
     }
 }
 
-fn lives(language: &str) {
+fn serves_traps_and_restarts(language: &str) {
     let Some(file) = written_in(language) else {
         return;
     };
     let data = tempfile::tempdir().expect("a folder");
     let guest = Guest { file, data };
     let node = guest.start();
-    assert_eq!(described(&node), described(&twin().start()), "{language}");
+    assert_eq!(described(&node), described(&reference_guest().start()), "{language}");
     values_are_kept(&guest, &mut node.client());
     numbers_are_counted(&guest, &mut node.client());
     rows_are_listed(&guest, &mut node.client());
-    failures_stay_alone(&guest, &mut node.client());
+    failures_are_isolated(&guest, &mut node.client());
     assert_eq!(node.terminate().status.code(), Some(0));
     let node = guest.start();
     let mut client = node.client();
@@ -71,14 +72,14 @@ fn lives(language: &str) {
     );
 }
 
-/// The one that all of them have to be like, and that takes no time to compile.
-fn twin() -> Guest {
+/// The Rust guest, which compiles quickly and is the reference for the others.
+fn reference_guest() -> Guest {
     let data = tempfile::tempdir().expect("a folder");
     let file = rust("polyglot-rust");
     Guest { file, data }
 }
 
-/// What a node says of the guest's commands and of what it stores.
+/// The service's description on a node, without the fields that differ between guests.
 fn described(node: &Node) -> Value {
     let mut view = node.json("/v1/services");
     let mut service = view["services"][0].take();
@@ -89,7 +90,7 @@ fn described(node: &Node) -> Value {
     service
 }
 
-/// They have to do the same to the last word: each reads what the others have stored.
+/// Checks INCR exactly, including error texts, because each guest must read what the others stored.
 fn numbers_are_counted(guest: &Guest, client: &mut Client) {
     for (stored, answer) in [
         ("-2", Reply::Int(-1)),
@@ -191,7 +192,7 @@ fn rows_are_listed(guest: &Guest, client: &mut Client) {
     }
 }
 
-fn failures_stay_alone(guest: &Guest, client: &mut Client) {
+fn failures_are_isolated(guest: &Guest, client: &mut Client) {
     let syntax = Reply::Error("ERR syntax error".into());
     assert_eq!(guest.run(client, "SET key:7 8 NX"), syntax);
     assert_eq!(guest.run(client, "SCAN 0 COUNT"), syntax);
@@ -211,13 +212,13 @@ fn failures_stay_alone(guest: &Guest, client: &mut Client) {
     }
 }
 
-fn keeps_the_contract(language: &str) {
+fn passes_host_check(language: &str) {
     let Some(file) = written_in(language) else {
         return;
     };
     let output = tests::run(&["check", arg(&file)]);
     let text = tests::text(&output);
-    // BOOM fails on purpose; nothing else may.
+    // BOOM traps on purpose; nothing else may fail.
     let failed: Vec<&str> = text
         .lines()
         .filter(|line| line.starts_with(" FAIL"))
@@ -232,31 +233,31 @@ fn keeps_the_contract(language: &str) {
 }
 
 #[test]
-fn a_guest_in_rust_serves_fails_and_comes_back() {
-    lives("rust");
+fn rust_guest_serves_and_survives_traps_and_a_restart() {
+    serves_traps_and_restarts("rust");
 }
 
 #[test]
-fn a_guest_in_python_serves_fails_and_comes_back() {
-    lives("python");
+fn python_guest_serves_and_survives_traps_and_a_restart() {
+    serves_traps_and_restarts("python");
 }
 
 #[test]
-fn a_guest_in_javascript_serves_fails_and_comes_back() {
-    lives("javascript");
+fn javascript_guest_serves_and_survives_traps_and_a_restart() {
+    serves_traps_and_restarts("javascript");
 }
 
 #[test]
-fn a_guest_in_rust_keeps_the_contract() {
-    keeps_the_contract("rust");
+fn rust_guest_fails_only_the_expected_host_check() {
+    passes_host_check("rust");
 }
 
 #[test]
-fn a_guest_in_python_keeps_the_contract() {
-    keeps_the_contract("python");
+fn python_guest_fails_only_the_expected_host_check() {
+    passes_host_check("python");
 }
 
 #[test]
-fn a_guest_in_javascript_keeps_the_contract() {
-    keeps_the_contract("javascript");
+fn javascript_guest_fails_only_the_expected_host_check() {
+    passes_host_check("javascript");
 }

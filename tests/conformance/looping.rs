@@ -1,4 +1,4 @@
-//! Guests that loop on every thread of the data world at once: what is not theirs goes on.
+//! Guests that loop on every executor at once must not block other work.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -6,12 +6,12 @@ use crate::guests::hostile;
 use tests::eventually;
 use tests::resp::{Reply, line};
 
-/// More than there are partitions, slow threads and executors.
+/// More connections than there are partitions, blocking-pool threads or executors.
 const CONNECTIONS: usize = 24;
 const ROUNDS: usize = 20;
 
 #[test]
-fn loops_on_all_partitions_stop_neither_health_nor_metrics_nor_neighbours() {
+fn looping_guest_does_not_block_health_metrics_or_other_services() {
     let node = hostile(&["--executors", "2", "--n", "1"]);
     let (stop, looped) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
@@ -29,7 +29,7 @@ fn loops_on_all_partitions_stop_neither_health_nor_metrics_nor_neighbours() {
                 }
             });
         }
-        eventually("the first loops to end", || {
+        eventually("the first loops to time out", || {
             (looped.load(Ordering::Relaxed) >= 4).then_some(())
         });
         let mut client = node.client();
@@ -37,24 +37,24 @@ fn loops_on_all_partitions_stop_neither_health_nor_metrics_nor_neighbours() {
             assert_eq!(node.get("/healthz").0, 200);
             assert_eq!(node.get("/metrics").0, 200);
             assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
-            // A command may meet its own deadline on a busy machine; it must not stay away.
+            // A command may time out on a busy machine, but must succeed eventually.
             let set = format!("KV.SET key{round} {round}");
-            eventually("a write of a neighbour", || {
+            eventually("a write to the kv service", || {
                 (client.run(&set) == Reply::ok()).then_some(())
             });
             let get = format!("KV.GET key{round}");
             let wanted = Reply::from(round.to_string().as_str());
-            eventually("a read of a neighbour", || {
+            eventually("a read from the kv service", || {
                 (client.run(&get) == wanted).then_some(())
             });
         }
         let while_looping = looped.load(Ordering::Relaxed);
-        eventually("loops to go on meanwhile", || {
+        eventually("more loops to time out", || {
             (looped.load(Ordering::Relaxed) > while_looping).then_some(())
         });
         stop.store(true, Ordering::Relaxed);
     });
-    // And the looping guest itself serves as soon as nobody loops.
+    // The looping guest itself serves again once the loops stop.
     let mut client = node.client();
     for connection in 0..CONNECTIONS {
         assert_eq!(
@@ -68,7 +68,7 @@ fn loops_on_all_partitions_stop_neither_health_nor_metrics_nor_neighbours() {
     }
 }
 
-/// A merge has an hour here; on the only executor it would never come to an end.
+/// The command budget is an hour, so a merge that stayed on the only executor would block it.
 #[test]
 fn a_merge_that_loops_does_not_hold_its_executor() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
@@ -80,7 +80,7 @@ fn a_merge_that_loops_does_not_hold_its_executor() {
     }
     let mut reader = node.client();
     reader.send(&line("HOSTILE.GET loop"));
-    eventually("the merge to be stopped and moved", || {
+    eventually("the merge to move to the blocking pool", || {
         assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
         assert_eq!(client.run("KV.SET k v"), Reply::ok());
         let vnodes = node.json("/v1/vnodes");
@@ -89,17 +89,17 @@ fn a_merge_that_loops_does_not_hold_its_executor() {
     });
 }
 
-/// An instance that is made again starts where it may take its time.
+/// A restarted instance runs its `init` on the blocking pool.
 #[test]
 fn an_init_that_loops_does_not_hold_its_executor() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
     let node = hostile(&flags);
     let mut client = node.client();
     assert_eq!(client.run("HOSTILE.SET slow-init v"), Reply::ok());
-    // After the panic a new instance has to start, which takes an hour.
+    // The panic forces a new instance, whose `init` loops for the one-hour budget.
     let mut panics = node.client();
     panics.send(&line("HOSTILE.PANIC {slow-init}").repeat(2));
-    eventually("the guest to be started", || {
+    eventually("init to run on the blocking pool", || {
         assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
         assert_eq!(client.run("KV.SET k v"), Reply::ok());
         let vnodes = node.json("/v1/vnodes");
@@ -109,9 +109,10 @@ fn an_init_that_loops_does_not_hold_its_executor() {
     assert_eq!(client.run("KV.GET k"), "v".into());
 }
 
-/// Nothing is read while eight commands are under way; the time of the half request begins when it is read again.
+/// The node stops reading while eight commands are in flight, so the read timeout of a partial
+/// request must start only when reading resumes.
 #[test]
-fn a_client_is_not_blamed_for_a_slow_guest() {
+fn slow_guest_does_not_trigger_the_request_read_timeout() {
     const LOOPS: usize = 16;
     let flags = [
         "--command-budget",
@@ -135,7 +136,7 @@ fn a_client_is_not_blamed_for_a_slow_guest() {
 }
 
 #[test]
-fn a_command_for_the_whole_ring_is_answered_before_the_node_ends() {
+fn draining_node_answers_a_running_coverage_command() {
     let flags = ["--command-budget", "500ms", "--drain-timeout", "1m"];
     let node = hostile(&flags);
     let mut client = node.client();

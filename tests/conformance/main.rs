@@ -1,11 +1,12 @@
-//! Guests of every kind against the real host: those that lie, those that attack, those in other languages.
+//! Runs contract-breaking, hostile and non-Rust guests against the real host.
 //!
-//! - [`guests`] builds what the tests need, and makes variants of it.
-//! - [`files`] has what is no guest at all, [`start`] what fails before its first command.
-//! - [`misdeeds`], [`replies`] and [`looping`] have guests that fail at work, and neighbours that must not notice.
-//! - [`sandbox`] has a guest that reaches for files, sockets and timers.
-//! - [`languages`] runs a guest in Python and one in JavaScript.
-//! - [`kit`] runs `host check` on good guests and on bad ones.
+//! - [`guests`] builds the test guests and patches variants of them.
+//! - [`files`] covers invalid component files, and [`start`] failures before the first command.
+//! - [`misdeeds`], [`replies`] and [`looping`] cover guests that fail while serving, which must not
+//!   affect other services.
+//! - [`sandbox`] covers a guest that tries to use files, sockets and timers.
+//! - [`languages`] runs guests written in Python and JavaScript.
+//! - [`kit`] runs `host check` on correct and faulty guests.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,21 +1,21 @@
-//! What a guest does against its host, command by command. It costs that command and nothing else.
+//! A guest's misbehaviour fails only the command that caused it.
 
 use crate::guests::{beside_kv, hostile, rust};
 use tests::Node;
 use tests::resp::{Client, Reply, line};
 
-/// A node on which no misdeed runs out of time because the machine is busy.
+/// A node with generous time limits, so that a busy machine causes no timeouts.
 fn node() -> Node {
     beside_kv(&rust("hostile"), &[])
 }
 
-/// A node for the misdeeds that must run out of time.
+/// A node with short time limits, for commands that must time out.
 fn impatient_node() -> Node {
     hostile(&["--coverage-timeout", "3s"])
 }
 
-/// Asserts that both guests still serve, and have what they had.
-fn all_is_well(client: &mut Client, key: &str) {
+/// Asserts that both guests still serve and have kept their data.
+fn assert_still_serving(client: &mut Client, key: &str) {
     assert_eq!(client.run(&format!("HOSTILE.GET {key}")), "kept".into());
     assert_eq!(
         client.run(&format!("HOSTILE.SET {key}:more more")),
@@ -25,8 +25,8 @@ fn all_is_well(client: &mut Client, key: &str) {
     assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
 }
 
-/// Runs one misdeed; it has to fail with this first word and these others, and leave no trace.
-fn misdeed(client: &mut Client, call: &str, code: &str, words: &[&str]) {
+/// Runs a misbehaving command. It must fail with this code and these words, and store nothing.
+fn assert_fails_cleanly(client: &mut Client, call: &str, code: &str, words: &[&str]) {
     let key = call.split(' ').nth(1).unwrap_or_default();
     assert_eq!(client.run(&format!("HOSTILE.SET {key} kept")), Reply::ok());
     assert_eq!(client.run(&format!("KV.SET {key} neighbour")), Reply::ok());
@@ -39,26 +39,26 @@ fn misdeed(client: &mut Client, call: &str, code: &str, words: &[&str]) {
                 "{call}: {word:?} is not in {reply:?}"
             );
         }
-        all_is_well(client, key);
+        assert_still_serving(client, key);
     }
 }
 
 #[test]
-fn traps_say_what_happened_and_nothing_of_the_command_stays() {
+fn traps_report_their_cause_and_store_nothing() {
     let node = node();
     let mut events = node.events();
     let client = &mut node.client();
-    misdeed(
+    assert_fails_cleanly(
         client,
         "PANIC k1",
         "GUESTTRAP",
         &["hostile on purpose", "src/lib.rs", "nothing was stored"],
     );
-    misdeed(client, "RECURSE k2", "GUESTTRAP", &["nothing was stored"]);
-    misdeed(client, "ALLOC k3", "GUESTTRAP", &["nothing was stored"]);
-    misdeed(client, "OOB k4", "GUESTTRAP", &["out of bounds"]);
-    misdeed(client, "EXIT k5", "GUESTTRAP", &["exit"]);
-    misdeed(
+    assert_fails_cleanly(client, "RECURSE k2", "GUESTTRAP", &["nothing was stored"]);
+    assert_fails_cleanly(client, "ALLOC k3", "GUESTTRAP", &["nothing was stored"]);
+    assert_fails_cleanly(client, "OOB k4", "GUESTTRAP", &["out of bounds"]);
+    assert_fails_cleanly(client, "EXIT k5", "GUESTTRAP", &["exit"]);
+    assert_fails_cleanly(
         client,
         "HOSTCALLS k6",
         "GUESTTRAP",
@@ -76,9 +76,9 @@ fn traps_say_what_happened_and_nothing_of_the_command_stays() {
 }
 
 #[test]
-fn a_loop_ends_with_its_budget() {
+fn infinite_loop_times_out_at_the_command_budget() {
     let node = impatient_node();
-    misdeed(
+    assert_fails_cleanly(
         &mut node.client(),
         "LOOP k",
         "TIMEOUT",
@@ -87,17 +87,17 @@ fn a_loop_ends_with_its_budget() {
 }
 
 #[test]
-fn what_is_too_big_is_refused_with_the_limit() {
+fn oversized_values_writes_and_replies_fail_and_name_the_limit() {
     let node = node();
     let client = &mut node.client();
-    misdeed(
+    assert_fails_cleanly(
         client,
         "BIGVALUE k1 1048577",
         "TOOBIG",
         &["1048577", "1048576", "value_bytes_max"],
     );
-    misdeed(client, "BIGWRITES k3", "TOOBIG", &["memory_per_vnode"]);
-    misdeed(
+    assert_fails_cleanly(client, "BIGWRITES k3", "TOOBIG", &["memory_per_vnode"]);
+    assert_fails_cleanly(
         client,
         "BIGREPLY k2 4200000",
         "TOOBIG",
@@ -106,7 +106,7 @@ fn what_is_too_big_is_refused_with_the_limit() {
     let reply = client.run("HOSTILE.BIGREPLY k2 4194000");
     assert!(
         matches!(&reply, Reply::Bulk(bytes) if bytes.len() == 4_194_000),
-        "just inside the limit"
+        "a reply just below the limit is accepted"
     );
 }
 
@@ -114,20 +114,20 @@ fn what_is_too_big_is_refused_with_the_limit() {
 fn writes_outside_the_contract_are_refused_and_not_kept() {
     let node = node();
     let client = &mut node.client();
-    misdeed(client, "WRITEREAD k1", "ERR", &["does not write"]);
-    misdeed(
+    assert_fails_cleanly(client, "WRITEREAD k1", "ERR", &["does not write"]);
+    assert_fails_cleanly(
         client,
         "FOREIGNKEY k2 elsewhere",
         "ERR",
         &["elsewhere", "partition"],
     );
     assert_eq!(client.run("HOSTILE.GET elsewhere"), Reply::Nil);
-    // With one tag it is no foreign key.
+    // A key with the same tag may be written.
     assert_eq!(client.run("HOSTILE.FOREIGNKEY {t}a {t}b"), Reply::ok());
 }
 
 #[test]
-fn words_of_a_refusal_cannot_break_out_of_their_line() {
+fn guest_error_text_cannot_inject_resp_lines() {
     let node = node();
     let mut client = node.client();
     let mut spell =
@@ -151,7 +151,7 @@ fn words_of_a_refusal_cannot_break_out_of_their_line() {
 }
 
 #[test]
-fn a_new_instance_sees_nothing_of_the_command_that_ended_the_last_one() {
+fn new_instance_does_not_see_writes_of_the_trapped_command() {
     let node = node();
     let mut client = node.client();
     for command in ["PANIC", "HOSTCALLS", "LOOP"] {
@@ -163,7 +163,7 @@ fn a_new_instance_sees_nothing_of_the_command_that_ended_the_last_one() {
 }
 
 #[test]
-fn a_flood_of_log_lines_is_cut_short() {
+fn guest_log_lines_are_limited_in_number_and_length() {
     let node = node();
     let mut client = node.client();
     assert_eq!(client.run("HOSTILE.LOGFLOOD key"), Reply::ok());
@@ -172,7 +172,7 @@ fn a_flood_of_log_lines_is_cut_short() {
         .lines()
         .filter(|line| line.contains("long long"))
         .count();
-    // On a busy machine it may be stopped on its data thread, and then runs once more.
+    // On a busy machine the call may be interrupted on its executor and run again.
     assert!((1..=2 * 64).contains(&lines), "{lines} lines");
     assert!(
         printed.lines().all(|line| line.len() < 6000),
@@ -181,7 +181,7 @@ fn a_flood_of_log_lines_is_cut_short() {
 }
 
 #[test]
-fn an_instance_is_made_again_after_a_trap_and_remembers_nothing() {
+fn trap_replaces_the_instance_with_a_fresh_one() {
     let node = node();
     let mut client = node.client();
     let before = client.run("HOSTILE.RAN key").int();
@@ -191,7 +191,7 @@ fn an_instance_is_made_again_after_a_trap_and_remembers_nothing() {
 }
 
 #[test]
-fn commands_that_share_a_call_with_a_trap_are_all_answered_and_kept() {
+fn trap_does_not_affect_other_commands_in_the_same_guest_call() {
     let node = node();
     let mut client = node.client();
     let commands: Vec<Vec<u8>> = (0..100)
@@ -217,7 +217,7 @@ fn commands_that_share_a_call_with_a_trap_are_all_answered_and_kept() {
 }
 
 #[test]
-fn a_merge_that_fails_costs_its_reader_and_a_write_heals_the_key() {
+fn failing_merge_fails_reads_until_a_write_replaces_the_siblings() {
     let node = node();
     let mut client = node.client();
     for key in ["trap", "loop", "big"] {
@@ -243,7 +243,7 @@ fn a_merge_that_fails_costs_its_reader_and_a_write_heals_the_key() {
 }
 
 #[test]
-fn coverage_without_end_ends_at_a_limit() {
+fn endless_coverage_command_stops_at_a_limit() {
     let node = impatient_node();
     let mut client = node.client();
     let reply = client.run("HOSTILE.PAGES");
@@ -257,9 +257,9 @@ fn coverage_without_end_ends_at_a_limit() {
     assert_eq!(client.run("KV.SET key value"), Reply::ok());
 }
 
-/// What comes next may be rows of another replica, which are committed without any command.
+/// The next commit may be rows from another replica, which involves no command.
 #[test]
-fn what_a_trapped_command_wrote_is_not_stored_with_what_comes_next() {
+fn trapped_writes_do_not_leak_into_the_next_commit() {
     let node = node();
     let client = &mut node.client();
     for n in 0..20 {
@@ -277,9 +277,9 @@ fn what_a_trapped_command_wrote_is_not_stored_with_what_comes_next() {
     }
 }
 
-/// Half a request has little time to become whole, but not while it is the node that does not read.
+/// The read timeout of a partial request does not run while the node itself has stopped reading.
 #[test]
-fn a_client_is_not_late_while_its_own_command_runs() {
+fn request_read_timeout_pauses_while_the_clients_command_runs() {
     let flags = [
         "--coverage-timeout",
         "1500ms",
@@ -300,6 +300,6 @@ fn endless_recursion_traps_at_every_accepted_stack_size() {
     for size in ["64KiB", "2MiB", "16MiB"] {
         let flags = ["--stack-bytes-max", size, "--command-budget", "30s"];
         let node = beside_kv(&rust("hostile"), &flags);
-        misdeed(&mut node.client(), "DESCEND k", "GUESTTRAP", &["stack"]);
+        assert_fails_cleanly(&mut node.client(), "DESCEND k", "GUESTTRAP", &["stack"]);
     }
 }

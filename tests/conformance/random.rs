@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tests::resp::{Reply, line};
 use tests::{Cluster, arg, eventually};
 
-use crate::guests::{Made, beside_kv, rust};
+use crate::guests::{TempGuest, beside_kv, rust};
 
 fn numbers<const N: usize>(reply: &Reply) -> [u64; N] {
     let text = reply.text();
@@ -43,7 +43,7 @@ fn no_value_repeats_across_commands_instances_or_processes() {
         }
         for _instance in 0..2 {
             let [drawn] = numbers(&client.run("INIT k"));
-            assert!(seen.insert(drawn), "two instances drew the same in init");
+            assert!(seen.insert(drawn), "init got a repeated random value");
             assert!(client.run("TRAP k").is_error("GUESTTRAP"));
         }
     }
@@ -68,17 +68,17 @@ fn replicas_that_each_run_a_command_get_the_same_seed() {
         let values: BTreeSet<_> = values.iter().map(numbers).collect();
         assert_eq!(values, [[seed]].into());
     }
-    // This seed follows from the id, so the id must not be a counter.
+    // This seed is derived from the request id, so the id must not be a predictable counter.
     let [next_id, _] = numbers(&client.run("KEEP k"));
     assert!(next_id.abs_diff(id) > 1 << 20);
 }
 
 #[test]
-fn a_shadow_draws_what_the_serving_version_draws() {
+fn shadow_gets_the_same_random_values_as_the_serving_version() {
     let dice = rust("dice");
     let node = beside_kv(&dice, &[]);
-    // An empty custom section makes it another component.
-    let other = Made::new(&[std::fs::read(dice).unwrap(), b"\0\x02\x01x".into()].concat());
+    // An empty custom section gives the component a different digest.
+    let other = TempGuest::new(&[std::fs::read(dice).unwrap(), b"\0\x02\x01x".into()].concat());
     let total = std::thread::scope(|scope| {
         scope.spawn(|| {
             node.cli(&[

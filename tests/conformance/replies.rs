@@ -1,10 +1,12 @@
-//! Answers against the contract, by either door. None of them reaches a client, and none of their effects is kept.
+//! Replies that violate the contract, through the batch or the typed interface. No such reply
+//! reaches a client, and none of its writes is kept.
 
 use crate::guests::{beside_kv, liar};
 use tests::eventually;
 use tests::resp::{Client, Reply, line};
 
-/// Starts a node with this liar and lets `ask` talk to it; the neighbour has to be well before and after.
+/// Starts a node with the `liar` guest in this mode and runs `ask`. Asserts that the `kv` service
+/// is unaffected.
 fn with_liar(promise: &str, ask: impl FnOnce(&mut Client)) {
     let guest = liar(promise);
     let node = beside_kv(guest.path(), &["--coverage-timeout", "3s"]);
@@ -15,7 +17,7 @@ fn with_liar(promise: &str, ask: impl FnOnce(&mut Client)) {
     assert_eq!(client.run("KV.KEYS"), ["key"].into(), "{promise}");
 }
 
-/// Asserts an error with this first word and this in its text.
+/// Asserts that the reply is an error with this code that contains `word`.
 fn fails(reply: &Reply, code: &str, word: &str) {
     assert!(
         reply.is_error(code) && reply.text().contains(word),
@@ -24,7 +26,7 @@ fn fails(reply: &Reply, code: &str, word: &str) {
 }
 
 #[test]
-fn an_honest_twin_of_the_liars_serves() {
+fn liar_guest_works_in_its_honest_mode() {
     with_liar("honest", |client| {
         assert_eq!(client.run("LIAR.SET key value"), Reply::ok());
         assert_eq!(client.run("LIAR.GET key"), "value".into());
@@ -38,7 +40,7 @@ fn an_honest_twin_of_the_liars_serves() {
 }
 
 #[test]
-fn answers_of_the_packed_door_that_cannot_be_read_are_asked_of_the_typed_one() {
+fn malformed_batch_answers_fall_back_to_the_typed_interface() {
     for promise in [
         "packed-trap",
         "packed-empty",
@@ -68,7 +70,7 @@ fn answers_of_the_packed_door_that_cannot_be_read_are_asked_of_the_typed_one() {
 }
 
 #[test]
-fn replies_of_the_packed_door_that_are_not_one_value_are_traps() {
+fn batch_reply_that_is_not_one_resp_value_is_a_trap() {
     for promise in ["packed-resp", "packed-resp-two", "packed-resp-cut"] {
         with_liar(promise, |client| {
             assert_eq!(client.run("LIAR.SET key value"), Reply::ok(), "{promise}");
@@ -78,14 +80,14 @@ fn replies_of_the_packed_door_that_are_not_one_value_are_traps() {
     }
 }
 
-/// A command for so many keys, `*`, that every partition has some.
+/// The command for 64 keys, substituted for `*`, which is enough to reach every partition.
 fn for_all(command: &str) -> Vec<Vec<u8>> {
     let keys = (0..64).map(|key| line(&command.replace('*', &format!("key{key}"))));
     keys.collect()
 }
 
 #[test]
-fn vnodes_share_calls_of_a_guest_that_keeps_nothing_of_them() {
+fn stateless_guest_serves_several_vnodes_in_one_call() {
     let guest = liar("shared");
     let node = beside_kv(guest.path(), &[]);
     let mut client = node.client();
@@ -95,10 +97,10 @@ fn vnodes_share_calls_of_a_guest_that_keeps_nothing_of_them() {
         shared.then_some(())
     });
     let printed = node.terminate().printed;
-    let mut said = printed
+    let mut lines = printed
         .lines()
         .filter(|line| line.contains("counts vnodes"));
-    assert!(said.any(|line| line.contains("several")), "{printed}");
+    assert!(lines.any(|line| line.contains("several")), "{printed}");
     with_liar("honest", |client| {
         assert_eq!(
             client.pipeline(&for_all("LIAR.SET * v")),
@@ -108,7 +110,7 @@ fn vnodes_share_calls_of_a_guest_that_keeps_nothing_of_them() {
 }
 
 #[test]
-fn a_vnode_whose_command_spoils_a_shared_call_is_the_only_one_to_answer_for_it() {
+fn failure_in_a_shared_call_is_charged_only_to_the_vnode_that_caused_it() {
     for promise in ["shared-trap", "shared-loop", "shared-noise", "shared-few"] {
         let guest = liar(promise);
         let node = beside_kv(guest.path(), &[]);
@@ -122,7 +124,7 @@ fn a_vnode_whose_command_spoils_a_shared_call_is_the_only_one_to_answer_for_it()
         );
         let read = client.pipeline(&for_all("LIAR.GET *"));
         assert_eq!(read, vec![Reply::from(promise); 64]);
-        // A vnode that overran is tried no more on a data thread for a while; one that trapped has to start again.
+        // Only the faulty vnode may record a trap or an overrun, because both penalise the vnode.
         let vnodes = node.json("/v1/vnodes");
         let failed = |vnode: &&serde_json::Value| vnode["traps"] != 0 || vnode["overruns"] != 0;
         let vnodes = vnodes["vnodes"].as_array().expect("a list").iter();
@@ -131,7 +133,7 @@ fn a_vnode_whose_command_spoils_a_shared_call_is_the_only_one_to_answer_for_it()
 }
 
 #[test]
-fn of_several_effects_on_one_key_the_last_one_counts() {
+fn last_batch_effect_on_a_key_wins() {
     with_liar("packed-again", |client| {
         for (key, value) in [
             ("a", "x"),
@@ -150,7 +152,7 @@ fn of_several_effects_on_one_key_the_last_one_counts() {
 }
 
 #[test]
-fn effects_that_the_command_may_not_have_are_refused() {
+fn disallowed_batch_effects_are_rejected() {
     with_liar("packed-undeclared", |client| {
         fails(
             &client.run("LIAR.SET key value"),
@@ -172,7 +174,7 @@ fn effects_that_the_command_may_not_have_are_refused() {
 }
 
 #[test]
-fn replies_of_the_typed_door_that_are_not_one_value_are_traps() {
+fn typed_reply_that_is_not_one_valid_value_is_a_trap() {
     for promise in ["two-values", "no-value", "line-break", "deep", "big-array"] {
         with_liar(promise, |client| {
             assert_eq!(client.run("LIAR.SET key value"), Reply::ok(), "{promise}");
@@ -183,7 +185,7 @@ fn replies_of_the_typed_door_that_are_not_one_value_are_traps() {
 }
 
 #[test]
-fn pages_against_the_contract_fail_their_command_alone() {
+fn invalid_coverage_page_fails_only_its_command() {
     with_liar("list-half", |client| {
         fails(&client.run("LIAR.LIST"), "GUESTTRAP", "contract");
     });

@@ -1,4 +1,4 @@
-//! What a guest is told of its vnode: whether it serves a key as its owner or for a node that is not up.
+//! A command's context tells the guest whether its vnode is an owner or a fallback for the key.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use tests::{Cluster, arg, eventually};
 use crate::guests::rust;
 
 #[test]
-fn a_guest_knows_whether_its_vnode_is_a_primary_or_a_fallback() {
+fn guest_sees_whether_its_vnode_is_an_owner_or_a_fallback() {
     let hostile = rust("hostile");
     let one = ["--n", "1", "--r", "1", "--w", "1", "--storage", "memory"];
     let mut cluster = Cluster::of(2, &[&["--vnode", arg(&hostile)], &one[..]].concat());
@@ -28,11 +28,11 @@ fn a_guest_knows_whether_its_vnode_is_a_primary_or_a_fallback() {
             "node1@test" => "primary",
             _ => "fallback",
         };
-        // Until the node is missed.
-        eventually("the right role", || {
+        // The role changes only once the killed node is detected as down.
+        eventually("the expected replica role", || {
             (client.run(&format!("ROLE {key}")) == expected.into()).then_some(())
         });
-        // A traced command goes by the other door.
+        // A traced command runs through the typed interface.
         let traced = client.run(&format!("VNODE.TRACE ROLE {key}"));
         assert_eq!(traced.items().remove(0), expected.into());
     }

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
-use crate::guests::{Made, beside_kv, rust};
+use crate::guests::{TempGuest, beside_kv, rust};
 use tests::resp::Reply;
 
 #[test]
@@ -12,7 +12,7 @@ fn files_and_sockets_are_denied_and_sleeping_fails() {
     let mut client = node.client();
     let denied = Reply::Error("ERR PermissionDenied".into());
 
-    let file = Made::new(b"kept");
+    let file = TempGuest::new(b"kept");
     assert_eq!(client.call(&["HOSTILE.OPEN", "key", file.arg()]), denied);
     assert_eq!(std::fs::read(file.path()).unwrap(), b"kept");
 

@@ -3,7 +3,8 @@
 use crate::guests::{beside_kv, liar};
 use tests::resp::Reply;
 
-/// Asserts that a node with this liar does not start, and says why.
+/// Asserts that a node with the `liar` guest in this mode fails to start, with all `words` in its
+/// error.
 fn does_not_load(promise: &str, words: &[&str]) {
     let guest = liar(promise);
     let data = guest.folder().join("data");
@@ -27,12 +28,12 @@ fn does_not_load(promise: &str, words: &[&str]) {
                 "{promise}: {word:?} is not in: {text}"
             );
         }
-        assert!(!data.exists(), "{promise}: something was written");
+        assert!(!data.exists(), "{promise}: a data directory was created");
     }
 }
 
 #[test]
-fn a_guest_that_fails_in_describe_is_refused_with_its_own_words() {
+fn failure_in_describe_rejects_the_guest_and_shows_the_cause() {
     does_not_load(
         "describe-trap",
         &["failed in describe", "describe on purpose"],
@@ -41,7 +42,7 @@ fn a_guest_that_fails_in_describe_is_refused_with_its_own_words() {
 }
 
 #[test]
-fn a_descriptor_that_cannot_be_served_is_refused_with_the_field() {
+fn invalid_descriptor_is_rejected_and_the_field_is_named() {
     for (promise, words) in [
         ("no-commands", &["must have 1 to 256 commands", "has 0"][..]),
         ("many-commands", &["must have 1 to 256 commands", "has 300"]),
@@ -58,7 +59,7 @@ fn a_descriptor_that_cannot_be_served_is_refused_with_the_field() {
 }
 
 #[test]
-fn a_vnode_whose_init_fails_refuses_with_the_reason_and_the_rest_serves() {
+fn failed_init_rejects_commands_with_the_reason_and_spares_other_services() {
     for (promise, why) in [
         ("init-trap", "init on purpose"),
         ("init-refuse", "the moon is in the wrong place"),
@@ -88,7 +89,7 @@ fn a_vnode_whose_init_fails_refuses_with_the_reason_and_the_rest_serves() {
 fn a_vnode_that_failed_to_start_is_retried_without_a_command() {
     let guest = liar("init-refuse");
     let node = beside_kv(guest.path(), &[]);
-    tests::eventually("another attempt", || {
+    tests::eventually("the vnode to be restarted", || {
         let view = node.json("/v1/vnodes");
         let mut vnodes = view["vnodes"].as_array()?.iter();
         vnodes

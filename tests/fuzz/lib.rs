@@ -1,4 +1,4 @@
-//! What the fuzz programs share: a limit on memory, and the seeding of the corpus.
+//! Code shared by the fuzz targets: a memory limit and corpus seeding.
 
 use std::alloc::System;
 use std::path::Path;
@@ -21,7 +21,7 @@ pub fn write_seeds(seeds: &[Vec<u8>]) {
     }
 }
 
-/// Makes a fuzz program of a module with `check(&[u8])` and `seeds()`.
+/// Defines a fuzz target from a module with `check(&[u8])` and `seeds()`.
 #[macro_export]
 macro_rules! target {
     ($module:path) => {

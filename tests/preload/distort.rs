@@ -1,8 +1,8 @@
 //! A library for `LD_PRELOAD` that shifts a process's wall clock and slows its disk.
 //!
-//! `DISTORT` names a file with six native `i64`, which is shared with the test: the shift in
-//! seconds; the delay of syncs in milliseconds, and the number that were delayed; whether the page
-//! cache seems empty; whether reads at an offset block, and the number that have.
+//! `DISTORT` names a file, shared with the test, of six native `i64`: the clock shift in seconds;
+//! the sync delay in milliseconds; the number of delayed syncs; whether the page cache appears
+//! empty; whether positioned reads block; and the number of blocked reads.
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::os::fd::AsRawFd;
@@ -39,14 +39,14 @@ static SHARED: LazyLock<&[AtomicI64; 6]> = LazyLock::new(|| {
 
 /// The C library's own function, which must have the type `F`.
 unsafe fn real<F: Copy>(name: &CStr) -> F {
-    // SAFETY: the caller names the type.
+    // SAFETY: the caller guarantees that `F` is the function's type.
     unsafe { std::mem::transmute_copy(&dlsym(RTLD_NEXT, name.as_ptr())) }
 }
 
 #[unsafe(no_mangle)]
 extern "C" fn clock_gettime(clock: c_int, time: &mut [i64; 2]) -> c_int {
     type Real = extern "C" fn(c_int, &mut [i64; 2]) -> c_int;
-    // SAFETY: that is its type on 64-bit Linux.
+    // SAFETY: `Real` is the function's signature on 64-bit Linux.
     static REAL: LazyLock<Real> = LazyLock::new(|| unsafe { real(c"clock_gettime") });
     let result = REAL(clock, time);
     if clock == CLOCK_REALTIME {
@@ -60,7 +60,7 @@ fn sync(name: &CStr, fd: c_int) -> c_int {
         SHARED[2].fetch_add(1, Relaxed);
         std::thread::sleep(Duration::from_millis(ms));
     }
-    // SAFETY: that is the type of both callers.
+    // SAFETY: `fsync` and `fdatasync` both have this signature.
     unsafe { real::<extern "C" fn(c_int) -> c_int>(name)(fd) }
 }
 
@@ -74,20 +74,20 @@ extern "C" fn fdatasync(fd: c_int) -> c_int {
     sync(c"fdatasync", fd)
 }
 
-/// A node uses this only with `RWF_NOWAIT`.
+/// Simulates a page cache miss. A node calls `preadv2` only with `RWF_NOWAIT`.
 #[unsafe(no_mangle)]
 extern "C" fn preadv2(fd: c_int, buffers: usize, count: c_int, at: i64, flags: c_int) -> isize {
     type Real = extern "C" fn(c_int, usize, c_int, i64, c_int) -> isize;
     if SHARED[3].load(Relaxed) != 0 {
-        // SAFETY: it points to this thread's errno.
+        // SAFETY: the pointer refers to this thread's errno.
         unsafe { *__errno_location() = EAGAIN };
         return -1;
     }
-    // SAFETY: that is its type on 64-bit Linux.
+    // SAFETY: `Real` is the function's signature on 64-bit Linux.
     unsafe { real::<Real>(c"preadv2")(fd, buffers, count, at, flags) }
 }
 
-/// Compaction is left alone, so that only the reads of requests are counted.
+/// Blocks reads on request. Compaction is exempt, so that only the reads of requests are counted.
 #[unsafe(no_mangle)]
 extern "C" fn pread64(fd: c_int, buffer: usize, length: usize, at: i64) -> isize {
     type Real = extern "C" fn(c_int, usize, usize, i64) -> isize;
@@ -101,6 +101,6 @@ extern "C" fn pread64(fd: c_int, buffer: usize, length: usize, at: i64) -> isize
             std::thread::sleep(Duration::from_millis(1));
         }
     }
-    // SAFETY: that is its type on 64-bit Linux.
+    // SAFETY: `Real` is the function's signature on 64-bit Linux.
     unsafe { real::<Real>(c"pread64")(fd, buffer, length, at) }
 }

@@ -1,4 +1,4 @@
-//! What the test sees of all nodes.
+//! The test's global view of all simulated nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -9,25 +9,25 @@ use vnode_server::node::Shared as Live;
 
 pub(crate) type Shared = Arc<Mutex<Board>>;
 
-/// What the test sees.
+/// The state of all nodes, the trace and the counters of one run.
 #[derive(Default)]
 pub(crate) struct Board {
     pub(crate) at: u128,
     pub(crate) trace: Vec<String>,
-    /// Nodes that run.
+    /// The running nodes.
     pub(crate) live: BTreeMap<&'static str, Arc<Live>>,
-    /// What each node that was started runs on.
+    /// The tokio runtime of each started node.
     runtimes: BTreeMap<&'static str, Id>,
-    /// Nodes that have left the cluster and ended.
+    /// Nodes that have left the cluster and exited.
     pub(crate) gone: Vec<&'static str>,
     starts: BTreeMap<&'static str, u64>,
-    /// The map that each node had last since it started.
+    /// Each node's latest map since its last start, as cluster id and epoch.
     epochs: BTreeMap<&'static str, (ClusterId, u64)>,
     /// The nodes that were restored from a backup, with the newest epoch at that time.
     restored: BTreeMap<&'static str, u64>,
     /// Every map that any node has had.
     maps: BTreeMap<(ClusterId, u64), Arc<ClusterMap>>,
-    /// How often what happened: to see that a run means something.
+    /// Event counters, which show whether a run exercised anything.
     pub(crate) counts: BTreeMap<String, u64>,
 }
 
@@ -40,7 +40,7 @@ impl Board {
         *self.counts.entry(what.to_owned()).or_default() += count;
     }
 
-    /// Counts the runs of a node.
+    /// Records that a node is starting, and returns how often it has started.
     pub(crate) fn starts(&mut self, node: &'static str, runtime: Id) -> u64 {
         self.note(node, "starts");
         self.runtimes.insert(node, runtime);
@@ -51,19 +51,19 @@ impl Board {
     }
 
     pub(crate) fn lives(&mut self, node: &'static str, live: &Arc<Live>) {
-        self.note(node, "lives");
+        self.note(node, "is ready");
         self.live.insert(node, Arc::clone(live));
     }
 
-    /// The node is crashed: it is seen no more, and another one may get its runtime's number.
+    /// Forgets a crashed node, because another node may reuse its runtime's id.
     pub(crate) fn dies(&mut self, node: &str) -> Option<Arc<Live>> {
         self.runtimes.remove(node);
         self.live.remove(node)
     }
 
-    /// It is no member any more, and its process ends.
+    /// Records that a node has left the cluster and exited.
     pub(crate) fn leaves(&mut self, node: &'static str) {
-        self.note(node, "is gone");
+        self.note(node, "has left");
         self.live.remove(node);
         self.gone.push(node);
     }
@@ -76,9 +76,9 @@ impl Board {
             .map(|(node, _)| *node)
     }
 
-    /// The node that decides.
+    /// The current claimant, ignoring single-node clusters.
     pub(crate) fn claimant(&self) -> Option<&'static str> {
-        let decides = |node: &str, live: &Live| {
+        let is_claimant = |node: &str, live: &Live| {
             let claimant = live.cluster.claimant();
             let alone = live
                 .cluster
@@ -88,19 +88,19 @@ impl Board {
         };
         let mut nodes = self.live.iter();
         nodes
-            .find(|(node, live)| decides(node, live))
+            .find(|(node, live)| is_claimant(node, live))
             .map(|(node, _)| *node)
     }
 
-    /// Notes that a node's data directory has gone back in time.
+    /// Records that a node's data directory was restored from a backup.
     pub(crate) fn restores(&mut self, node: &'static str) {
         let newest = self.maps.keys().map(|(_, epoch)| *epoch).max();
         self.restored.insert(node, newest.unwrap_or(0));
     }
 
-    /// No partition is served by two nodes of a cluster, whatever maps they have. Only a restored
-    /// node cannot know what it has given away, until it has caught up with the map.
-    pub(crate) fn one_serves(&self) {
+    /// Asserts that no two nodes of a cluster serve the same partition, whatever their maps. A
+    /// restored node is exempt until it has caught up, because it cannot know what it handed off.
+    pub(crate) fn assert_single_owner(&self) {
         let mut served: BTreeMap<(ClusterId, PartitionId), &str> = BTreeMap::new();
         for (node, live) in &self.live {
             let view = live.runtime().view();
@@ -116,28 +116,29 @@ impl Board {
         }
     }
 
-    /// The map as a node knows it.
+    /// The cluster map that a node currently has.
     pub(crate) fn map(&self, node: &str) -> Option<Arc<ClusterMap>> {
         self.live.get(node)?.cluster.map()
     }
 
-    /// Notes maps that are new to a node: each epoch has one map, whose owners are members, and no node that runs goes back to an earlier one.
-    pub(crate) fn look(&mut self) {
+    /// Records each node's new maps. Asserts that each epoch has one map, that its owners are
+    /// members, and that no running node's epoch decreases.
+    pub(crate) fn check_maps(&mut self) {
         let nodes: Vec<&'static str> = self.live.keys().copied().collect();
         for node in nodes {
             let map = self.map(node).unwrap();
             let (cluster, epoch) = (map.cluster(), map.epoch());
             match self.epochs.insert(node, (cluster, epoch)) {
                 Some(before) if before == (cluster, epoch) => continue,
-                Some((of, before)) => assert!(of != cluster || before < epoch, "{node} goes back"),
+                Some((of, before)) => assert!(of != cluster || before < epoch, "{node}'s epoch decreased"),
                 None => {}
             }
             self.note(node, &format!("map {epoch}"));
             for owner in map.ring().owners() {
-                assert!(map.members().contains_key(owner), "{owner} is no member");
+                assert!(map.members().contains_key(owner), "owner {owner} is not a member");
             }
             if let Some(agreed) = self.maps.insert((cluster, epoch), Arc::clone(&map)) {
-                assert_eq!(agreed, map, "{node} has another map");
+                assert_eq!(agreed, map, "{node} has a different map at the same epoch");
             }
         }
     }

@@ -1,7 +1,8 @@
-//! What vnodes ran, as their stores saw it: a write that ran twice has two names.
+//! Detects commands that ran twice, by recording the dot of every write that reaches a store.
 //!
-//! The elements of bags and the versions of causal registers are written by one command each, so whoever sees two names for one of
-//! them has seen its command run twice, even if a crash took one of the writes away again.
+//! Exactly one command writes each bag element and each version of a causal register. Two dots for
+//! the same value therefore mean that its command ran twice, even if a crash later lost one of the
+//! writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -11,17 +12,17 @@ use tests::workload::commands::{BAG, CAUSAL};
 use vnode_ring::{Dot, ObjectRef};
 use vnode_store::Batch;
 
-pub(crate) type Shared = Arc<Mutex<Book>>;
+pub(crate) type Shared = Arc<Mutex<WriteLog>>;
 
-/// The names of all writes, by what they wrote and where.
+/// The dots of all writes, by key and written value.
 #[derive(Default)]
-pub(crate) struct Book {
-    names: BTreeMap<(String, u128), BTreeSet<Dot>>,
+pub(crate) struct WriteLog {
+    dots: BTreeMap<(String, u128), BTreeSet<Dot>>,
 }
 
-impl Book {
-    /// Takes down what a batch has.
-    pub(crate) fn look(&mut self, batch: &Batch) {
+impl WriteLog {
+    /// Records the dots in a write batch.
+    pub(crate) fn record(&mut self, batch: &Batch) {
         for change in batch.changes() {
             let key = String::from_utf8_lossy(change.row.key);
             let once = key.starts_with(BAG) || key.starts_with(CAUSAL);
@@ -32,22 +33,22 @@ impl Book {
                 let value = version.value.map(String::from_utf8_lossy);
                 if let Some(Ok(number)) = value.map(|value| value.parse()) {
                     let written = (key.clone().into_owned(), number);
-                    self.names.entry(written).or_default().insert(version.dot);
+                    self.dots.entry(written).or_default().insert(version.dot);
                 }
             }
         }
     }
 
-    /// Judges it.
+    /// Checks that no value was written twice.
     pub(crate) fn ledger(&self) -> Ledger {
-        let row = |((key, number), names): (&(String, u128), &BTreeSet<Dot>)| Row {
+        let row = |((key, number), dots): (&(String, u128), &BTreeSet<Dot>)| Row {
             vnode: key.clone(),
             command: *number,
             digest: 0,
             generation: 0,
-            count: names.len() as u64,
+            count: dots.len() as u64,
         };
-        let rows: Vec<Row> = self.names.iter().map(row).collect();
+        let rows: Vec<Row> = self.dots.iter().map(row).collect();
         Ledger::check(&rows)
     }
 }

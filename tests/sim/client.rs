@@ -1,4 +1,4 @@
-//! Clients over simulated sockets: each asks a random node what a workload says, and takes down what came of it.
+//! Simulated clients. Each sends its workload's requests to random nodes and records the outcomes.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,53 +16,55 @@ use turmoil::net::TcpStream;
 
 use crate::node::RESP;
 
-/// Longer than a node lets a client wait: whoever is not answered by then asks a node that is stopped or cut off.
+/// The client's timeout. It exceeds a node's request timeout, so it fires only if the node is
+/// paused or cut off.
 const PATIENCE: Duration = Duration::from_millis(2_500);
-/// Turns after which clients go on to other keys.
+/// The number of turns after which clients move to new keys.
 const TURNS_PER_ROUND: u64 = 60;
 /// Longest pause between two turns of a client, milliseconds.
-const PACE_MS_MAX: u64 = 60;
+const PAUSE_MS_MAX: u64 = 60;
 
-/// The workloads of which nothing may be lost, whatever happens.
-pub(crate) fn kept() -> [Plan; 5] {
+/// The workloads that must lose no acknowledged write under any fault.
+pub(crate) fn lossless_plans() -> [Plan; 5] {
     plans(TURNS_PER_ROUND)
 }
 
-/// What all clients of a run share.
+/// The state that all clients of a run share.
 pub(crate) struct Run {
     pub(crate) seed: u64,
     pub(crate) recorder: Recorder,
     pub(crate) stop: AtomicBool,
-    /// The nodes that clients ask.
-    pub(crate) doors: Mutex<Vec<&'static str>>,
-    /// Clients that have ended.
+    /// The nodes that clients connect to.
+    pub(crate) entry_nodes: Mutex<Vec<&'static str>>,
+    /// The number of clients that have stopped.
     pub(crate) ended: AtomicUsize,
 }
 
 impl Run {
-    fn door(&self, dice: &mut Dice) -> &'static str {
-        let doors = self.doors.lock().unwrap();
-        doors[dice.index(doors.len())]
+    fn entry_node(&self, dice: &mut Dice) -> &'static str {
+        let entry_nodes = self.entry_nodes.lock().unwrap();
+        entry_nodes[dice.index(entry_nodes.len())]
     }
 }
 
-/// Nanoseconds since the beginning, for all alike.
+/// Simulated nanoseconds since the start of the run, the same for all clients.
 fn now() -> u64 {
     turmoil::sim_elapsed().unwrap_or_default().as_nanos() as u64
 }
 
-/// One client of one workload, until the run is stopped.
+/// Runs one client of one workload until the run is stopped.
 pub(crate) async fn run(run: Arc<Run>, plan: Plan, number: u32) -> turmoil::Result {
     let mut dice = Dice::of(run.seed, u64::from(number) + 1_000);
     let mut workload = Workload::new(&plan, run.seed, number);
     let mut session = Session::default();
     let mut connection: Option<Connection> = None;
     while !run.stop.load(Ordering::Relaxed) {
-        sleep(Duration::from_millis(dice.number() % PACE_MS_MAX)).await;
+        sleep(Duration::from_millis(dice.number() % PAUSE_MS_MAX)).await;
         let mut open = match connection.take().filter(|_| !dice.percent(2)) {
             Some(open) => open,
-            // Nobody is asked before somebody listens, so what is unknown was at least sent.
-            None => match Connection::open(run.door(&mut dice)).await {
+            // Connect before recording the operation, so that every unknown outcome was at least
+            // sent.
+            None => match Connection::open(run.entry_node(&mut dice)).await {
                 Ok(open) => open,
                 Err(_) => continue,
             },
@@ -82,7 +84,7 @@ pub(crate) async fn run(run: Arc<Run>, plan: Plan, number: u32) -> turmoil::Resu
 pub(crate) struct Connection {
     stream: TcpStream,
     unread: Vec<u8>,
-    /// An answer did not come.
+    /// Whether a command failed to get its reply.
     broken: bool,
 }
 
@@ -96,7 +98,7 @@ impl Connection {
         })
     }
 
-    /// Runs one command. After an error nobody knows what became of it, and the connection is of no more use.
+    /// Runs one command. After an error, the outcome is unknown and the connection is unusable.
     pub(crate) async fn call(&mut self, words: &[&str]) -> io::Result<Reply> {
         if self.broken {
             return Err(ErrorKind::NotConnected.into());

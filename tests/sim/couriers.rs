@@ -1,4 +1,4 @@
-//! A client whose commands leave timers and messages, which must run exactly once.
+//! A client whose commands create timers and messages, which must run exactly once.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,7 +11,8 @@ use tokio::time::sleep;
 
 use crate::client::Connection;
 
-/// Sends commands until `stop` is set, and sets `settled` once all that they left has run.
+/// Sends commands until `stop` is set, and sets `settled` once all their timers and messages have
+/// run.
 pub(crate) async fn work(
     (nodes, mut dice): (Vec<&str>, Dice),
     stop: Rc<Cell<bool>>,
@@ -40,6 +41,6 @@ pub(crate) async fn work(
             }
         }
     }
-    assert!(acknowledged > 0, "the courier has never answered");
+    assert!(acknowledged > 0, "no courier command was acknowledged");
     Ok(())
 }

@@ -1,7 +1,9 @@
-//! Nodes that die at a place in their code (`vnode_cluster::failpoint`), as by `kill -9` or a loss of power there.
+//! Crashes nodes at failpoints (`vnode_cluster::failpoint`), like a `kill -9` or a power loss at
+//! that point.
 //!
-//! A node cannot be stopped in the middle of a step, so it goes on until the step ends, and nothing of that counts: its links carry
-//! no more, its disk and its directory go back to what they were. Then the world crashes it like any other.
+//! A node cannot be stopped within a simulation step, so it runs to the end of the step without
+//! effect: its links are cut, and its disk and directory are rolled back. The world then crashes it
+//! normally.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,42 +17,42 @@ use vnode_cluster::failpoint::tell_this_thread;
 
 use crate::{board, disk};
 
-/// Which node dies.
+/// Which node crashes when the failpoint is reached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Victim {
-    /// The one that is there.
+    /// The node that reached the failpoint.
     Here,
-    /// That one, wherever it is itself.
+    /// The named node, whichever node reached the failpoint.
     Node(&'static str),
-    /// The claimant, whoever is there.
+    /// The claimant, whichever node reached the failpoint.
     Claimant,
 }
 
-/// What waits for a node.
+/// An armed failpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trap {
     /// The failpoint.
     pub(crate) place: &'static str,
-    /// How often nodes pass it before.
+    /// How many times nodes pass the failpoint before it triggers.
     pub(crate) passes: u64,
     pub(crate) victim: Victim,
 }
 
-/// All that is needed for a death, and what has become of it.
+/// The state for crashing nodes at failpoints.
 pub(crate) struct Deaths {
     board: board::Shared,
     disks: BTreeMap<&'static str, disk::Shared>,
-    /// Has the directory of each node.
+    /// The parent of all nodes' directories.
     directory: PathBuf,
-    /// Everybody who may hear of a node.
+    /// All simulated hosts that a crashed node must be cut off from.
     machines: RefCell<Vec<&'static str>>,
     trap: RefCell<Option<Trap>>,
-    /// Who has died in this step.
+    /// The node that crashed in the current step.
     dead: RefCell<Option<&'static str>>,
 }
 
 impl Deaths {
-    /// Watches what comes to failpoints on this thread from now on.
+    /// Installs the failpoint hook for this thread.
     pub(crate) fn watch(
         board: &board::Shared,
         disks: &BTreeMap<&'static str, disk::Shared>,
@@ -69,30 +71,30 @@ impl Deaths {
         deaths
     }
 
-    /// Nobody is watched any more.
+    /// Removes the failpoint hook.
     pub(crate) fn end() {
         tell_this_thread(None);
     }
 
-    /// Lays a trap. It is gone when a node has died in it.
-    pub(crate) fn lay(&self, trap: Trap, machines: &[&'static str]) {
+    /// Arms a failpoint. It is disarmed once it has crashed a node.
+    pub(crate) fn arm(&self, trap: Trap, machines: &[&'static str]) {
         *self.machines.borrow_mut() = machines.to_vec();
         *self.trap.borrow_mut() = Some(trap);
     }
 
-    /// Who has died in the step that ended. Its directory is what it was when it died once [`Deaths::bury`] was called.
+    /// The node that crashed in the last step. Call [`Deaths::roll_back_directory`] for it.
     pub(crate) fn take_dead(&self) -> Option<&'static str> {
         self.dead.borrow_mut().take()
     }
 
-    /// Takes back what a crashed node did to its directory after its death.
-    pub(crate) fn bury(&self, node: &str) {
+    /// Undoes the changes that a node made to its directory after it hit the failpoint.
+    pub(crate) fn roll_back_directory(&self, node: &str) {
         let path = self.directory.join(node);
         fs::remove_dir_all(&path).unwrap();
-        fs::rename(self.kept(node), path).unwrap();
+        fs::rename(self.snapshot_path(node), path).unwrap();
     }
 
-    fn kept(&self, node: &str) -> PathBuf {
+    fn snapshot_path(&self, node: &str) -> PathBuf {
         self.directory.join(format!("{node} at its death"))
     }
 
@@ -121,7 +123,7 @@ impl Deaths {
             Victim::Node(node) => Some(node),
             Victim::Claimant => board.claimant(),
         };
-        // There may be no claimant just now; the next one who comes here finds one.
+        // If there is no claimant right now, stay armed for the next node that gets here.
         if let Some(victim) = victim {
             board.note(node, &format!("is at {place}; {victim} dies"));
             *trap = None;
@@ -129,11 +131,11 @@ impl Deaths {
         }
     }
 
-    /// From now on nothing that the node does reaches anybody.
+    /// Isolates a node so that nothing it does from now on is visible.
     fn die(&self, node: &'static str) {
         *self.dead.borrow_mut() = Some(node);
         self.disks[node].lock().unwrap().halt();
-        copy(&self.directory.join(node), &self.kept(node));
+        copy(&self.directory.join(node), &self.snapshot_path(node));
         for other in self.machines.borrow().iter().filter(|one| **one != node) {
             turmoil::partition_oneway(node, *other);
         }

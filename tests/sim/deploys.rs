@@ -1,5 +1,5 @@
-//! A node dies at each step of a deploy, a bad rollout, a good one and a purge in turn, while
-//! clients work. The operator's story ends all the same, and no client sees the bad version.
+//! Crashes a node at each step of a deploy, a bad rollout, a good rollout and a purge, under client
+//! load. The operator's sequence must still finish, and no client may see the bad version.
 //!
 //! `SIM_SEEDS`, `SIM_FROM` and `SIM_PLACE` select cases as in [`failpoints`](crate::failpoints).
 
@@ -18,10 +18,10 @@ use vnode_ring::{ClusterMap, Rollout, Stage, Terms, Versions};
 use vnode_server::node::{Shared, inspect};
 use vnode_wasm::Guest;
 
-use crate::client::{Connection, kept};
+use crate::client::{Connection, lossless_plans};
 use crate::deaths::{Trap, Victim};
 use crate::end::end;
-use crate::node::{COPIES, NODES, Served, Wish};
+use crate::node::{COPIES, NODES, Served, DesiredState};
 use crate::number;
 use crate::world::World;
 
@@ -31,22 +31,22 @@ const OPERATE_EVERY: Duration = Duration::from_millis(100);
 /// A guest and its bytes.
 pub(crate) type Component = (Arc<Guest>, Arc<[u8]>);
 
-/// The operator's story, in order.
+/// The operator's goals, in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Goal {
     #[default]
     Nothing,
-    /// The clerk serves.
+    /// The `clerk` service is serving.
     Deployed,
-    /// A version of it that writes wrong values has been rolled back.
+    /// A version of `clerk` that writes wrong values has been rolled back.
     RolledBack,
-    /// The kv of the checked workloads runs another version, no longer guarded.
+    /// The `kv` service, which the checked workloads use, runs a new version whose guard is lifted.
     Upgraded,
-    /// The clerk is gone.
+    /// The `clerk` service has been purged.
     Purged,
-    /// Outside the story: the rollout of another version of the vault has begun.
+    /// Not part of the sequence: a rollout of another `vault` version has begun.
     VaultRollout,
-    /// Outside the story: the conversion of the vault has begun.
+    /// Not part of the sequence: the conversion of `vault` to strong has begun.
     VaultConversion,
 }
 
@@ -94,13 +94,13 @@ impl Goal {
 }
 
 /// Repeats the request for the current goal at whichever node is the claimant.
-pub(crate) async fn operate(node: Arc<Shared>, wish: Arc<Mutex<Wish>>, components: Vec<Component>) {
+pub(crate) async fn operate(node: Arc<Shared>, desired: Arc<Mutex<DesiredState>>, components: Vec<Component>) {
     let [clerk, bad_clerk, other_kv, other_vault] = components.as_slice() else {
         panic!("the operator has four components");
     };
     loop {
         sleep(OPERATE_EVERY).await;
-        let (goal, view) = (wish.lock().unwrap().deploys, node.runtime().view());
+        let (goal, view) = (desired.lock().unwrap().deploys, node.runtime().view());
         if view.claimant() != Some(&node.name) || goal.is_reached(view.map()) {
             continue;
         }
@@ -158,8 +158,8 @@ async fn roll_out(node: &Shared, name: &str, to: &Component, soak_ms: u64) {
     );
 }
 
-/// Adds 1 to new accounts until it is told to stop, and then reads all of them. Commands may fail
-/// while a node is down, but no answer may be wrong.
+/// Adds 1 to new accounts until `stop` is set, and then reads all of them. Commands may fail while
+/// a node is down, but no reply may be wrong.
 async fn teller(mut dice: Dice, stop: Rc<Cell<bool>>, checked: Rc<Cell<usize>>) -> turmoil::Result {
     let mut call = async |words: &[&str]| {
         sleep(Duration::from_millis(5)).await;
@@ -192,11 +192,12 @@ async fn teller(mut dice: Dice, stop: Rc<Cell<bool>>, checked: Rc<Cell<usize>>) 
     Ok(())
 }
 
-/// Has the operator go on to a goal. With a place, the node that gets there dies and comes back.
+/// Makes the operator reach a goal. If `place` is given, the node that hits that failpoint crashes
+/// and restarts.
 fn reach(world: &mut World, dice: &mut Dice, goal: Goal, place: Option<&'static str>) {
-    world.wish_deploys(goal);
+    world.set_deploy_goal(goal);
     if let Some(place) = place {
-        world.lay(Trap {
+        world.arm(Trap {
             place,
             passes: 0,
             victim: Victim::Here,
@@ -213,13 +214,13 @@ fn reach(world: &mut World, dice: &mut Dice, goal: Goal, place: Option<&'static 
             let applied = |service| node.rollouts().has_applied(service, map.epoch()).is_ok();
             goal.is_reached(&map) && applied("clerk") && applied("kv")
         };
-        world.is_whole() && world.board().live.values().all(has_applied)
+        world.is_settled_as_desired() && world.board().live.values().all(has_applied)
     });
 }
 
 fn run(served: &Served, seed: u64, (place, during): (&'static str, Goal)) {
     let (mut world, mut dice) = (World::formed(seed, served, &NODES), Dice::of(seed, 1));
-    world.start_clients(&kept());
+    world.start_clients(&lossless_plans());
     let (stop, checked) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(0)));
     world.start_client(
         "teller",
@@ -264,7 +265,7 @@ pub(crate) fn components() -> Vec<Component> {
 }
 
 #[test]
-fn whoever_dies_at_any_step_of_a_deploy_or_rollout_it_ends_and_harms_no_client() {
+fn deploys_and_rollouts_survive_a_crash_at_any_step() {
     let mut served = Served::default();
     served.components = components();
     let (only, first) = (std::env::var("SIM_PLACE").ok(), number("SIM_FROM", 1));

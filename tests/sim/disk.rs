@@ -1,8 +1,9 @@
-//! The disk of a simulated node: rows that outlive a crash, as far as they were synced.
+//! The disk of a simulated node, whose rows survive a crash only if they were synced.
 //!
-//! It keeps what the `disk` backend promises under `sync always`. A commit is in memory at once and on disk with the next sync, whose
-//! end is what acknowledgements wait for. A crash takes away what was not synced, but for some of the oldest of it: a journal is
-//! written in order. After a crash every partition writes under another name. Some reads miss the cache.
+//! It has the guarantees of the `disk` backend under `sync always`. A commit is visible at once and
+//! durable after the next sync, which acknowledgements wait for. A crash keeps a random prefix of
+//! the unsynced commits, because a journal is written in order. After a crash every partition
+//! writes under a new actor id. Some reads miss the cache.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -17,7 +18,7 @@ use vnode_store::{
 
 use crate::book;
 
-/// One of so many reads that may not wait would have to.
+/// One in this many non-blocking reads misses the cache.
 const MISS_EVERY: u32 = 13;
 
 type Key = (u64, Vec<u8>);
@@ -32,7 +33,7 @@ pub(crate) struct Rows {
     bytes: u64,
 }
 
-/// What takes one change back.
+/// The record that undoes one change.
 struct Undo {
     commit: u64,
     place: Place,
@@ -41,20 +42,21 @@ struct Undo {
     live: i64,
 }
 
-/// What a node has on its disk, and what it believes to have there.
+/// A node's rows, with the undo records of those that are not yet durable.
 pub(crate) struct Disk {
     pub(crate) places: BTreeMap<Place, Rows>,
     commit: u64,
-    /// What is not on disk, oldest first.
+    /// The changes that are not yet durable, oldest first.
     unsynced: Vec<Undo>,
     rng: SmallRng,
     progress: watch::Sender<Durable>,
     book: book::Shared,
-    /// Its node is dead from this commit on: what it does until it is crashed never happened.
+    /// The commit at which the node hit a failpoint. The crash that follows discards all later
+    /// commits.
     halted: Option<u64>,
-    /// Syncs do not finish.
+    /// While set, syncs do not finish.
     pub(crate) is_stalled: bool,
-    /// Rows that crashes took away.
+    /// The number of row changes lost in crashes.
     pub(crate) lost: usize,
 }
 
@@ -82,12 +84,12 @@ impl Disk {
         }))
     }
 
-    /// Follows what is on disk.
+    /// Subscribes to the latest durable commit.
     pub(crate) fn progress(&self) -> watch::Receiver<Durable> {
         self.progress.subscribe()
     }
 
-    /// Brings everything to disk.
+    /// Makes all commits durable.
     pub(crate) fn sync(&mut self) {
         if !self.unsynced.is_empty() && self.halted.is_none() {
             self.unsynced.clear();
@@ -95,12 +97,12 @@ impl Disk {
         }
     }
 
-    /// Nothing that comes from now on is there after the crash, which follows at once.
+    /// Marks the crash point. The crash that follows discards all later commits.
     pub(crate) fn halt(&mut self) {
         self.halted = Some(self.commit);
     }
 
-    /// Forgets an empty place, at once and for good.
+    /// Removes an empty partition, immediately and durably.
     pub(crate) fn forget(&mut self, service: &str, partition: u16) {
         if self.halted.is_none() {
             self.sync();
@@ -108,7 +110,7 @@ impl Disk {
         }
     }
 
-    /// Takes away what was not synced, but for some of the oldest.
+    /// Discards the unsynced commits, except for a random prefix.
     pub(crate) fn crash(&mut self) {
         let last = self.halted.take().unwrap_or(self.commit);
         let synced = self.unsynced.first().map_or(last, |undo| undo.commit - 1);
@@ -147,7 +149,7 @@ pub(crate) struct DiskStore {
     disk: Shared,
     place: Place,
     dot: Dot,
-    /// What was read last.
+    /// The buffer for the last value read.
     found: Vec<u8>,
     misses: Misses,
     reads: u32,
@@ -211,7 +213,7 @@ impl Store for DiskStore {
         let mut disk = self.disk.lock().unwrap();
         let disk = &mut *disk;
         if disk.halted.is_none() {
-            disk.book.lock().unwrap().look(batch);
+            disk.book.lock().unwrap().record(batch);
         }
         disk.commit += 1;
         let rows = disk.places.get_mut(&self.place).unwrap();

@@ -1,4 +1,4 @@
-//! How a run ends: when all is well everything is read, and what clients saw is judged.
+//! The end of a run: waits for convergence, reads every key, and checks the history.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,22 +14,22 @@ use crate::client::Connection;
 use crate::judge;
 use crate::world::World;
 
-/// From the heal until all replicas are equal.
+/// The time allowed from the last heal until all replicas are equal.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(30);
-/// Time for everything to be read in the end.
+/// The time allowed for the final reads.
 const END_WITHIN: Duration = Duration::from_secs(30);
 
-/// What one run was like.
-pub(crate) struct Told {
+/// The trace and event counts of one run.
+pub(crate) struct RunReport {
     pub(crate) trace: Vec<String>,
     pub(crate) counts: BTreeMap<String, u64>,
 }
 
-/// Ends a run. Replicas have to be equal in time from `healed` on.
+/// Finishes a run. Replicas must converge within [`CONVERGE_WITHIN`] of `healed`.
 ///
 /// # Panics
-/// Says what was lost, done twice or never became equal.
-pub(crate) fn end(mut world: World, healed: Duration) -> Told {
+/// If a write was lost, a command ran twice or the replicas did not converge.
+pub(crate) fn end(mut world: World, healed: Duration) -> RunReport {
     world.stop_clients();
     let took = world.converge(healed, CONVERGE_WITHIN);
     world.note(&format!("converged in {took:?}"));
@@ -57,25 +57,25 @@ pub(crate) fn end(mut world: World, healed: Duration) -> Told {
     board.add("operations acknowledged", ok as u64);
     board.add("unsynced rows lost in crashes", lost);
     board.add("convergence ms", took.as_millis() as u64);
-    Told {
+    RunReport {
         trace: std::mem::take(&mut board.trace),
         counts: std::mem::take(&mut board.counts),
     }
 }
 
-/// What clients read when all is well.
+/// Reads the final value of every key.
 fn read(world: &mut World, history: &History) -> End {
     let end: Rc<RefCell<Option<End>>> = Rc::default();
     let (keys, read) = (keys(history), Rc::clone(&end));
-    let door = world.door();
+    let entry_node = world.entry_node();
     world.start_client("reader", async move {
         let mut found = End::default();
-        let mut connection = Connection::open(door).await?;
+        let mut connection = Connection::open(entry_node).await?;
         for (service, key) in keys {
             let words = End::command(service, &key);
             let reply = loop {
                 match connection.call(&words).await? {
-                    // A link that was cut may take a moment more until it is used again.
+                    // A healed link may need a moment before it is used again.
                     Reply::Error(_) => sleep(Duration::from_millis(50)).await,
                     reply => break reply,
                 }
@@ -86,6 +86,6 @@ fn read(world: &mut World, history: &History) -> End {
         Ok(())
     });
     let read = Rc::clone(&end);
-    world.until("all is read", END_WITHIN, |_| read.borrow().is_some());
+    world.until("the final reads", END_WITHIN, |_| read.borrow().is_some());
     end.take().unwrap()
 }

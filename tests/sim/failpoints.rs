@@ -1,32 +1,34 @@
-//! A node dies at each place of a transfer or a resize in turn, while clients work: sender, receiver or claimant. Once it is back
-//! the change comes to its end, no partition has had two owners at any step, and nothing is lost or counted twice.
+//! Crashes the sender, receiver or claimant at each failpoint of a transfer or resize, under client
+//! load. After the restart the change must finish, no partition may ever have two owners, and
+//! nothing may be lost or counted twice.
 //!
-//! `SIM_SEEDS` says how many seeds there are of each case, `SIM_FROM` the first one, and `SIM_PLACE` the only place.
+//! `SIM_SEEDS` sets the number of seeds per case, `SIM_FROM` the first seed, and `SIM_PLACE`
+//! selects one failpoint.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tests::dice::Dice;
 
-use crate::client::kept;
+use crate::client::lossless_plans;
 use crate::deaths::{Trap, Victim};
-use crate::end::{Told, end};
+use crate::end::{RunReport, end};
 use crate::node::{NODES, RING, Served};
 use crate::number;
 use crate::world::World;
 
-/// Seeds of each case without a number in the environment.
+/// The default number of seeds per case.
 const SEEDS: u64 = 1;
-/// Clients write for so long before the cluster changes, milliseconds.
+/// How long clients write before the cluster changes, in milliseconds.
 const BEFORE_MS: u64 = 1_500;
-/// Time from the change until a node is there.
+/// The time allowed from the change until a node reaches the failpoint.
 const DIE_WITHIN: Duration = Duration::from_secs(30);
-/// How long a node is dead at most, milliseconds.
+/// The longest time that a crashed node stays down, in milliseconds.
 const DEAD_MS_MAX: u64 = 4_000;
-/// Time for the change to come to its end after that.
+/// The time allowed after the restart for the change to finish.
 const SETTLE_WITHIN: Duration = Duration::from_secs(60);
 
-/// Which part a node has in a change.
+/// A node's role in a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Sender,
@@ -40,9 +42,9 @@ enum Role {
 #[derive(Clone, Copy)]
 struct Place {
     name: &'static str,
-    /// Who comes there.
+    /// The role of the node that reaches the failpoint.
     of: Role,
-    /// How often it is passed at most before somebody dies.
+    /// The most times that the failpoint is passed before it triggers.
     passes: u64,
 }
 
@@ -51,13 +53,14 @@ const fn place(name: &'static str, of: Role, passes: u64) -> Place {
 }
 
 impl Place {
-    /// Whether a sender comes there when the receiver has it all. One that leaves takes what it has handed over along.
+    /// Whether the sender reaches this failpoint after ownership has moved. A leaving node may exit
+    /// before that, so these cases use a join.
     fn is_after_flip(&self) -> bool {
         matches!(self.name, "owner-confirmed" | "rows-removed")
     }
 }
 
-/// Those of a transfer.
+/// The failpoints of a transfer.
 const TRANSFER: [Place; 17] = [
     place("copy-begins", Role::Sender, 1),
     place("page-sent", Role::Sender, 3),
@@ -78,7 +81,7 @@ const TRANSFER: [Place; 17] = [
     place("claimant-agreed", Role::Claimant, 0),
 ];
 
-/// Those of a resize.
+/// The failpoints of a resize.
 const RESIZE: [Place; 7] = [
     place("resize-page", Role::Member, 60),
     place("resize-filled", Role::Member, 4),
@@ -89,9 +92,9 @@ const RESIZE: [Place; 7] = [
     place("resize-cleaned", Role::Member, 4),
 ];
 
-/// Cases that failed once, unless the environment asks for others.
+/// Regression cases, which run unless `SIM_FROM` is set.
 const KNOWN: [(&str, Role, u64); 2] = [
-    // Who had just come to lead a range compared its replicas only in the round after the next.
+    // A node that had just begun to lead a range delayed comparing its replicas by a round.
     ("offer-kept", Role::Sender, 6),
     ("resize-flips", Role::Member, 3),
 ];
@@ -107,7 +110,7 @@ fn seeds(place: &Place, dies: Role) -> Vec<u64> {
     known.chain(fresh).collect()
 }
 
-/// What happens to the cluster.
+/// The change that the cluster undergoes.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Join(&'static str),
@@ -115,7 +118,7 @@ enum Change {
     Resize(u16),
 }
 
-/// Somebody dies when somebody comes to a place.
+/// One test case: the node with role `dies` crashes when any node reaches `place`.
 struct Case {
     place: Place,
     dies: Role,
@@ -123,8 +126,8 @@ struct Case {
 }
 
 impl Case {
-    /// There is one receiver if a node joins, and one sender if it leaves. Where somebody else dies than who is there, it has to be
-    /// known who that is.
+    /// Picks the change. A join has one receiver and a leave has one sender, so if the victim is
+    /// not the node at the failpoint, the change must be the kind that identifies it.
     fn change(&self, dice: &mut Dice) -> Change {
         let joins = match (self.place.of, self.dies) {
             (Role::Member, _) => {
@@ -136,7 +139,7 @@ impl Case {
             _ => dice.percent(50),
         };
         match joins {
-            // The first node is the one that others join.
+            // The other nodes join the first node, so it cannot be the joiner.
             true => Change::Join(NODES[1 + dice.index(NODES.len() - 1)]),
             false => Change::Leave(NODES[dice.index(NODES.len())]),
         }
@@ -152,7 +155,7 @@ impl Case {
         }
     }
 
-    fn run(&self, served: &Served) -> Told {
+    fn run(&self, served: &Served) -> RunReport {
         let mut dice = Dice::of(self.seed, 1);
         let change = self.change(&mut dice);
         let without = |one| -> Vec<_> { NODES.into_iter().filter(|node| *node != one).collect() };
@@ -161,38 +164,38 @@ impl Case {
             Change::Leave(_) | Change::Resize(_) => NODES.to_vec(),
         };
         let mut world = World::formed(self.seed, served, &before);
-        world.start_clients(&kept());
+        world.start_clients(&lossless_plans());
         world.run_for(Duration::from_millis(BEFORE_MS));
-        world.lay(Trap {
+        world.arm(Trap {
             place: self.place.name,
             passes: dice.within(&(0..=self.place.passes)),
             victim: self.victim(change),
         });
         match change {
             Change::Join(one) => {
-                world.wish(&NODES);
-                world.until("it is let in", DIE_WITHIN, |world| world.is_member(one));
-                world.run.doors.lock().unwrap().push(one);
+                world.set_members(&NODES);
+                world.until("the node to join", DIE_WITHIN, |world| world.is_member(one));
+                world.run.entry_nodes.lock().unwrap().push(one);
             }
-            Change::Leave(one) => world.wish(&without(one)),
-            Change::Resize(ring) => world.wish_ring(ring),
+            Change::Leave(one) => world.set_members(&without(one)),
+            Change::Resize(ring) => world.set_ring_size(ring),
         }
-        let dies = format!("somebody dies at {}", self.place.name);
+        let dies = format!("a crash at {}", self.place.name);
         world.until(&dies, DIE_WITHIN, |world| !world.died.is_empty());
         world.run_for(Duration::from_millis(dice.within(&(1..=DEAD_MS_MAX))));
         for node in std::mem::take(&mut world.died) {
-            // Nobody starts a node again that has left.
+            // Do not restart a node that has left the cluster.
             if world.is_member(node) {
                 world.start(node);
             }
         }
-        world.until("the end of the change", SETTLE_WITHIN, World::is_whole);
+        world.until("the change to finish", SETTLE_WITHIN, World::is_settled_as_desired);
         let settled = world.sim.elapsed();
         end(world, settled)
     }
 }
 
-/// Runs each case with so many seeds.
+/// Runs every combination of failpoint and role with its seeds.
 fn run(places: &[Place], roles: &[Role], first_number: u64) {
     let only = std::env::var("SIM_PLACE").ok();
     let served = Served::default();
@@ -207,9 +210,9 @@ fn run(places: &[Place], roles: &[Role], first_number: u64) {
                 let (place, dies, seed) = (*place, *dies, seed * 1_000 + number);
                 println!("{dies:?} dies at {}, seed {seed}", place.name);
                 let begun = Instant::now();
-                let told = Case { place, dies, seed }.run(&served);
+                let report = Case { place, dies, seed }.run(&served);
                 println!("{:.1} s", begun.elapsed().as_secs_f64());
-                for (what, count) in told.counts {
+                for (what, count) in report.counts {
                     *counts.entry(what).or_default() += count;
                 }
                 *counts.entry("deaths".into()).or_default() += 1;
@@ -220,7 +223,7 @@ fn run(places: &[Place], roles: &[Role], first_number: u64) {
 }
 
 #[test]
-fn whoever_dies_at_any_place_of_a_transfer_it_ends_and_nothing_is_lost_or_done_twice() {
+fn transfer_survives_a_crash_at_any_failpoint_without_lost_or_repeated_writes() {
     run(
         &TRANSFER,
         &[Role::Sender, Role::Receiver, Role::Claimant],
@@ -229,6 +232,6 @@ fn whoever_dies_at_any_place_of_a_transfer_it_ends_and_nothing_is_lost_or_done_t
 }
 
 #[test]
-fn whoever_dies_at_any_place_of_a_resize_it_ends_and_nothing_is_lost_or_done_twice() {
+fn resize_survives_a_crash_at_any_failpoint_without_lost_or_repeated_writes() {
     run(&RESIZE, &[Role::Member, Role::Claimant], 500);
 }

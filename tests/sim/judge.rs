@@ -1,4 +1,4 @@
-//! What the disks of all nodes hold and what clients read in the end, for the checkers.
+//! Runs the checkers on the nodes' disks and on the clients' final reads.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,22 +11,22 @@ use tests::workload::commands::End;
 use vnode_ring::{ClusterMap, ObjectRef, PartitionId, RingSize};
 
 use crate::disk::Disk;
-use crate::node::{COPIES, SERVICES, Wish};
+use crate::node::{COPIES, SERVICES, DesiredState};
 
 const NO_ROWS: &str = "0 rows";
 
-/// Every node that runs, with its map and its disk.
-pub(crate) type Looked<'a> = BTreeMap<&'static str, (&'a ClusterMap, &'a Disk)>;
+/// Every running node, with its map and its disk.
+pub(crate) type NodeSnapshots<'a> = BTreeMap<&'static str, (&'a ClusterMap, &'a Disk)>;
 
-/// Whether what the nodes hold is what it must be when all is well and the cluster is as wished.
-pub(crate) fn converged(wish: &Wish, nodes: &Looked<'_>) -> Convergence {
+/// Checks that the nodes' data has converged for the desired members and ring size.
+pub(crate) fn converged(desired: &DesiredState, nodes: &NodeSnapshots<'_>) -> Convergence {
     let states: Vec<NodeState> = nodes
         .iter()
         .map(|(node, (map, disk))| state(node, map, disk))
         .collect();
     let expected = Expected {
-        nodes: wish.members.len(),
-        ranges: u32::from(wish.ring) * SERVICES.len() as u32,
+        nodes: desired.members.len(),
+        ranges: u32::from(desired.ring) * SERVICES.len() as u32,
         copies: COPIES.into(),
     };
     Convergence::check(expected, &states)
@@ -69,7 +69,7 @@ fn state(node: &str, map: &ClusterMap, disk: &Disk) -> NodeState {
     }
 }
 
-/// All that a partition holds of a range: each key with the digest of its object.
+/// A digest of the keys and objects that a partition holds for a range.
 fn digest(
     disk: &Disk,
     service: &str,
@@ -95,7 +95,8 @@ fn digest(
     format!("{} rows {:016x}", rows.len(), hasher.finish())
 }
 
-/// Judges what clients saw and vnodes ran. Returns what the checkers say, a line each.
+/// Runs the checkers on the history and the ledger, and panics if one fails. Returns one summary
+/// line per checker.
 pub(crate) fn judge(history: &History, end: &End, ledger: &Ledger) -> Vec<String> {
     let verdicts: [&dyn Verdict; 5] = [
         &AckedSet::check(history, &end.sets),

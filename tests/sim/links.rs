@@ -1,29 +1,30 @@
-//! Which links carry what, whatever several faults do to the same ones.
+//! The state of each simulated link, when several faults may affect the same one.
 
 use std::collections::BTreeMap;
 
 use turmoil::Sim;
 
-/// What happens to a message from one machine to another.
+/// The fate of a message from one machine to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum State {
-    /// It arrives.
+    /// The message is delivered.
     #[default]
     Open,
-    /// It is gone, and with it the connection.
+    /// The message is dropped, which breaks the connection.
     Lost,
-    /// It arrives when the link is open again, as TCP sends again what was not acknowledged. Both ways.
+    /// The message is delivered when the link reopens, as with TCP retransmission. Applies to both
+    /// directions.
     Held,
 }
 
-/// All links, from and to.
+/// The state of every link, by sender and receiver.
 #[derive(Default)]
 pub(crate) struct Links {
     now: BTreeMap<(&'static str, &'static str), State>,
 }
 
 impl Links {
-    /// Makes the links what `wanted` says of each.
+    /// Sets each link to the state that `wanted` returns for it.
     pub(crate) fn set(
         &mut self,
         sim: &Sim<'_>,

@@ -1,14 +1,16 @@
-//! Whole nodes on a simulated network: real control and data planes, real guests, and clients that write down what they saw.
+//! Simulations of whole nodes on a simulated network, with the real control plane, data plane and
+//! guests.
 //!
-//! Whatever breaks, nothing that was acknowledged is lost, no command runs twice, and replicas become equal again. Each run is a
-//! function of its seed: `SIM_SEEDS` says how many there are, `SIM_FROM` the first one. Seeds that once failed are in `seeds.txt`
-//! and run first, without `SIM_FROM`. `SIM_LOG=vnode_runtime=debug` shows what the nodes log.
+//! Under any fault, no acknowledged write may be lost, no command may run twice, and replicas must
+//! converge. Each run is a function of its seed: `SIM_SEEDS` sets the number of seeds and
+//! `SIM_FROM` the first. Unless `SIM_FROM` is set, the regression seeds in `seeds.txt` run first.
+//! `SIM_LOG=vnode_runtime=debug` shows the nodes' logs.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,
     clippy::indexing_slicing,
     clippy::cast_possible_truncation,
-    reason = "a test ends where it fails"
+    reason = "a test fails by panicking"
 )]
 
 mod board;
@@ -38,7 +40,7 @@ fn init() {
     vnode_cluster::simulation::enter();
     if let Ok(filter) = std::env::var("SIM_LOG") {
         let log = tracing_subscriber::fmt().with_env_filter(filter);
-        // Another test of the process may have begun it.
+        // Another test in this process may already have installed the subscriber.
         drop(log.with_timer(SimulatedTime).with_ansi(false).try_init());
     }
 }

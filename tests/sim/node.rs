@@ -1,4 +1,4 @@
-//! One node of the simulation, and the operator who works at it.
+//! One simulated node, and the simulated operator that runs on it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -23,36 +23,36 @@ use crate::{board, deploys};
 
 /// The nodes of every simulation.
 pub(crate) const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-/// What they serve.
+/// The services that the nodes run.
 pub(crate) const SERVICES: [&str; 2] = ["kv", "counter"];
-/// Partitions of the ring in the beginning.
+/// The initial ring size.
 pub(crate) const RING: u16 = 16;
 /// Copies of each range.
 pub(crate) const COPIES: u16 = 3;
-/// Where nodes listen for each other.
+/// The peer port.
 const PEER: u16 = 7100;
-/// Where nodes listen for clients.
+/// The client port.
 pub(crate) const RESP: u16 = 7300;
-/// The date of the beginning, milliseconds since 1970.
+/// The wall-clock time at the start of a run, in milliseconds since 1970.
 const BEGINNING: u64 = 1_800_000_000_000;
-/// How often the operator looks whether the cluster is what it is to be.
+/// How often the operator compares the cluster with the desired state.
 const OPERATE_EVERY: Duration = Duration::from_millis(300);
-/// For how long rows are kept where they were handed over.
+/// How long a sender retains rows after a handoff.
 const RETENTION: Duration = Duration::from_millis(300);
 /// How long a sync takes at most, milliseconds.
 const SYNC_MS_MAX: u64 = 8;
 
-/// What the cluster is to be. The operator works at whatever node is up, and goes on until it is.
+/// The desired state of the cluster. The operator works towards it from whichever node is up.
 #[derive(Clone)]
-pub(crate) struct Wish {
+pub(crate) struct DesiredState {
     pub(crate) members: BTreeSet<&'static str>,
     /// Partitions of the ring.
     pub(crate) ring: u16,
-    /// How far the operator is to take the story of [`deploys`].
+    /// The operator's current goal in [`deploys`].
     pub(crate) deploys: deploys::Goal,
 }
 
-/// What a node is whenever it starts.
+/// A node's configuration and state that survive restarts.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) name: &'static str,
@@ -60,22 +60,22 @@ pub(crate) struct Setup {
     pub(crate) seed: u64,
     pub(crate) path: PathBuf,
     pub(crate) disk: disk::Shared,
-    /// How far its clock is off, milliseconds.
+    /// The skew of the node's clock, in milliseconds.
     pub(crate) clock: Arc<AtomicI64>,
     pub(crate) served: Served,
     pub(crate) board: board::Shared,
-    pub(crate) wish: Arc<Mutex<Wish>>,
+    pub(crate) desired: Arc<Mutex<DesiredState>>,
 }
 
-/// What nodes serve.
+/// The guests and settings that the nodes run with.
 #[derive(Clone)]
 pub(crate) struct Served {
     pub(crate) guests: Vec<Arc<Guest>>,
-    /// Those of every service.
+    /// The settings of every service.
     settings: ServiceSettings,
-    /// The mode in which they are first deployed, unless their guests decide.
+    /// The consistency with which services are first deployed; `None` uses each guest's default.
     pub(crate) consistency: Option<Consistency>,
-    /// What the operator can deploy.
+    /// The components that the operator can deploy.
     pub(crate) components: Vec<deploys::Component>,
     /// Guests that a node runs once its cluster has them.
     fetched: Vec<Arc<Guest>>,
@@ -85,12 +85,12 @@ pub(crate) struct Served {
 }
 
 impl Served {
-    /// The guests, compiled once for all nodes and seeds of a process.
+    /// Loads the default guests, compiled once for all nodes and seeds of a process.
     pub(crate) fn new(settings: ServiceSettings) -> Served {
         Served::of(&SERVICES.map(GuestSource::parse), settings)
     }
 
-    /// The same with other guests.
+    /// Like `new`, with the given guests.
     pub(crate) fn of(sources: &[GuestSource], settings: ServiceSettings) -> Served {
         crate::init();
         let load = |source| inspect(&Config::default(), source).unwrap();
@@ -106,8 +106,8 @@ impl Served {
         }
     }
 
-    /// The same, but for even seeds a node counts as dead within most faults. It then returns while
-    /// its copies are being restored elsewhere, or afterwards.
+    /// A copy that, for even seeds, has a dead-node timeout shorter than most faults. A node then
+    /// returns while its copies are being restored elsewhere, or afterwards.
     pub(crate) fn for_storm(&self, seed: u64) -> Served {
         let mut served = self.clone();
         if seed.is_multiple_of(2) {
@@ -116,7 +116,7 @@ impl Served {
         served
     }
 
-    /// The same for a node that starts without guests.
+    /// A copy for a node that starts without guests and fetches them from the cluster.
     pub(crate) fn fetching(&self) -> Served {
         Served {
             guests: Vec::new(),
@@ -158,7 +158,7 @@ fn config(name: &str, served: &Served) -> Config {
     config
 }
 
-/// A run of the node, which ends when it is no member of its cluster any more.
+/// Runs the node until it has left its cluster.
 pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     let runtime = Handle::current().id();
     let count = setup.board.lock().unwrap().starts(setup.name, runtime);
@@ -185,16 +185,16 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     };
     let ready = |shared: &Arc<Shared>| {
         setup.board.lock().unwrap().lives(setup.name, shared);
-        let wish = Arc::clone(&setup.wish);
+        let desired = Arc::clone(&setup.desired);
         let components = setup.served.components.clone();
         if !components.is_empty() {
             tokio::task::spawn_local(deploys::operate(
                 Arc::clone(shared),
-                Arc::clone(&wish),
+                Arc::clone(&desired),
                 components,
             ));
         }
-        tokio::task::spawn_local(operate(setup.name, Arc::clone(shared), wish));
+        tokio::task::spawn_local(operate(setup.name, Arc::clone(shared), desired));
     };
     let deployable = setup
         .served
@@ -207,7 +207,7 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     Ok(())
 }
 
-/// A disk as its node knows it.
+/// Adapts a simulated disk to the node's storage interface.
 fn storage(disk: &disk::Shared) -> Simulated {
     let (opens, knows, forgets) = (Arc::clone(disk), Arc::clone(disk), Arc::clone(disk));
     Simulated {
@@ -222,7 +222,7 @@ fn storage(disk: &disk::Shared) -> Simulated {
     }
 }
 
-/// Brings what was written to disk, again and again.
+/// Syncs the disk at random intervals.
 async fn sync(disk: disk::Shared, mut rng: SmallRng) {
     loop {
         sleep(Duration::from_millis(rng.random_range(1..=SYNC_MS_MAX))).await;
@@ -233,15 +233,15 @@ async fn sync(disk: disk::Shared, mut rng: SmallRng) {
     }
 }
 
-/// Brings the cluster to what it is to be, as far as that can be done at this node.
-async fn operate(name: &'static str, shared: Arc<Shared>, wish: Arc<Mutex<Wish>>) {
+/// Drives the cluster towards the desired state, as far as this node can.
+async fn operate(name: &'static str, shared: Arc<Shared>, desired: Arc<Mutex<DesiredState>>) {
     loop {
-        let wish = wish.lock().unwrap().clone();
+        let desired = desired.lock().unwrap().clone();
         if let Some(map) = shared.cluster.map() {
-            let decides = shared.cluster.claimant().as_ref() == Some(&shared.name);
+            let is_claimant = shared.cluster.claimant().as_ref() == Some(&shared.name);
             match map.members().len() {
-                1 => join(name, &shared, &wish).await,
-                _ if decides => change(&shared, &map, &wish).await,
+                1 => join(name, &shared, &desired).await,
+                _ if is_claimant => change(&shared, &map, &desired).await,
                 _ => {}
             }
         }
@@ -249,15 +249,15 @@ async fn operate(name: &'static str, shared: Arc<Shared>, wish: Arc<Mutex<Wish>>
     }
 }
 
-/// Joins the first node of the others, if this one is to be a member.
-async fn join(name: &str, shared: &Shared, wish: &Wish) {
-    let first = wish.members.first().filter(|first| **first != name);
-    let Some(first) = first.filter(|_| wish.members.contains(name)) else {
+/// Joins the first desired member, if this node should be a member.
+async fn join(name: &str, shared: &Shared, desired: &DesiredState) {
+    let first = desired.members.first().filter(|first| **first != name);
+    let Some(first) = first.filter(|_| desired.members.contains(name)) else {
         return;
     };
     let (address, has_rows) = (format!("{first}:{PEER}"), has_rows(shared.runtime()));
     match shared.cluster.join(&address, has_rows).await {
-        // The map comes in a moment.
+        // Wait for the new cluster's map, which arrives shortly.
         Ok(()) | Err(JoinError::AlreadyMember) => {
             let mut maps = shared.cluster.maps();
             let joined = |map: &Option<Arc<ClusterMap>>| {
@@ -269,29 +269,29 @@ async fn join(name: &str, shared: &Shared, wish: &Wish) {
     }
 }
 
-/// Stages what is missing, and commits it when all is staged. What does not come about now is tried again.
-async fn change(shared: &Shared, map: &ClusterMap, wish: &Wish) {
+/// Stages the missing changes, and commits once all are staged. The next round retries any failure.
+async fn change(shared: &Shared, map: &ClusterMap, desired: &DesiredState) {
     let staged = map.staged();
     for (node, member) in map.members() {
-        let stays = wish.members.contains(node.as_str());
+        let stays = desired.members.contains(node.as_str());
         let goes = staged.iter().any(|staged| staged.node == *node);
         if !stays && !goes && member.status == MemberStatus::Valid {
             stage(shared, node, Change::Leave).await;
         }
     }
-    if staged.is_empty() && size_to_be(map) != wish.ring {
-        let (partitions, n) = (wish.ring, COPIES);
+    if staged.is_empty() && target_size(map) != desired.ring {
+        let (partitions, n) = (desired.ring, COPIES);
         stage(shared, &shared.name, Change::Resize { partitions, n }).await;
     }
     let joined = |node: &&str| map.members().keys().any(|member| member.as_str() == *node);
     let plan = shared.cluster.map().and_then(|map| map.plan().ok());
-    if let Some(plan) = plan.filter(|_| wish.members.iter().all(joined)) {
+    if let Some(plan) = plan.filter(|_| desired.members.iter().all(joined)) {
         drop(shared.cluster.propose(plan.commit()).await);
     }
 }
 
-/// The size of the ring, or the one after the resize under way.
-fn size_to_be(map: &ClusterMap) -> u16 {
+/// The ring size, or the target size if a resize is under way.
+fn target_size(map: &ClusterMap) -> u16 {
     let resize = map.resize().filter(|resize| resize.is_filling());
     resize.map_or(map.ring().size(), |resize| resize.to).get()
 }

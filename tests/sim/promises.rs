@@ -1,65 +1,65 @@
-//! What some settings promise and others do not, while nodes fail and the ring stays as it is.
+//! Which consistency guarantees hold under which settings, with faults and a fixed ring.
 
 use tests::checkers::{History, Judgement, Linearizable, Sessions, Verdict, require};
 use tests::workload::{Kind, Plan};
 use vnode_config::{Demands, ServiceSettings};
 
-use crate::client::kept;
+use crate::client::lossless_plans;
 use crate::node::Served;
 use crate::{number, storm};
 
-/// Runs without a number in the environment.
+/// The default number of seeds.
 const SEEDS: u64 = 2;
 
-/// What clients saw in a storm, who read more often than elsewhere.
-fn seen(seed: u64, served: &Served) -> History {
-    let mut plans = kept().map(|plan| plan.reading(5)).to_vec();
+/// The history of a run with random faults and a higher share of reads than usual.
+fn read_heavy_history(seed: u64, served: &Served) -> History {
+    let mut plans = lossless_plans().map(|plan| plan.reading(5)).to_vec();
     plans.push(Plan::new(Kind::Register));
-    watched(seed, served, &plans)
+    history_of(seed, served, &plans)
 }
 
-fn watched(seed: u64, served: &Served, plans: &[Plan]) -> History {
-    let (mut world, _) = storm::weathered(seed, served, plans, Vec::new());
+fn history_of(seed: u64, served: &Served, plans: &[Plan]) -> History {
+    let (mut world, _) = storm::run_faults(seed, served, plans, Vec::new());
     world.stop_clients();
     world.run.recorder.history(format!("seed {seed}"))
 }
 
 #[test]
-fn clients_of_primaries_see_their_own_writes_and_never_less_than_before() {
+fn strict_quorums_give_read_your_writes_and_monotonic_reads() {
     let demands = Demands {
         pr: 2,
         pw: 2,
         ..Demands::default()
     };
-    let primaries = Served::new(ServiceSettings {
+    let strict = Served::new(ServiceSettings {
         demands,
         ..ServiceSettings::default()
     });
     let first = number("SIM_FROM", 1);
     for seed in first..first + number("SIM_SEEDS", SEEDS) {
-        let history = seen(seed, &primaries);
+        let history = read_heavy_history(seed, &strict);
         let sessions = Sessions::check(&history);
         println!("seed {seed}: {sessions}");
         require(&history, &[&sessions]);
     }
-    // The same storms are felt where anybody may answer.
-    let anybody = Served::default();
+    // The same faults must cause violations when fallbacks may answer.
+    let sloppy = Served::default();
     let misses = |seed| {
-        let sessions = Sessions::check(&seen(seed, &anybody));
-        println!("seed {seed}, anybody: {sessions}");
+        let sessions = Sessions::check(&read_heavy_history(seed, &sloppy));
+        println!("seed {seed}, sloppy quorum: {sessions}");
         sessions.judgement() == Judgement::Violated
     };
     assert!((1..=SEEDS).any(misses));
 }
 
-/// The proof that the faults bite.
+/// Shows that the injected faults are strong enough to cause violations.
 #[test]
-fn where_the_last_write_wins_a_register_is_seen_not_to_be_one_copy() {
+fn last_write_wins_register_is_not_linearizable() {
     let lossy = Served::new(ServiceSettings {
         last_write_wins: true,
         ..ServiceSettings::default()
     });
-    let history = watched(1, &lossy, &[Plan::new(Kind::Register)]);
+    let history = history_of(1, &lossy, &[Plan::new(Kind::Register)]);
     let verdict = Linearizable::check(&history);
     println!("{verdict}");
     assert_eq!(verdict.judgement(), Judgement::Violated);

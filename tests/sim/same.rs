@@ -1,14 +1,14 @@
-//! The same seed gives the same run, in processes of their own: tokio ends the tasks of a crashed node in an order that depends on
-//! how many tasks the process has had before.
+//! The same seed gives the same run. Each run needs its own process, because the order in which
+//! tokio drops a crashed node's tasks depends on how many tasks the process has had.
 
 use std::process::Command;
 
 use crate::node::Served;
 use crate::{is_soak, number, storm};
 
-/// The ring is resized in the first two. Part of that once ran on another thread, which ended at any moment of a step.
+/// The first two seeds resize the ring, which would expose work that runs on another thread.
 const SEEDS: [u64; 5] = [1004, 1006, 1007, 1008, 1009];
-/// Where this test, run again in a process of its own, finds the seed of which it is to print the run.
+/// The environment variable that makes this test, in a child process, print the trace of one seed.
 const SEED: &str = "SIM_PRINT";
 
 fn in_a_process(seed: u64) -> Vec<String> {
@@ -27,8 +27,8 @@ fn in_a_process(seed: u64) -> Vec<String> {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     if std::env::var_os(SEED).is_some() {
-        let told = storm::run(number(SEED, 0), &Served::default());
-        println!("{}", told.trace.join("\n"));
+        let report = storm::run(number(SEED, 0), &Served::default());
+        println!("{}", report.trace.join("\n"));
         return;
     }
     let count = if is_soak() { SEEDS.len() } else { 2 };

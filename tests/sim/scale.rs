@@ -13,7 +13,7 @@ use vnode_config::{GuestSource, ServiceSettings};
 use vnode_ring::View;
 
 use crate::disk::Disk;
-use crate::node::{self, Served, Setup, Wish};
+use crate::node::{self, Served, Setup, DesiredState};
 use crate::{board, deploys, world};
 
 /// Both the step of the simulation and the latency, so a message is in flight after exactly one step.
@@ -24,7 +24,7 @@ const IDLE_FOR: Duration = Duration::from_secs(10);
 struct Fleet {
     sim: Sim<'static>,
     board: board::Shared,
-    wish: Arc<Mutex<Wish>>,
+    desired: Arc<Mutex<DesiredState>>,
     served: Served,
     /// The open connections of each node, inbound and outbound.
     connections: Arc<Mutex<BTreeMap<&'static str, usize>>>,
@@ -52,7 +52,7 @@ impl Fleet {
         std::fs::create_dir_all(&components).unwrap();
         let stored = components.join(format!("{}.wasm", served.guests[0].digest()));
         std::fs::copy(file, stored).unwrap();
-        let wish = Wish {
+        let desired = DesiredState {
             members: [].into(),
             ring,
             deploys: deploys::Goal::default(),
@@ -60,7 +60,7 @@ impl Fleet {
         Fleet {
             sim,
             board: board::Shared::default(),
-            wish: Arc::new(Mutex::new(wish)),
+            desired: Arc::new(Mutex::new(desired)),
             served,
             connections: Arc::default(),
             directory,
@@ -70,7 +70,7 @@ impl Fleet {
     /// Starts a node that joins the first one, and gets its guest from the cluster.
     fn add(&mut self, number: u64) -> &'static str {
         let name: &'static str = format!("n{number:03}").leak();
-        self.wish.lock().unwrap().members.insert(name);
+        self.desired.lock().unwrap().members.insert(name);
         let setup = Setup {
             name,
             number,
@@ -83,7 +83,7 @@ impl Fleet {
                 _ => self.served.fetching(),
             },
             board: Arc::clone(&self.board),
-            wish: Arc::clone(&self.wish),
+            desired: Arc::clone(&self.desired),
         };
         let connections = Arc::clone(&self.connections);
         self.sim.host(name, move || {
@@ -102,7 +102,7 @@ impl Fleet {
         name
     }
 
-    /// Runs until `nodes` nodes are running and the view of each is like that. Prints the time.
+    /// Runs until `holds` is true for the views of `nodes` nodes, and prints the time taken.
     fn until(&mut self, what: &str, nodes: usize, holds: impl Fn(&View) -> bool) {
         let begun = self.sim.elapsed();
         loop {
@@ -157,7 +157,7 @@ fn up(view: &View) -> usize {
         .count()
 }
 
-/// Whether so many members are up and own their partitions.
+/// Whether `nodes` members are up and own their partitions.
 fn is_settled(view: &View, nodes: usize) -> bool {
     let map = view.map();
     up(view) == nodes

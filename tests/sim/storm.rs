@@ -1,4 +1,4 @@
-//! Faults at random while clients work, and what must hold afterwards.
+//! Injects random faults under client load (a *storm*), and checks the result.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use tests::dice::Dice;
 use tests::nemesis::{Limits, Schedule};
 use tests::workload::Plan;
 
-use crate::client::kept;
-use crate::end::{Told, end};
+use crate::client::lossless_plans;
+use crate::end::{RunReport, end};
 use crate::node::{NODES, RING, Served};
 use crate::number;
 use crate::world::World;
 
-/// Runs without a number in the environment.
+/// The default number of seeds.
 const SEEDS: u64 = 2;
-/// How long things go wrong, milliseconds.
+/// How long faults are injected, in milliseconds.
 const STORM_MS: u64 = 20_000;
-/// From the heal until a resize is done that has begun.
+/// The time allowed after the last heal for a pending resize to finish.
 const RESIZE_WITHIN: Duration = Duration::from_secs(60);
 
 fn limits(dice: &mut Dice) -> Limits {
@@ -30,8 +30,8 @@ fn limits(dice: &mut Dice) -> Limits {
     }
 }
 
-/// When the ring is to have how many partitions: in half of the runs it is resized, and in half of those that is taken back, or
-/// it is resized again if it is too late for that.
+/// The resizes of a run, as times and ring sizes. Half of the runs resize, and half of those later
+/// request the original size, which cancels the resize or starts another.
 fn rings(seed: u64) -> Vec<(u64, u16)> {
     let mut dice = Dice::of(seed, 2);
     let mut rings = Vec::new();
@@ -49,22 +49,23 @@ fn until(world: &World, begun: Duration, at_ms: u64) -> Duration {
     (begun + Duration::from_millis(at_ms)).saturating_sub(world.sim.elapsed())
 }
 
-/// One run.
-pub(crate) fn run(seed: u64, served: &Served) -> Told {
-    let (mut world, faults) = weathered(seed, &served.for_storm(seed), &kept(), rings(seed));
+/// Runs and checks one seed.
+pub(crate) fn run(seed: u64, served: &Served) -> RunReport {
+    let (mut world, faults) = run_faults(seed, &served.for_storm(seed), &lossless_plans(), rings(seed));
     world.until(
-        "the ring that is wished for",
+        "the desired ring size",
         RESIZE_WITHIN,
-        World::has_its_ring,
+        World::has_desired_ring,
     );
     let healed = world.sim.elapsed();
-    let mut told = end(world, healed);
-    told.counts.insert("faults".into(), faults);
-    told
+    let mut report = end(world, healed);
+    report.counts.insert("faults".into(), faults);
+    report
 }
 
-/// A cluster after a storm, in which clients went on and the ring was resized, and how many faults there were.
-pub(crate) fn weathered(
+/// Runs a cluster through random faults and the given resizes under client load. Returns the
+/// cluster and the number of faults.
+pub(crate) fn run_faults(
     seed: u64,
     served: &Served,
     plans: &[Plan],
@@ -80,15 +81,15 @@ pub(crate) fn weathered(
     for step in &schedule.steps {
         while let Some((at_ms, ring)) = rings.next_if(|(at_ms, _)| *at_ms <= step.at_ms) {
             world.run_for(until(&world, begun, at_ms));
-            world.wish_ring(ring);
+            world.set_ring_size(ring);
         }
         world.run_for(until(&world, begun, step.at_ms));
-        world.suffer(step.fault, dice.percent(50));
+        world.inject(step.fault, dice.percent(50));
     }
     (world, schedule.faults() as u64)
 }
 
-/// Seeds that failed once, unless the environment asks for others.
+/// The regression seeds from `seeds.txt`, unless `SIM_FROM` is set.
 fn known() -> Vec<u64> {
     if std::env::var("SIM_FROM").is_ok() {
         return Vec::new();
@@ -101,7 +102,7 @@ fn known() -> Vec<u64> {
 }
 
 #[test]
-fn whatever_breaks_nothing_acknowledged_is_lost_and_replicas_become_equal() {
+fn random_faults_lose_no_acknowledged_write_and_replicas_converge() {
     let first = number("SIM_FROM", 1);
     let mut seeds = known();
     let fresh = first..first + number("SIM_SEEDS", SEEDS);
@@ -111,9 +112,9 @@ fn whatever_breaks_nothing_acknowledged_is_lost_and_replicas_become_equal() {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for seed in &seeds {
         let begun = std::time::Instant::now();
-        let told = run(*seed, &served);
+        let report = run(*seed, &served);
         println!("seed {seed}: {:.1} s", begun.elapsed().as_secs_f64());
-        for (what, count) in told.counts {
+        for (what, count) in report.counts {
             *counts.entry(what).or_default() += count;
         }
     }

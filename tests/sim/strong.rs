@@ -1,5 +1,5 @@
-//! A strong service under random faults, with a join, a leave, a resize, a rollout or its own
-//! conversion among them. In some runs, a second one runs timers and messages.
+//! A strong service under random faults, combined with a join, a leave, a resize, a rollout or its
+//! conversion from causal. In some runs, a second service runs timers and messages.
 //!
 //! `SIM_SEEDS` and `SIM_FROM` select seeds as in [`storm`](crate::storm).
 
@@ -21,7 +21,7 @@ use crate::world::World;
 use crate::{couriers, number};
 
 const STORM_MS: u64 = 12_000;
-/// From the last fault until the cluster is what the operator wants, and until every vault answers.
+/// The time allowed after the last fault to reach the desired state, and for every vault to answer.
 const RECOVER_WITHIN: Duration = Duration::from_secs(90);
 const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
 /// The nodes that are members throughout, which clients connect to.
@@ -37,7 +37,8 @@ fn served(guests: &[&str]) -> Served {
     served
 }
 
-/// Runs until `stop` is set. It holds `calls` for as long, which shows who still runs.
+/// Runs a client until `stop` is set. Its reference to `calls` tells the test that it is still
+/// running.
 async fn work(
     mut client: VaultClient,
     (nodes, mut dice): (Vec<&str>, Dice),
@@ -63,9 +64,9 @@ async fn work(
 
 /// Kills all nodes at once, which drops what their disks have not synced, and starts them again.
 fn lose_power(world: &mut World) {
-    (1..=5).for_each(|node| world.suffer(Fault::Kill { node }, true));
+    (1..=5).for_each(|node| world.inject(Fault::Kill { node }, true));
     world.run_for(Duration::from_millis(200));
-    (1..=5).for_each(|node| world.suffer(Fault::Restart { node }, true));
+    (1..=5).for_each(|node| world.inject(Fault::Restart { node }, true));
 }
 
 fn await_answers(world: &mut World, calls: &Calls) {
@@ -75,7 +76,7 @@ fn await_answers(world: &mut World, calls: &Calls) {
     });
 }
 
-/// Waits until every node that runs knows that the operator has reached a goal.
+/// Waits until every running node's map shows that the goal is reached.
 fn await_goal(world: &mut World, goal: Goal) {
     world.until(&format!("{goal:?}"), RECOVER_WITHIN, |world| {
         let board = world.board();
@@ -123,7 +124,7 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     await_answers(&mut world, &calls);
     if converts {
         // The causal history must be free of faults, and on disk.
-        world.wish_deploys(Goal::VaultConversion);
+        world.set_deploy_goal(Goal::VaultConversion);
         await_goal(&mut world, Goal::VaultConversion);
         world.run_for(Duration::from_millis(100));
     }
@@ -138,18 +139,18 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
         world.run_for(at.saturating_sub(world.sim.elapsed()));
         match seed % 4 {
             _ if nth != change_at => {}
-            0 => world.wish(&NODES),
-            1 => world.wish(&NODES[..LASTING]),
-            2 => world.wish_ring([RING / 2, RING * 2][dice.index(2)]),
+            0 => world.set_members(&NODES),
+            1 => world.set_members(&NODES[..LASTING]),
+            2 => world.set_ring_size([RING / 2, RING * 2][dice.index(2)]),
             _ => {}
         }
         if rolls_out && nth == rollout_at {
-            world.wish_deploys(Goal::VaultRollout);
+            world.set_deploy_goal(Goal::VaultRollout);
         }
         match step.fault {
             Fault::Pause { node } if node == unlucky => world.stall_disk(node, true),
             Fault::Resume { node } if node == unlucky => world.stall_disk(node, false),
-            fault => world.suffer(fault, dice.percent(50)),
+            fault => world.inject(fault, dice.percent(50)),
         }
         // An empty node learns of a resized ring only through `--join`, which is not simulated.
         let has_other_ring = is_wiped && seed % 4 == 2 && nth >= change_at;
@@ -163,7 +164,7 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     if seed % 4 >= 2 {
         lose_power(&mut world);
     }
-    world.until("the wished cluster", RECOVER_WITHIN, World::is_whole);
+    world.until("the desired cluster state", RECOVER_WITHIN, World::is_settled_as_desired);
     if rolls_out {
         await_goal(&mut world, Goal::VaultRollout);
     }
@@ -176,14 +177,14 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     let verdict = calls.check();
     println!("seed {seed}: {verdict}");
     if is_strong {
-        // While the world lasts, a failure prints its trace.
+        // Check before the world is dropped, so that a failure prints its trace.
         verdict.require();
     }
     verdict
 }
 
 #[test]
-fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
+fn strong_service_stays_linearizable_under_random_faults() {
     let (alone, both) = (served(&["vault"]), served(&["vault", "courier"]));
     let first = number("SIM_FROM", 1);
     for seed in first..first + number("SIM_SEEDS", 4) {
@@ -192,14 +193,14 @@ fn whatever_breaks_histories_of_a_strong_service_are_linearizable() {
     }
 }
 
-/// A restored voter helped to elect a leader that lacked committed changes of the map.
+/// Regression test: a restored voter must not help elect a leader that lacks committed map changes.
 #[test]
-fn seed_381_keeps_the_map() {
+fn restored_voter_does_not_lose_committed_map_changes() {
     run(381, &served(&["vault"]), true);
 }
 
 #[test]
-fn the_same_faults_break_a_causal_service() {
+fn causal_service_is_not_linearizable_under_the_same_faults() {
     let served = served(&["vault"]);
     assert!((1..=4).any(|seed| run(seed, &served, false).judgement() == Judgement::Violated));
 }

@@ -1,4 +1,4 @@
-//! The simulated network with its nodes and clients, and what the test does to them.
+//! The simulated network with its nodes and clients, and fault injection into it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,13 +23,13 @@ use crate::deploys;
 use crate::disk::{self, Disk};
 use crate::judge;
 use crate::links::{Links, State};
-use crate::node::{self, NODES, Served, Setup, Wish};
+use crate::node::{self, NODES, Served, Setup, DesiredState};
 
 /// Time for a cluster to form.
 const FORM_WITHIN: Duration = Duration::from_secs(60);
-/// How long a message takes at most while all is well.
+/// The maximum latency of a healthy link.
 const LATENCY_MAX: Duration = Duration::from_millis(8);
-/// Time for a client to end a turn, which may take two commands and a connection.
+/// The time allowed for a client to finish a turn, which may need a connection and two commands.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 /// The names of the clients.
 const CLIENT_NAMES: [&str; 10] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8", "c9"];
@@ -41,29 +41,29 @@ pub(crate) struct World {
     pub(crate) board: board::Shared,
     pub(crate) run: Arc<Run>,
     pub(crate) book: book::Shared,
-    wish: Arc<Mutex<Wish>>,
+    desired: Arc<Mutex<DesiredState>>,
     pub(crate) deaths: Rc<Deaths>,
     disks: BTreeMap<&'static str, disk::Shared>,
     clocks: BTreeMap<&'static str, Arc<AtomicI64>>,
     links: Links,
     machines: Vec<&'static str>,
-    /// Machines that are off, of which nobody hears anything.
+    /// Machines that are powered off, so all their traffic is dropped.
     off: BTreeSet<&'static str>,
     paused: BTreeSet<&'static str>,
     cuts: BTreeMap<(&'static str, &'static str), State>,
-    /// Nodes that have died at a place in their code and were not started again.
+    /// Nodes that crashed at a failpoint and have not been restarted.
     pub(crate) died: Vec<&'static str>,
-    /// Keeps what nodes know of their cluster.
+    /// Holds the nodes' directories with their cluster state.
     directory: TempDir,
 }
 
-/// All that a node had stored at some time.
+/// A snapshot of a node's files and rows.
 pub(crate) struct Backup {
     files: TempDir,
     rows: BTreeMap<disk::Place, disk::Rows>,
 }
 
-/// In memory if there is such a place: a run waits for nothing but the disk.
+/// A temporary directory, in `/dev/shm` if possible, because disk I/O is a run's only real wait.
 pub(crate) fn directory() -> TempDir {
     let memory = Path::new("/dev/shm");
     let directory = match memory.is_dir() {
@@ -73,7 +73,7 @@ pub(crate) fn directory() -> TempDir {
     directory.unwrap()
 }
 
-/// The node of that number, from 1 on.
+/// The name of the node with this number, counted from 1.
 fn name(number: u32) -> &'static str {
     NODES[number as usize - 1]
 }
@@ -94,7 +94,7 @@ impl Drop for World {
 }
 
 impl World {
-    /// Nodes that are about to start, and which of them are to be a cluster.
+    /// Creates all nodes. `members` are those that should form a cluster.
     pub(crate) fn new(seed: u64, served: &Served, members: &[&'static str]) -> World {
         crate::init();
         runtime::seed_this_thread(Some(seed));
@@ -109,7 +109,7 @@ impl World {
             .build();
         let (board, directory) = (board::Shared::default(), directory());
         let book = book::Shared::default();
-        let wish = Arc::new(Mutex::new(Wish {
+        let desired = Arc::new(Mutex::new(DesiredState {
             members: members.iter().copied().collect(),
             ring: node::RING,
             deploys: deploys::Goal::default(),
@@ -129,14 +129,14 @@ impl World {
                 clock,
                 served: served.clone(),
                 board: Arc::clone(&board),
-                wish: Arc::clone(&wish),
+                desired: Arc::clone(&desired),
             };
             sim.host(name, move || node::run(setup.clone()));
         }
         let deaths = Deaths::watch(&board, &disks, directory.path());
         let run = Run {
             seed,
-            doors: Mutex::new(members.to_vec()),
+            entry_nodes: Mutex::new(members.to_vec()),
             recorder: Recorder::new(),
             stop: AtomicBool::new(false),
             ended: AtomicUsize::new(0),
@@ -147,7 +147,7 @@ impl World {
             board,
             run: Arc::new(run),
             book,
-            wish,
+            desired,
             deaths,
             disks,
             clocks,
@@ -161,32 +161,32 @@ impl World {
         }
     }
 
-    /// A cluster of all nodes in which nothing is left to be done.
+    /// Creates the nodes and runs until `members` have formed a settled cluster.
     pub(crate) fn formed(seed: u64, served: &Served, members: &[&'static str]) -> World {
         let mut world = World::new(seed, served, members);
-        world.until("a cluster of all", FORM_WITHIN, World::is_whole);
+        world.until("the cluster to form", FORM_WITHIN, World::is_settled_as_desired);
         world
     }
 
-    /// Has the operator bring the cluster to that.
-    pub(crate) fn wish(&self, members: &[&'static str]) {
-        self.note(&format!("the members are to be {members:?}"));
-        self.wish.lock().unwrap().members = members.iter().copied().collect();
+    /// Sets the members that the operator works towards.
+    pub(crate) fn set_members(&self, members: &[&'static str]) {
+        self.note(&format!("desired members: {members:?}"));
+        self.desired.lock().unwrap().members = members.iter().copied().collect();
     }
 
-    /// The same of the number of partitions.
-    pub(crate) fn wish_ring(&self, ring: u16) {
-        self.note(&format!("the ring is to have {ring} partitions"));
-        self.wish.lock().unwrap().ring = ring;
+    /// Sets the ring size that the operator works towards.
+    pub(crate) fn set_ring_size(&self, ring: u16) {
+        self.note(&format!("desired ring size: {ring}"));
+        self.desired.lock().unwrap().ring = ring;
     }
 
-    /// The same of the services.
-    pub(crate) fn wish_deploys(&self, goal: deploys::Goal) {
-        self.note(&format!("the operator goes on to {goal:?}"));
-        self.wish.lock().unwrap().deploys = goal;
+    /// Sets the operator's deployment goal.
+    pub(crate) fn set_deploy_goal(&self, goal: deploys::Goal) {
+        self.note(&format!("deploy goal: {goal:?}"));
+        self.desired.lock().unwrap().deploys = goal;
     }
 
-    /// Whether a node is a member of the cluster that is wished for, as the newest map says.
+    /// Whether a node is a member according to the newest map among the desired members.
     pub(crate) fn is_member(&self, node: &str) -> bool {
         let board = self.board();
         let maps = self
@@ -197,36 +197,37 @@ impl World {
         newest.is_some_and(|map| map.members().keys().any(|member| member.as_str() == node))
     }
 
-    /// A node that clients ask.
-    pub(crate) fn door(&self) -> &'static str {
+    /// A desired member that clients can connect to.
+    pub(crate) fn entry_node(&self) -> &'static str {
         let members = self.members();
-        let doors = self.run.doors.lock().unwrap();
-        let mut doors = doors.iter().filter(|door| members.contains(door));
-        doors.next_back().unwrap()
+        let entry_nodes = self.run.entry_nodes.lock().unwrap();
+        let mut entry_nodes = entry_nodes.iter().filter(|entry_node| members.contains(entry_node));
+        entry_nodes.next_back().unwrap()
     }
 
     fn members(&self) -> Vec<&'static str> {
-        self.wish.lock().unwrap().members.iter().copied().collect()
+        self.desired.lock().unwrap().members.iter().copied().collect()
     }
 
-    /// Whether every member has the ring that is wished for, and nothing of another one.
-    pub(crate) fn has_its_ring(&self) -> bool {
-        let (board, wish) = (self.board(), self.wish.lock().unwrap().clone());
+    /// Whether every member has the desired ring size and no resize in progress.
+    pub(crate) fn has_desired_ring(&self) -> bool {
+        let (board, desired) = (self.board(), self.desired.lock().unwrap().clone());
         let has =
-            |map: Arc<ClusterMap>| map.resize().is_none() && map.ring().size().get() == wish.ring;
-        wish.members
+            |map: Arc<ClusterMap>| map.resize().is_none() && map.ring().size().get() == desired.ring;
+        desired.members
             .iter()
             .all(|node| board.map(node).is_some_and(has))
     }
 
-    /// Whether the members that are to be are up in the eyes of each, know the same map, and own their partitions.
-    pub(crate) fn is_whole(&self) -> bool {
-        if !self.has_its_ring() {
+    /// Whether the desired members all see each other as up, have the same map, and own their
+    /// partitions.
+    pub(crate) fn is_settled_as_desired(&self) -> bool {
+        if !self.has_desired_ring() {
             return false;
         }
         let board = self.board();
-        let wish = self.wish.lock().unwrap().clone();
-        let members = &wish.members;
+        let desired = self.desired.lock().unwrap().clone();
+        let members = &desired.members;
         let whole = |node: &&'static str| {
             let view = board.live.get(node).map(|live| live.runtime().view());
             view.is_some_and(|view| {
@@ -244,15 +245,15 @@ impl World {
             .all(|node| whole(node) && epoch(node) == first)
     }
 
-    /// Has the clients end their turns.
+    /// Stops the clients and waits for their last turns to finish.
     pub(crate) fn stop_clients(&mut self) {
         self.run.stop.store(true, Ordering::Relaxed);
-        self.until("the clients' ends", TURN_WITHIN, |world| {
+        self.until("the clients to stop", TURN_WITHIN, |world| {
             world.run.ended.load(Ordering::Relaxed) == CLIENT_NAMES.len()
         });
     }
 
-    /// Starts all clients; the workloads take turns.
+    /// Starts all clients, assigning the plans round-robin.
     pub(crate) fn start_clients(&mut self, plans: &[Plan]) {
         let plans = plans.iter().cycle().cloned();
         for ((number, name), plan) in (0..).zip(CLIENT_NAMES).zip(plans) {
@@ -285,13 +286,13 @@ impl World {
         if let Some(node) = self.deaths.take_dead() {
             let machine_too = self.sim.elapsed().as_millis() % 2 == 0;
             self.crash(node, machine_too);
-            self.deaths.bury(node);
+            self.deaths.roll_back_directory(node);
             self.died.push(node);
         }
         let mut board = self.board();
         board.at = self.sim.elapsed().as_millis();
-        board.look();
-        board.one_serves();
+        board.check_maps();
+        board.assert_single_owner();
         let gone = std::mem::take(&mut board.gone);
         drop(board);
         for node in gone {
@@ -299,9 +300,9 @@ impl World {
         }
     }
 
-    /// Has a node die at a place in its code.
-    pub(crate) fn lay(&self, trap: Trap) {
-        self.deaths.lay(trap, &self.machines);
+    /// Arms a failpoint that crashes a node.
+    pub(crate) fn arm(&self, trap: Trap) {
+        self.deaths.arm(trap, &self.machines);
     }
 
     pub(crate) fn run_for(&mut self, time: Duration) {
@@ -314,13 +315,13 @@ impl World {
     pub(crate) fn until(&mut self, what: &str, within: Duration, holds: impl Fn(&World) -> bool) {
         let end = self.sim.elapsed() + within;
         while !holds(self) {
-            assert!(self.sim.elapsed() < end, "in vain until {what}");
+            assert!(self.sim.elapsed() < end, "timed out waiting for {what}");
             self.step();
         }
     }
 
-    /// Does what a schedule says.
-    pub(crate) fn suffer(&mut self, fault: Fault, held: bool) {
+    /// Applies one step of a fault schedule.
+    pub(crate) fn inject(&mut self, fault: Fault, held: bool) {
         self.note(&fault.to_string());
         let cut = if held { State::Held } else { State::Lost };
         match fault {
@@ -360,9 +361,10 @@ impl World {
         });
     }
 
-    /// Ends a node at once. Its machine answers that nobody listens, or nothing at all.
+    /// Crashes a node. Its machine then refuses connections, or is silent if `machine_too` is set.
     ///
-    /// The links are cut first: a crash says goodbye over each, in an order that is not a function of the seed.
+    /// The links are cut first, because a crash closes its connections in an order that does not
+    /// depend on the seed.
     fn crash(&mut self, node: &'static str, machine_too: bool) {
         self.off.insert(node);
         self.set_links();
@@ -382,7 +384,7 @@ impl World {
         self.sim.bounce(node);
     }
 
-    /// Stalls the disk of a node, or lets it go on.
+    /// Stalls or resumes a node's disk.
     pub(crate) fn stall_disk(&self, node: u32, is_stalled: bool) {
         self.note(&format!("the disk of {node} is stalled: {is_stalled}"));
         self.disks[name(node)].lock().unwrap().is_stalled = is_stalled;
@@ -416,7 +418,7 @@ impl World {
         }
     }
 
-    /// Whether all nodes hold what they must when all is well.
+    /// Checks whether the nodes' data has converged.
     pub(crate) fn convergence(&self) -> Convergence {
         let board = self.board();
         let members = self.members();
@@ -427,14 +429,14 @@ impl World {
         let disks: BTreeMap<_, _> = NODES
             .map(|node| (node, self.disks[node].lock().unwrap()))
             .into();
-        let looked = maps
+        let snapshots = maps
             .iter()
             .map(|(node, map)| (*node, (&**map, &*disks[node])));
-        let wish = self.wish.lock().unwrap();
-        judge::converged(&wish, &looked.collect())
+        let desired = self.desired.lock().unwrap();
+        judge::converged(&desired, &snapshots.collect())
     }
 
-    /// Waits until all nodes hold the same, for so long from `healed` on. Returns how long that took.
+    /// Runs until the nodes converge, at most `within` after `healed`. Returns the time taken.
     pub(crate) fn converge(&mut self, healed: Duration, within: Duration) -> Duration {
         loop {
             let verdict = self.convergence();
@@ -447,7 +449,7 @@ impl World {
         }
     }
 
-    /// Rows that crashes took away.
+    /// The number of row changes lost in crashes.
     pub(crate) fn rows_lost(&self) -> usize {
         self.disks
             .values()

@@ -1,21 +1,21 @@
-//! Judges of what a cluster did: recorded client operations, and eight checks over them.
+//! History checkers: recorded client operations, and eight consistency checks over them.
 //!
-//! Nothing here knows a host, a socket or a runtime, so simulations and real processes are judged alike. A run is recorded
-//! with a [`Recorder`]; the [`History`] it leaves is judged, and written to a file when a judgement is bad, for each checker
-//! works as well on a history that was read back.
+//! The checkers depend on no host, socket or runtime, so they serve both simulations and real
+//! processes. A [`Recorder`] produces a [`History`]. If a check fails, the history is saved to a
+//! file, which can be loaded and checked again.
 //!
-//! | | checker | promise |
+//! | | Checker | Property |
 //! | --- | --- | --- |
-//! | C1 | [`AckedSet`] | what was acknowledged is there at the end, and nothing that nobody added |
-//! | C2 | [`Lineage`] | a write that is gone was superseded by one that read it |
+//! | C1 | [`AckedSet`] | the final set has every acknowledged element, and no phantom |
+//! | C2 | [`Lineage`] | a write disappears only if a later write read it |
 //! | C3 | [`Counter`] | each increment ran once |
 //! | C4 | [`Linearizable`] | a register behaves as if it had one copy |
-//! | C5 | [`Sessions`] | a client sees its own writes, and never goes back in time |
+//! | C5 | [`Sessions`] | read-your-writes and monotonic reads |
 //! | C6 | [`Convergence`] | replicas and maps are equal, and no hint is left |
 //! | C7 | [`Ledger`] | no vnode ran a command twice |
 //! | C8 | [`Serial`] | commands on one tag are linearizable and atomic |
 //!
-//! Read next: `history.rs` for what is recorded, `acked_set.rs` for the shape that all checkers have.
+//! Start with `history.rs` for the recorded data, and `acked_set.rs` for a typical checker.
 
 mod acked_set;
 mod ancestry;
@@ -42,17 +42,17 @@ pub use self::recorder::{Recorder, Ticket};
 pub use self::serial::{Serial, VaultCall, VaultCommand, VaultOutcome, VaultState};
 pub use self::sessions::{Regression, Sessions};
 
-/// How many cases of one kind an explanation spells out; the figures count all.
+/// The most cases of one kind that an explanation lists. The totals still count all of them.
 pub const EXPLAINED_MAX: usize = 10;
 
-/// What a checker concludes.
+/// A checker's conclusion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Judgement {
-    /// All that was seen fits the promise, and something was seen.
+    /// The history is non-empty and satisfies the property.
     Holds,
-    /// Something that was seen contradicts the promise.
+    /// The history violates the property.
     Violated,
-    /// Nothing contradicts the promise, but evidence is missing or the search gave up. Never to be taken for a pass.
+    /// No violation was found, but evidence is missing or the search gave up. This is not a pass.
     Undecided,
 }
 
@@ -66,15 +66,16 @@ impl Display for Judgement {
     }
 }
 
-/// What every checker returns. `Display` is the one line for a closing report: name, judgement, figures.
+/// The result of a checker. `Display` gives a one-line summary with its name, judgement and counts.
 pub trait Verdict: Display {
-    /// The conclusion.
+    /// Whether the property holds.
     fn judgement(&self) -> Judgement;
 
-    /// What is wrong or missing, a line for each case, at most [`EXPLAINED_MAX`] of a kind; empty when it holds.
+    /// The violations or missing evidence, one line per case and at most [`EXPLAINED_MAX`] of a
+    /// kind. Empty if the property holds.
     fn explanation(&self) -> String;
 
-    /// Fails the test, with the explanation, unless the promise holds.
+    /// Fails the test with the explanation, unless the property holds.
     #[track_caller]
     fn require(&self) {
         let holds = self.judgement() == Judgement::Holds;
@@ -82,7 +83,8 @@ pub trait Verdict: Display {
     }
 }
 
-/// Fails the test unless all of these hold. The history is then in a file that the message names.
+/// Fails the test unless all verdicts hold. On failure, saves the history to a file that the
+/// message names.
 #[track_caller]
 pub fn require(history: &History, verdicts: &[&dyn Verdict]) {
     let is_bad = |verdict: &&&dyn Verdict| verdict.judgement() != Judgement::Holds;
@@ -101,12 +103,12 @@ pub fn require(history: &History, verdicts: &[&dyn Verdict]) {
     }
 }
 
-/// An explanation in the making.
+/// Builds the text of an explanation.
 #[derive(Default)]
 struct Lines(String);
 
 impl Lines {
-    /// The cases of one kind, the first of them in words.
+    /// Appends the number of cases of one kind, and lists the first [`EXPLAINED_MAX`].
     fn cases(&mut self, what: &str, cases: impl ExactSizeIterator<Item = String>) {
         let count = cases.len();
         if count == 0 {

@@ -1,4 +1,4 @@
-//! Several nodes as processes, and the one cluster that they become.
+//! A test cluster of `host` processes.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,38 +11,39 @@ use crate::node::{Node, Starter};
 use crate::resp::{Reply, line};
 use crate::{eventually, text};
 
-/// Nodes named `node1@test`, `node2@test` and on, in directories that last as long as this.
+/// Nodes named `node1@test`, `node2@test` and so on. Their directories are deleted on drop.
 pub struct Cluster {
     nodes: Vec<Option<Node>>,
     args: Vec<String>,
     /// The built-in guests of every node.
     guests: &'static [&'static str],
-    /// Whether the nodes end where a test wants them to.
+    /// Whether the nodes run the binary with failpoints.
     faulty: bool,
     program: PathBuf,
     folder: tempfile::TempDir,
-    // After the nodes: it ends when they have.
+    // Declared after `nodes`, so that it is dropped after they have stopped.
     network: Option<Network>,
     distortion: Option<Distortion>,
 }
 
 impl Cluster {
-    /// So many nodes with these flags, each a cluster of its own.
+    /// Starts `count` nodes with these flags, each as a separate single-node cluster.
     pub fn apart(count: usize, args: &[&str]) -> Cluster {
         Cluster::start_all(count, args, None, false)
     }
 
-    /// The same, of nodes that end at the places that [`Cluster::end_at`] says.
+    /// Like [`Cluster::apart`], with failpoints that [`Cluster::end_at`] can arm.
     pub fn faulty(count: usize, args: &[&str]) -> Cluster {
         Cluster::start_all(count, args, None, true)
     }
 
-    /// So many nodes that have become one cluster.
+    /// Starts `count` nodes and joins them into one cluster.
     pub fn of(count: usize, args: &[&str]) -> Cluster {
         Cluster::apart(count, args).joined()
     }
 
-    /// The same with `--vnode redis` alone, and with this placement in the nodes' file of settings.
+    /// Like [`Cluster::of`], with only the `redis` guest and this placement in the configuration
+    /// file.
     pub fn of_redis(count: usize, placement: &str, args: &[&str]) -> Cluster {
         let mut cluster = Cluster::empty(args, None, false);
         let file = cluster.folder().join("redis.toml");
@@ -60,7 +61,8 @@ impl Cluster {
         cluster.joined()
     }
 
-    /// The same, each at a place of its own in a network that can be cut. None where there is none.
+    /// Like [`Cluster::of`], with each node in its own namespace of a network that can be
+    /// partitioned. `None` if namespaces are unavailable.
     pub fn in_network(count: usize, args: &[&str]) -> Option<Cluster> {
         let network = Network::new(count)?;
         let cluster = Cluster::start_all(count, args, Some(network), false);
@@ -98,12 +100,12 @@ impl Cluster {
         self
     }
 
-    /// The network that the nodes are in.
+    /// The network of a cluster that was started with [`Cluster::in_network`].
     pub fn network(&self) -> &Network {
-        self.network.as_ref().expect("they are in one")
+        self.network.as_ref().expect("the cluster has a network")
     }
 
-    /// Starts one more node, with these flags besides. Returns its number.
+    /// Starts one more node with these extra flags, and returns its number.
     pub fn add(&mut self, args: &[&str]) -> usize {
         let number = self.nodes.len() + 1;
         self.nodes.push(None);
@@ -156,12 +158,12 @@ impl Cluster {
         std::fs::remove_dir_all(&self.node(number).data).expect("a data directory");
     }
 
-    /// The file beside a node's data directory which says that it is a member.
+    /// The marker file beside a node's data directory that records its cluster membership.
     pub fn member_file(&self, number: usize) -> PathBuf {
         self.node(number).data.with_added_extension("member")
     }
 
-    /// Kills a node and deletes all that its machine knows of the cluster.
+    /// Kills a node and deletes its data directory and member file, as if its machine were new.
     pub fn replace_machine(&mut self, number: usize) {
         let file = self.member_file(number);
         eventually("the member file", || file.exists().then_some(()));
@@ -177,7 +179,7 @@ impl Cluster {
         let starter = Starter::new(&[&args[..], more].concat());
         let starter = starter.named(&name).data(&data).program(&self.program);
         let starter = match self.faulty {
-            true => starter.faulty(&self.places(number)),
+            true => starter.faulty(&self.failpoint_dir(number)),
             false => starter,
         };
         let starter = match &self.distortion {
@@ -194,13 +196,13 @@ impl Cluster {
         }
     }
 
-    fn places(&self, number: usize) -> PathBuf {
+    fn failpoint_dir(&self, number: usize) -> PathBuf {
         self.folder.path().join(format!("places{number}"))
     }
 
-    /// Has a node end as soon as it comes to that place, once it has passed it so often.
+    /// Makes a node crash at the failpoint `place`, after passing it `passes` times.
     pub fn end_at(&self, number: usize, place: &str, passes: usize) {
-        self.mark(number, place, passes);
+        self.arm_failpoint(number, place, passes);
     }
 
     /// Starts a resize through the first node, and lets another one die before it reports its copy.
@@ -214,52 +216,52 @@ impl Cluster {
         assert!(!self.take(number).ended().status.success());
     }
 
-    /// Has what a node does at that place fail so often.
+    /// Makes the operation at a node's failpoint `place` fail `times` times.
     pub fn fail_at(&self, number: usize, place: &str, times: usize) {
-        self.mark(number, place, times);
+        self.arm_failpoint(number, place, times);
     }
 
-    /// How often it will fail at that place yet.
+    /// The number of injected failures that remain at a node's failpoint.
     pub fn failures_left(&self, number: usize, place: &str) -> usize {
         // The file is empty while the node rewrites it.
         eventually("a count", || {
-            let text = std::fs::read_to_string(self.places(number).join(place));
+            let text = std::fs::read_to_string(self.failpoint_dir(number).join(place));
             text.expect("a file").trim().parse().ok()
         })
     }
 
-    fn mark(&self, number: usize, place: &str, times: usize) {
-        let places = self.places(number);
-        std::fs::create_dir_all(&places).expect("a directory");
-        std::fs::write(places.join(place), times.to_string()).expect("a file");
+    fn arm_failpoint(&self, number: usize, place: &str, times: usize) {
+        let failpoint_dir = self.failpoint_dir(number);
+        std::fs::create_dir_all(&failpoint_dir).expect("a directory");
+        std::fs::write(failpoint_dir.join(place), times.to_string()).expect("a file");
     }
 
-    /// The node of that number, counted from 1, which must be running.
+    /// The node with this number, counted from 1. It must be running.
     pub fn node(&self, number: usize) -> &Node {
         self.nodes[number - 1].as_ref().expect("the node runs")
     }
 
-    /// The same, to change it.
+    /// Like [`Cluster::node`], but mutable.
     pub fn node_mut(&mut self, number: usize) -> &mut Node {
         self.nodes[number - 1].as_mut().expect("the node runs")
     }
 
-    /// Takes a node out, to watch its end.
+    /// Removes a node from the cluster's list, so that the caller can wait for its exit.
     pub fn take(&mut self, number: usize) -> Node {
         self.nodes[number - 1].take().expect("the node runs")
     }
 
-    /// The nodes that run.
+    /// All started nodes, including killed ones.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().flatten()
     }
 
-    /// Those of them that were not killed.
+    /// The nodes that were not killed.
     pub fn alive(&self) -> impl Iterator<Item = &Node> {
         self.nodes().filter(|node| !node.is_killed())
     }
 
-    /// The number of the node that decides on changes, once the first one knows it.
+    /// The claimant's node number. Waits until the first node knows a claimant.
     pub fn claimant(&self) -> usize {
         eventually("a claimant", || {
             let view = self.nodes().next()?.json("/v1/cluster");
@@ -271,19 +273,19 @@ impl Cluster {
         })
     }
 
-    /// Has a node ask the first one to be let in.
+    /// Makes a node request to join the first node's cluster.
     pub fn join(&self, number: usize) {
         let first = self.node(1).http.to_string();
         self.node(number).must(&["cluster", "join", &first]);
     }
 
-    /// Plans and commits on the first node, and waits until nothing moves any more and all agree.
+    /// Plans and commits on the first node, and waits until transfers finish and all nodes agree.
     pub fn commit(&self) {
         self.commit_on(1);
         self.agree();
     }
 
-    /// Plans and commits on that node, and waits until nothing moves any more. Returns the plan as it was shown.
+    /// Plans and commits on this node, and waits until transfers finish. Returns the printed plan.
     pub fn commit_on(&self, number: usize) -> String {
         let plan = self.node(number).must(&["cluster", "plan"]);
         let committed = self
@@ -297,16 +299,17 @@ impl Cluster {
         plan
     }
 
-    /// Waits until every node that runs sees the same map, and all that run up.
+    /// Waits until all nodes have the same map and see each other as up.
     pub fn agree(&self) {
         let nodes: Vec<&Node> = self.nodes().collect();
         agree(&nodes);
     }
 
-    /// Waits until as many nodes vote as may, five at most: before that fewer losses may be too many.
+    /// Waits until all nodes, up to five, are Raft voters. Until then the cluster tolerates fewer
+    /// failures.
     pub fn seated(&self) {
         let wanted = self.nodes().count().min(5);
-        eventually("the nodes to vote", || {
+        eventually("the nodes to become voters", || {
             let all = |node: &Node| {
                 let view = node.json("/v1/cluster");
                 let members = view["members"].as_array().into_iter().flatten();
@@ -316,8 +319,8 @@ impl Cluster {
         });
     }
 
-    /// How many rows the keys `{prefix}0` to `{prefix}{count - 1}` of a service take in all: one on
-    /// each node that has a replica.
+    /// The total number of stored rows for a service's keys `{prefix}0` to `{prefix}{count - 1}`:
+    /// one on each node that has a replica.
     pub fn copies(&self, service: &str, prefix: &str, count: usize) -> usize {
         let lists =
             (0..count).map(|nth| line(&format!("VNODE.PREFLIST {prefix}{nth} SERVICE {service}")));
@@ -331,12 +334,12 @@ impl Cluster {
         lists.map(nodes).sum()
     }
 
-    /// Ends a node at once, as a crash does.
+    /// Kills a node with SIGKILL, as in a crash.
     pub fn kill(&mut self, number: usize) {
         self.node_mut(number).kill();
     }
 
-    /// Stops a node with SIGTERM, and waits until it has ended.
+    /// Stops a node with SIGTERM, and waits until it has exited.
     pub fn stop(&mut self, number: usize) {
         self.node(number).ask_to_end();
         eventually("the node to stop", || {
@@ -344,20 +347,20 @@ impl Cluster {
         });
     }
 
-    /// Starts a node again that has ended, at the same addresses.
+    /// Restarts a stopped node at the same addresses.
     pub fn restart(&mut self, number: usize) {
         self.restart_with(number, &[]);
     }
 
-    /// The same at other addresses.
+    /// Restarts a stopped node at new addresses.
     pub fn restart_elsewhere(&mut self, number: usize) {
         drop(self.nodes[number - 1].take());
         self.start(number, &[]);
     }
 
-    /// The same with these flags besides.
+    /// Restarts a stopped node at the same addresses, with these extra flags.
     pub fn restart_with(&mut self, number: usize, more: &[&str]) {
-        let old = self.nodes[number - 1].take().expect("it ran before");
+        let old = self.nodes[number - 1].take().expect("the node was started before");
         let [resp, http, peer] = [old.resp, old.http, old.peer].map(|address| address.to_string());
         drop(old);
         let own = ["--resp", &resp, "--http", &http, "--peer", &peer];
@@ -370,8 +373,8 @@ impl Cluster {
     }
 }
 
-/// Waits until these nodes see the same map with the same claimant, and exactly these as up. Two nodes may never see different
-/// owners at the same epoch.
+/// Waits until these nodes have the same map and claimant, and see exactly these nodes as up.
+/// Panics if two of them report different owners at the same epoch.
 pub fn agree(nodes: &[&Node]) {
     eventually("the nodes to agree", || {
         let views: Vec<Value> = nodes.iter().map(|node| node.json("/v1/cluster")).collect();
@@ -387,7 +390,7 @@ pub fn agree(nodes: &[&Node]) {
             return None;
         }
         for other in &rings {
-            assert_eq!(other["owners"], ring["owners"], "at one epoch");
+            assert_eq!(other["owners"], ring["owners"], "owners differ at one epoch");
         }
         first["claimant"].is_string().then_some(())
     });
@@ -399,7 +402,7 @@ fn names<'a>(nodes: &[&'a Node]) -> Vec<&'a str> {
     names
 }
 
-/// The members that a node sees up.
+/// The members that are up in a node's cluster view.
 pub fn up(view: &Value) -> Vec<&str> {
     let members = view["members"].as_array().into_iter().flatten();
     let up = members.filter(|member| member["up"] == true);

@@ -1,8 +1,8 @@
-//! Guests as a node has compiled them, so that not every node of a test does so again: those of the repository take a second of the
-//! processor, an interpreter fifteen.
+//! A cache of compiled guests that test nodes share. Compiling takes a second of CPU for the
+//! repository's guests, and fifteen for a guest that embeds an interpreter.
 //!
-//! The result is kept beside the test binary until a guest, wasmtime or its settings change.
-//! What a node does on its very first start is tested with `Starter::fresh`.
+//! The cache is kept beside the test binary until a guest, wasmtime or its settings change. Use
+//! `Starter::fresh` to test a node's very first start.
 
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hasher};
@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 
 use crate::{Starter, arg};
 
-/// Gives a data directory that is not there yet the compiled guests.
+/// Seeds a new data directory with the compiled built-in guests. Does nothing if it already exists.
 pub fn bring(data: &Path) {
     if data.exists() {
         return;
@@ -21,7 +21,7 @@ pub fn bring(data: &Path) {
     copy(&compiled("three", once), data);
 }
 
-/// Gives a data directory, be it new or that of a running node, a guest that the node will be asked to run.
+/// Adds a compiled guest to the cache of a new or running node's data directory.
 pub fn bring_guest(data: &Path, guest: &Path) {
     bring(data);
     let name = fingerprint([guest.to_owned()]);
@@ -29,7 +29,8 @@ pub fn bring_guest(data: &Path, guest: &Path) {
     copy(&compiled(&name, once), data);
 }
 
-/// Copies what a data directory lacks. The key that proves who has compiled it is the same for all.
+/// Copies the cache files that a data directory lacks. All caches share the key that authenticates
+/// compiled code.
 fn copy(from: &Path, data: &Path) {
     for entry in fs::read_dir(from).expect("a folder") {
         let entry = entry.expect("an entry");
@@ -40,28 +41,29 @@ fn copy(from: &Path, data: &Path) {
     }
 }
 
-/// The folder of what a node has compiled that `once` has started in a new data directory.
+/// Returns the cached compilation `name`. If it is missing, `once` creates it by running a node in
+/// a new data directory.
 fn compiled(name: &str, once: impl Fn(&Path)) -> PathBuf {
-    let test = std::env::current_exe().expect("a test is a program");
+    let test = std::env::current_exe().expect("the test binary's path");
     let folder = test
         .parent()
-        .expect("a program is in a folder")
+        .expect("the test binary has a parent folder")
         .join("compiled-guests");
     fs::create_dir_all(&folder).expect("a folder");
-    // Tests run in several processes.
+    // Lock the file, because tests run in several processes.
     let lock = File::create(folder.join(format!("{name}.lock"))).expect("a lock");
-    lock.lock().expect("the lock is free some time");
+    lock.lock().expect("the cache lock is acquired");
     let path = folder.join(format!("{name}-{}", *COMPILER));
     if !path.exists() {
         let making = tempfile::tempdir_in(&folder).expect("a folder");
         let data = making.path().join("data");
         once(&data);
-        fs::rename(data.join("cache"), &path).expect("the cache is in its place");
+        fs::rename(data.join("cache"), &path).expect("the cache is moved into place");
     }
     path
 }
 
-/// Identifies the engine and the built-in guests. If it misses a change, nodes only compile again.
+/// Identifies the engine and the built-in guests. If it misses a change, nodes merely recompile.
 static COMPILER: LazyLock<String> = LazyLock::new(|| {
     let engine = ["Cargo.lock", "host/wasm/src/engine.rs"].map(|file| crate::root().join(file));
     let guests = ["kv", "ping", "counter"].map(crate::guest);

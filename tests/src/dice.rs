@@ -1,21 +1,21 @@
-//! Numbers that a seed decides, the same on every machine and in every release.
+//! A seeded random number generator that is stable across machines and releases.
 //!
-//! SplitMix64 (Steele, Lea and Flood 2014), written out because a seed in a bug report has to mean the same for years, and
-//! libraries change their small generators.
+//! It is SplitMix64 (Steele, Lea and Flood 2014), implemented here because seeds in bug reports
+//! must stay valid for years and libraries change their small generators.
 
 use std::ops::RangeInclusive;
 
-/// A generator. Equal seeds give equal numbers.
+/// A seeded random number generator. Equal seeds give equal numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dice(u64);
 
 impl Dice {
-    /// One with this seed.
+    /// A generator with this seed.
     pub fn new(seed: u64) -> Dice {
         Dice(seed)
     }
 
-    /// One of its own for whoever has that number, such as a client: what others draw does not change what it draws.
+    /// An independent generator for stream `number` of this seed, such as one per client.
     pub fn of(seed: u64, number: u64) -> Dice {
         let mut dice = Dice(seed);
         let base = dice.number();
@@ -23,7 +23,7 @@ impl Dice {
         Dice(own.number())
     }
 
-    /// Any number.
+    /// The next random number.
     pub fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -32,19 +32,19 @@ impl Dice {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number of a range; its start if the range is empty.
+    /// A random number in the range, or its start if the range is empty.
     pub fn within(&mut self, range: &RangeInclusive<u64>) -> u64 {
         let size = range.end().saturating_sub(*range.start()).saturating_add(1);
         range.start() + self.number() % size
     }
 
-    /// A place in something of that length, which must not be 0.
+    /// A random index below `length`, which must not be 0.
     pub fn index(&mut self, length: usize) -> usize {
         let place = self.number() % length.max(1) as u64;
         usize::try_from(place).unwrap_or(0)
     }
 
-    /// Whether something happens that happens so often in a hundred.
+    /// Returns true with a probability of `percent` in 100.
     pub fn percent(&mut self, percent: u8) -> bool {
         self.number() % 100 < u64::from(percent)
     }
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_are_those_of_splitmix64() {
+    fn output_matches_published_splitmix64_values() {
         let mut dice = Dice::new(1_234_567);
         let numbers = [(); 3].map(|()| dice.number());
         let published = [
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_kept_and_reached() {
+    fn within_covers_its_range_and_percent_has_the_right_rate() {
         let mut dice = Dice::new(1);
         let drawn: std::collections::BTreeSet<u64> =
             (0..200).map(|_| dice.within(&(3..=6))).collect();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_draw_numbers_of_their_own() {
+    fn each_stream_number_gives_different_values() {
         let first = |number| Dice::of(7, number).number();
         let drawn: std::collections::BTreeSet<u64> = (0..1_000).map(first).collect();
         assert_eq!(drawn.len(), 1_000);

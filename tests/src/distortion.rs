@@ -1,4 +1,4 @@
-//! Wrong clocks and slow disks for real nodes, through the library in `tests/preload`.
+//! Clock skew and slow disks for real nodes, injected by the preload library in `tests/preload`.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -14,7 +14,7 @@ const EVICT_AT: u64 = 24;
 const BLOCK_AT: u64 = 32;
 const BLOCKED_AT: u64 = 40;
 
-/// The compiled library, and a file for each node that controls it.
+/// The compiled preload library, and one control file per node.
 #[derive(Clone)]
 pub struct Distortion(PathBuf);
 
@@ -42,12 +42,12 @@ impl Distortion {
         starter.env("DISTORT", arg(&self.path(number)))
     }
 
-    /// Sets a node's wall clock off by so many seconds.
+    /// Skews a node's wall clock by `seconds`.
     pub fn shift_clock(&self, number: usize, seconds: i64) {
         self.write(number, SHIFT_AT, seconds);
     }
 
-    /// Has each sync of a node take so many milliseconds more.
+    /// Delays each of a node's syncs by `ms` milliseconds.
     pub fn delay_syncs(&self, number: usize, ms: i64) {
         self.write(number, DELAY_AT, ms);
     }
@@ -57,12 +57,12 @@ impl Distortion {
         self.read(number, DELAYED_AT)
     }
 
-    /// Has every read of a node's tables miss the page cache.
+    /// Makes every read of a node's tables miss the page cache.
     pub fn evict_pages(&self, number: usize) {
         self.write(number, EVICT_AT, 1);
     }
 
-    /// The same, and has those reads wait for the disk until they are no longer blocked.
+    /// Like [`Distortion::evict_pages`], and also blocks those reads while `is_blocked` is set.
     pub fn block_reads(&self, number: usize, is_blocked: bool) {
         self.evict_pages(number);
         self.write(number, BLOCK_AT, is_blocked.into());

@@ -1,4 +1,4 @@
-//! A RESP proxy that holds a client at a known point of its conversation.
+//! A RESP proxy that pauses a client when it sends a given command.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -21,9 +21,9 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// How often the command has arrived, on all connections.
+    /// How many times the command has arrived, over all connections.
     arrived: usize,
-    /// How many of those may pass.
+    /// How many arrivals of the command may pass.
     allowed: usize,
     is_dropped: bool,
 }
@@ -47,7 +47,7 @@ impl Gate {
         gate
     }
 
-    /// Lets the command pass so many more times.
+    /// Lets the command pass `times` more times.
     pub fn allow(&self, times: usize) {
         let mut state = self.shared.state();
         state.allowed = state.allowed.saturating_add(times);
@@ -72,7 +72,7 @@ impl Drop for Gate {
     fn drop(&mut self) {
         self.shared.state().is_dropped = true;
         self.open();
-        // Wakes the listener's thread, which then ends.
+        // Wakes the listener's thread, which then exits.
         drop(TcpStream::connect(self.address));
     }
 }

@@ -1,12 +1,12 @@
-//! The harness: real `host` processes on free ports with fresh directories.
+//! The test harness: real `host` processes on free ports with fresh directories.
 //!
-//! Nothing here sleeps for a fixed time: it waits for a condition, with a deadline that only a broken node meets.
-//! Every process that is started is ended, also when a test fails.
+//! The harness never sleeps for a fixed time. It waits for a condition, with a timeout that only a
+//! broken node reaches. Every process that it starts is stopped, even if a test fails.
 //!
-//! What needs no process is for simulations as well: `workload` says what clients ask for, `nemesis` what goes wrong meanwhile,
-//! both decided by a seed, and `checkers` judge what came of it.
+//! Simulations share the parts that need no process: `workload` generates client requests and
+//! `nemesis` generates faults, both from a seed, and `checkers` validates the recorded history.
 //!
-//! The program is `target/debug/host`; the environment variable `HOST_BINARY` names another.
+//! The binary under test is `target/debug/host`, unless `HOST_BINARY` names another.
 
 #![allow(
     clippy::unwrap_used,
@@ -44,10 +44,10 @@ pub use node::{Ended, Node, Starter};
 pub use redis_server::RedisServer;
 pub use web::{Answer, Events, Pending};
 
-/// Longest that anything is waited for. A busy machine takes a minute to compile a guest in Python.
+/// The timeout for every wait. A busy machine takes a minute to compile a Python guest.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// The repository.
+/// The repository's root directory.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
@@ -55,18 +55,18 @@ pub fn root() -> PathBuf {
         .to_owned()
 }
 
-/// The program under test; `make nodes` makes it. One that is just being linked again is waited for.
+/// The path of the `host` binary, which `make nodes` builds. Waits if the binary is being relinked.
 pub fn host() -> PathBuf {
     let built = root().join("target/debug/host");
     let path = std::env::var_os("HOST_BINARY").map_or(built, PathBuf::from);
     eventually(
-        &format!("{}, which `make nodes` makes", path.display()),
+        &format!("{} (run `make nodes`)", path.display()),
         || path.is_file().then_some(()),
     );
     path
 }
 
-/// The program with failpoints; `make nodes` makes it.
+/// The path of the `host` binary with failpoints, which `make nodes` builds.
 pub fn faulty_host() -> PathBuf {
     let built = root().join("target/debug/host-faults");
     let path = std::env::var_os("HOST_FAULTS_BINARY").map_or(built, PathBuf::from);
@@ -78,7 +78,7 @@ pub fn faulty_host() -> PathBuf {
     path
 }
 
-/// A guest of the repository; `make build` makes it.
+/// The path of one of the repository's guests, which `make build` builds.
 pub fn guest(name: &str) -> PathBuf {
     let path = root()
         .join("target/guests")
@@ -106,7 +106,7 @@ pub fn skip(why: &str) {
     writeln!(std::io::stderr(), "\n*** SKIPPED: {why} ***\n").expect("stderr");
 }
 
-/// Asks again and again until there is an answer.
+/// Polls `ask` until it returns a value. Panics after a timeout, naming `what`.
 pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let (start, patience) = (Instant::now(), patience());
     loop {
@@ -118,7 +118,7 @@ pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// The program, without colours and without the settings of whoever runs the tests.
+/// A command that runs `host` without colours and without inherited `VNODE_*` settings.
 pub fn command() -> Command {
     clean(Command::new(host()))
 }
@@ -133,12 +133,13 @@ pub(crate) fn clean(mut command: Command) -> Command {
     command
 }
 
-/// Runs the program to its end.
+/// Runs `host` with these arguments until it exits.
 pub fn run(args: &[&str]) -> Output {
     finish(command().args(args))
 }
 
-/// Runs a command to its end, and ends it when it does not: a node that should have refused to start would run on.
+/// Runs a command until it exits. Kills it after a timeout, because a node that wrongly starts
+/// would run for ever.
 pub fn finish(command: &mut Command) -> Output {
     let child = command
         .stdout(Stdio::piped())
@@ -151,7 +152,7 @@ pub fn finish(command: &mut Command) -> Output {
         let output = child
             .wait_with_output()
             .expect("the program's output is read");
-        // Nobody waits any more when it took too long.
+        // The send may fail if the receiver is gone after a timeout.
         let _ = done.send(());
         output
     });
@@ -160,11 +161,11 @@ pub fn finish(command: &mut Command) -> Output {
         signal("KILL", &id);
     }
     let output = waiter.join().expect("the waiter does not panic");
-    assert!(in_time, "it did not end by itself: {}", text(&output));
+    assert!(in_time, "process did not exit: {}", text(&output));
     output
 }
 
-/// All that a program printed.
+/// A process's stdout followed by its stderr.
 pub fn text(output: &Output) -> String {
     let (out, err) = (&output.stdout, &output.stderr);
     format!(
@@ -174,19 +175,21 @@ pub fn text(output: &Output) -> String {
     )
 }
 
-/// Sends a signal to a process that the harness started. One that is to stop has stopped afterwards.
+/// Sends a signal to a process that the harness started. For `STOP`, waits until the process has
+/// stopped.
 pub fn signal(name: &str, pid: &str) {
     let sent = Command::new("kill")
         .args([&format!("-{name}"), pid])
         .status();
     assert!(sent.expect("kill runs").success(), "no process {pid}");
     if name == "STOP" {
-        // One thread takes the signal and stops the others, which run on until then: for long on a busy machine.
+        // One thread receives the signal and stops the others, which can take long on a busy
+        // machine.
         eventually("a process to stop", || has_stopped(pid).then_some(()));
     }
 }
 
-/// Whether no thread of a process runs.
+/// Whether all threads of a process are stopped.
 fn has_stopped(pid: &str) -> bool {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("its threads are listed");
     threads.flatten().all(|thread| {
@@ -195,7 +198,8 @@ fn has_stopped(pid: &str) -> bool {
     })
 }
 
-/// A program of another project, if it is installed; says so loudly if not.
+/// A command for an external tool. If the tool is not installed, reports the test as skipped and
+/// returns `None`.
 pub fn tool(name: &str) -> Option<Command> {
     let found = std::env::var_os("PATH")
         .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(name).is_file()));
@@ -205,7 +209,7 @@ pub fn tool(name: &str) -> Option<Command> {
     found.then(|| Command::new(name))
 }
 
-/// Everything below a folder, by path, with the contents of its files.
+/// All paths below a folder, sorted, with the contents of the files.
 pub fn tree(folder: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -225,12 +229,12 @@ pub fn tree(folder: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
     found
 }
 
-/// Text of an argument; paths in tests are UTF-8.
+/// Converts a path to `&str` for use as an argument. Paths in tests are UTF-8.
 pub fn arg(path: &impl AsRef<OsStr>) -> &str {
     path.as_ref().to_str().expect("UTF-8")
 }
 
-/// Copies a folder with all that is in it.
+/// Copies a folder recursively.
 pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("a folder");
     for entry in std::fs::read_dir(from).expect("a folder") {
@@ -247,7 +251,7 @@ pub fn copy(from: &Path, to: &Path) {
 /// snapshot of the disk.
 pub fn snapshot(from: &Path, to: &Path) {
     copy(from, to);
-    // The directory of a simulated node is what a real one has in `cluster`.
+    // A real node keeps `marks` under `cluster`; a simulated node keeps it at the top level.
     for marks in ["cluster/marks", "marks"] {
         if std::fs::remove_file(to.join(marks)).is_ok() {
             std::fs::hard_link(from.join(marks), to.join(marks)).expect("a link");

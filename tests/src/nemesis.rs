@@ -1,62 +1,63 @@
-//! What goes wrong and when, decided by a seed before the run begins.
+//! Fault schedules, generated from a seed before a run begins.
 //!
-//! A schedule is only data: whoever runs it kills processes, drops packets or steps clocks, in a simulation or for real. The
-//! same seed and limits give the same schedule, so a failing run is named by them. At the end everything is well again.
+//! A schedule is only data; the simulation or process test that runs it injects the faults. The
+//! same seed and limits give the same schedule, so they identify a failing run. Every fault is
+//! healed by the end.
 
 mod planning;
 
 use std::fmt::{self, Display};
 use std::ops::RangeInclusive;
 
-/// Something that is done to nodes, which are numbered from 1.
+/// A fault or its repair. Nodes are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// Ends a node at once, as `kill -9` or a crash does.
+    /// Kills a node, as `kill -9` or a crash does.
     Kill {
         /// The node.
         node: u32,
     },
-    /// Starts it again, on the same data.
+    /// Restarts a killed node on the same data.
     Restart {
         /// The node.
         node: u32,
     },
-    /// Stops a node from running without ending it, as `kill -STOP` does.
+    /// Suspends a node, as `kill -STOP` does.
     Pause {
         /// The node.
         node: u32,
     },
-    /// Lets it run on.
+    /// Resumes a paused node.
     Resume {
         /// The node.
         node: u32,
     },
-    /// Lets nothing through between two nodes.
+    /// Drops all traffic between two nodes.
     Cut {
-        /// The lower one.
+        /// The node with the lower number.
         one: u32,
-        /// The higher one.
+        /// The node with the higher number.
         other: u32,
     },
-    /// Lets nothing through from one node to another, but from the other to the one.
+    /// Drops the traffic from one node to another, in that direction only.
     CutOneWay {
-        /// Who is not heard.
+        /// The node whose messages are dropped.
         from: u32,
-        /// Who does not hear.
+        /// The node that does not receive them.
         to: u32,
     },
-    /// Lets everything through between two nodes again, both ways.
+    /// Restores the traffic between two nodes in both directions.
     Heal {
-        /// The lower one.
+        /// The node with the lower number.
         one: u32,
-        /// The higher one.
+        /// The node with the higher number.
         other: u32,
     },
-    /// Moves a node's wall clock; the monotonic one goes on as before.
+    /// Steps a node's wall clock. Its monotonic clock is unaffected.
     ClockStep {
         /// The node.
         node: u32,
-        /// By how many milliseconds, from where it is now.
+        /// The step in milliseconds, relative to the clock's current value.
         by_ms: i64,
     },
 }
@@ -76,20 +77,20 @@ impl Display for Fault {
     }
 }
 
-/// A kind of trouble. Each has a beginning and an end.
+/// A kind of fault. Each is injected and later healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trouble {
     /// A node is killed, and started again.
     Kill,
     /// A node is paused, and resumed.
     Pause,
-    /// A link is cut, so that two nodes see everybody but each other.
+    /// One link is cut, so that two nodes reach every node except each other.
     Cut,
     /// A link is cut one way.
     CutOneWay,
-    /// A minority is cut off from the rest; half of the times its links heal one after the other.
+    /// A minority is partitioned from the rest. In half of the cases its links heal one by one.
     Split,
-    /// A clock is moved, and moved back.
+    /// A clock is stepped, and later stepped back.
     ClockStep,
 }
 
@@ -105,30 +106,30 @@ impl Trouble {
     ];
 }
 
-/// What a schedule may do.
+/// The limits of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// How many nodes there are; cuts need two, splits three.
     pub nodes: u32,
-    /// When everything is well again, in milliseconds from the start.
+    /// The time by which all faults are healed, in milliseconds from the start.
     pub length_ms: u64,
-    /// How long after one trouble began the next one begins, in milliseconds.
+    /// The time between the starts of consecutive faults, in milliseconds.
     pub gap_ms: RangeInclusive<u64>,
-    /// How long a trouble lasts, in milliseconds.
+    /// How long a fault lasts, in milliseconds.
     pub lasts_ms: RangeInclusive<u64>,
     /// The most nodes that are killed or paused at once.
     pub down_max: u32,
     /// The most cuts and splits at once; each counts as one, however many links it has.
     pub cuts_max: usize,
-    /// The most that a clock is off, either way, in milliseconds.
+    /// The largest clock skew in either direction, in milliseconds.
     pub clock_step_ms_max: u32,
-    /// Which kinds there are; one that stands here twice is twice as likely.
+    /// The kinds of fault to use. A kind that is listed twice is twice as likely.
     pub troubles: Vec<Trouble>,
 }
 
 impl Limits {
-    /// A minute of everything: a trouble every 0.5 to 3 s that lasts 1 to 10 s, at most one node down and two cuts at once,
-    /// clocks off by up to an hour.
+    /// Defaults for one minute of all fault kinds: a fault every 0.5 to 3 s that lasts 1 to 10 s,
+    /// at most one node down and two cuts at once, and clock skew of up to an hour.
     pub fn new(nodes: u32) -> Limits {
         Limits {
             nodes,
@@ -143,25 +144,25 @@ impl Limits {
     }
 }
 
-/// A fault at its time.
+/// A fault or repair at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Step {
-    /// When, in milliseconds from the start.
+    /// The step's time, in milliseconds from the start.
     pub at_ms: u64,
-    /// Whether it makes well what another step did.
+    /// Whether this step repairs an earlier fault.
     pub heals: bool,
-    /// What is done.
+    /// The fault or repair to apply.
     pub fault: Fault,
 }
 
-/// All that goes wrong in a run.
+/// All faults of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    /// The seed that it was made from.
+    /// The seed that generated the schedule.
     pub seed: u64,
-    /// The limits that it was made with.
+    /// The limits that the schedule respects.
     pub limits: Limits,
-    /// The steps, in the order of their times. After the last one everything is well.
+    /// The steps in time order. After the last step, all faults are healed.
     pub steps: Vec<Step>,
 }
 
@@ -175,13 +176,13 @@ impl Schedule {
         }
     }
 
-    /// How many steps make something worse.
+    /// The number of steps that inject a fault.
     pub fn faults(&self) -> usize {
         self.steps.iter().filter(|step| !step.heals).count()
     }
 }
 
-/// Seed and limits, and a line for each step.
+/// Shows the seed and limits, and one line per step.
 impl Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(

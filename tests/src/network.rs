@@ -1,11 +1,12 @@
-//! A network that can be cut: every node has a network namespace of its own, and all hang on one switch.
+//! A network that tests can partition. Each node has its own network namespace, connected to one
+//! bridge.
 //!
-//! A namespace lasts as long as a process in it, here a `cat` that ends when the test does, even if it is killed. With the last
-//! namespace its cables go, so nothing is left behind and nothing has a name that two tests could both want. Only the cable
-//! to the tests' own network has one, which the system gives to one of those who ask.
+//! A namespace lives as long as a process in it, here a `cat` that exits with the test even if the
+//! test is killed. Its veth pairs disappear with it, so nothing is left behind. Only the veth to
+//! the tests' own namespace has a global name, and the kernel grants each name to one test.
 //!
-//! A way is cut by a wrong hardware address: what is sent there is lost without a word, like on a broken cable, also for
-//! connections that are open. That needs no firewall.
+//! A link is cut by setting a wrong MAC address for the peer. Packets are then dropped silently,
+//! also on open connections, and no firewall is needed.
 
 use std::io::{Read, Write};
 use std::net::Ipv4Addr;
@@ -13,24 +14,25 @@ use std::process::{Child, Command, Stdio};
 
 use crate::tool;
 
-/// Networks of 16 addresses in 198.18.0.0/15, which is set apart for tests of networks.
+/// The number of 16-address subnets in 198.18.0.0/15, which is reserved for network tests.
 const SLOTS: u32 = 8192;
 const FIRST: u32 = 0xc612_0000;
-/// Places for nodes in a network; the address after the last one is that of the tests.
+/// The most nodes in one subnet. The address after the last node belongs to the test process.
 const PLACES: u32 = 13;
-/// A hardware address that nobody has.
+/// A MAC address that no interface has.
 const NOWHERE: &str = "02:00:00:00:00:00";
 
-/// A switch with cables to as many places as were asked for.
+/// A bridge with one connected namespace per node.
 pub struct Network {
     slot: u32,
     places: Vec<Namespace>,
-    // Its end ends the cables.
+    // Dropping the bridge's namespace removes the veth pairs.
     switch: Namespace,
 }
 
 impl Network {
-    /// With so many places for nodes. None, and a loud word, where this is not allowed or the tools are missing.
+    /// Creates a network for `places` nodes. If namespaces are not permitted or the tools are
+    /// missing, reports the test as skipped and returns `None`.
     pub fn new(places: usize) -> Option<Network> {
         for name in ["ip", "unshare", "nsenter"] {
             tool(name)?;
@@ -56,7 +58,7 @@ impl Network {
 
     fn plug_in(&mut self) {
         let number = self.places.len() + 1;
-        let place = Namespace::new().expect("there was one before");
+        let place = Namespace::new().expect("namespaces are permitted");
         let switch = &self.switch;
         let pid = place.pid();
         ip(
@@ -73,29 +75,29 @@ impl Network {
     }
 
     fn place(&self, number: usize) -> &Namespace {
-        self.places.get(number - 1).expect("a place")
+        self.places.get(number - 1).expect("the node's namespace")
     }
 
-    /// The address of a place, counted from 1.
+    /// The address of a node, counted from 1.
     pub fn address(&self, number: usize) -> Ipv4Addr {
         let number = u32::try_from(number).expect("a small number");
-        assert!((1..=PLACES).contains(&number), "no place {number}");
+        assert!((1..=PLACES).contains(&number), "no address for node {number}");
         address(self.slot, number)
     }
 
-    /// Words that have a program run at a place.
+    /// The command prefix that runs a program in a node's namespace.
     pub fn entry(&self, number: usize) -> [String; 2] {
         self.place(number).entry()
     }
 
-    /// Loses from now on what one place sends to another. What comes back still arrives.
+    /// Drops all further packets from one node to another. The reverse direction still works.
     pub fn cut_way(&self, from: usize, to: usize) {
         let to = self.address(to);
         let change = format!("neighbour replace {to} lladdr {NOWHERE} dev eth0 nud permanent");
         ip(self.place(from), &change);
     }
 
-    /// Cuts all ways between some places and some others.
+    /// Cuts all links between two groups of nodes, in both directions.
     pub fn cut(&self, some: &[usize], others: &[usize]) {
         for one in some {
             for other in others {
@@ -105,7 +107,7 @@ impl Network {
         }
     }
 
-    /// Mends both ways between two places.
+    /// Restores both directions between two nodes.
     pub fn mend(&self, one: usize, other: usize) {
         for (from, to) in [(one, other), (other, one)] {
             let to = self.address(to);
@@ -114,7 +116,7 @@ impl Network {
         }
     }
 
-    /// Mends all ways.
+    /// Restores all links.
     pub fn heal(&self) {
         for place in &self.places {
             ip(place, "neighbour flush dev eth0 nud permanent");
@@ -126,7 +128,8 @@ fn address(slot: u32, number: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(FIRST + slot * 16 + number)
 }
 
-/// Lays the cable from the switch to the tests' own network, by a name that nobody else has, and returns which.
+/// Connects the bridge to the tests' own namespace through a veth with an unused name. Returns the
+/// subnet's slot.
 fn claim(switch: &Namespace) -> Result<u32, String> {
     let pid = switch.pid();
     let begin = std::process::id();
@@ -152,13 +155,14 @@ fn skipped<T>(why: &str) -> Option<T> {
     None
 }
 
-/// A network namespace, and the process that keeps it.
+/// A network namespace, and the process that keeps it alive.
 struct Namespace {
     keeper: Child,
 }
 
 impl Namespace {
-    /// None, and a loud word, where this is not allowed.
+    /// Creates a namespace. If that is not permitted, reports the test as skipped and returns
+    /// `None`.
     fn new() -> Option<Namespace> {
         let mut keeper = Command::new("unshare")
             .args(["--net", "cat"])
@@ -168,13 +172,13 @@ impl Namespace {
             .spawn()
             .expect("unshare runs");
         let (stdin, stdout) = (keeper.stdin.as_mut(), keeper.stdout.as_mut());
-        // It is in its namespace once it repeats what it is told.
+        // Once `cat` echoes a byte, it is running in the new namespace.
         let mut echo = [0];
         drop(stdin.expect("a pipe").write_all(b"\n"));
         if stdout.expect("a pipe").read_exact(&mut echo).is_ok() {
             return Some(Namespace { keeper });
         }
-        let output = keeper.wait_with_output().expect("it has ended");
+        let output = keeper.wait_with_output().expect("unshare has exited");
         skipped(String::from_utf8_lossy(&output.stderr).trim())
     }
 
@@ -190,26 +194,26 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
-        // Nothing else ends it before.
+        // The process may already have exited, so errors are ignored.
         drop(self.keeper.kill());
         drop(self.keeper.wait());
     }
 }
 
-/// `ip` in a namespace.
+/// Runs `ip` in a namespace, and panics if it fails.
 fn ip(inside: &Namespace, words: &str) {
     let done = try_ip(&inside.entry(), words);
     done.unwrap_or_else(|why| panic!("ip {words}: {why}"));
 }
 
-/// In the tests' own network.
+/// The empty command prefix, which runs a program in the tests' own namespace.
 const HERE: &[String] = &[];
 
-/// `ip`, run by a program or by itself; its words are separated by single spaces.
+/// Runs `ip` behind the command prefix `entry`. `words` are its space-separated arguments.
 fn try_ip(entry: &[String], words: &str) -> Result<(), String> {
     let all: Vec<&str> = entry.iter().map(String::as_str).collect();
     let all = [&all[..], &["ip"], &words.split(' ').collect::<Vec<_>>()].concat();
-    let (program, args) = all.split_first().expect("at least ip");
+    let (program, args) = all.split_first().expect("a non-empty command");
     let output = Command::new(program).args(args).output();
     let output = output.expect("the program runs");
     match output.status.success() {

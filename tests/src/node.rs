@@ -1,4 +1,4 @@
-//! A node as a process: started, asked, ended.
+//! Starts, queries and stops one `host` process.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, PipeReader, Read, Write};
@@ -17,8 +17,8 @@ use crate::resp::{Client, Protocol};
 use crate::web::{self, Answer, Events, Pending};
 use crate::{PATIENCE, clean, compiled, eventually, faulty_host, host, run, signal, text};
 
-/// The first of three neighbouring ports that nobody has, nor gets while a node that had them is down: systems give out none of these
-/// by themselves.
+/// The first of three consecutive free ports. They are below the ephemeral range, so the kernel
+/// does not reassign them while their node is down.
 fn free_port() -> u16 {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
@@ -36,7 +36,7 @@ const PATIENT: [(&str, &str); 2] = [
     ("VNODE_COMMAND_BUDGET", "10s"),
 ];
 
-/// How to start a node.
+/// A builder that starts a node.
 pub struct Starter {
     name: String,
     args: Vec<String>,
@@ -49,7 +49,7 @@ pub struct Starter {
 }
 
 impl Starter {
-    /// With these flags, on free ports and with generous time limits for commands.
+    /// A node with these flags, on free ports and with generous time limits for commands.
     pub fn new(args: &[&str]) -> Starter {
         Starter {
             name: "a@test".into(),
@@ -67,25 +67,25 @@ impl Starter {
         }
     }
 
-    /// With the three guests on disk, and these flags.
+    /// A node with these flags and the guests `kv`, `ping` and `counter`, on disk by default.
     pub fn three(args: &[&str]) -> Starter {
         let guests = ["--vnode", "kv", "--vnode", "ping", "--vnode", "counter"];
         Starter::new(&[&guests[..], args].concat())
     }
 
-    /// With another name than `a@test`.
+    /// Sets the node's name; the default is `a@test`.
     pub fn named(mut self, name: &str) -> Starter {
         self.name = name.into();
         self
     }
 
-    /// In this data directory; without it, in one that goes away with the node.
+    /// Uses this data directory instead of a temporary one.
     pub fn data(mut self, path: &Path) -> Starter {
         self.data = Some(path.to_owned());
         self
     }
 
-    /// With the program's default time limits, for a test of what happens when they are exceeded.
+    /// Uses the program's default time limits, to test what happens when they are exceeded.
     pub fn default_time_limits(mut self) -> Starter {
         for (name, _) in PATIENT {
             self.env.remove(name);
@@ -93,37 +93,38 @@ impl Starter {
         self
     }
 
-    /// With nothing prepared, as at the very first start.
+    /// Skips the cache of compiled guests, as on a node's very first start.
     pub fn fresh(mut self) -> Starter {
         self.fresh = true;
         self
     }
 
-    /// Run by another program, which must become the node: these words go before the program's name.
+    /// Runs the node through a wrapper command, which must `exec` it.
     pub fn wrapped(mut self, words: &[&str]) -> Starter {
         self.wrapper = words.iter().map(|word| (*word).to_owned()).collect();
         self
     }
 
-    /// With this variable in its environment.
+    /// Sets an environment variable of the node.
     pub fn env(mut self, name: &str, value: &str) -> Starter {
         self.env.insert(name.to_owned(), value.to_owned());
         self
     }
 
-    /// As a program that ends at the places that have a file in this directory: `host/cluster/src/failpoint.rs` says how.
+    /// Uses the binary with failpoints, which files in this directory arm; see
+    /// `host/cluster/src/failpoint.rs`.
     pub fn faulty(mut self, places: &Path) -> Starter {
         self.program = faulty_host();
         self.env("VNODE_FAILPOINTS", &places.display().to_string())
     }
 
-    /// With another `host` binary, such as a released one.
+    /// Uses another `host` binary, such as a released one.
     pub fn program(mut self, path: &Path) -> Starter {
         self.program = path.to_owned();
         self
     }
 
-    /// Without `--port`, because the test chooses the ports.
+    /// Omits `--port`, because the test chooses the ports.
     pub fn own_ports(mut self) -> Starter {
         self.ports = false;
         self
@@ -134,20 +135,20 @@ impl Starter {
         free_port()
     }
 
-    /// Starts it and ends it again: what is left is a data directory that was in use.
+    /// Starts the node and stops it again, leaving an initialised data directory.
     pub fn once(self) {
         assert!(self.start().terminate().status.success());
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the node and waits until it is ready.
     pub fn start(self) -> Node {
         let mut node = self.launch();
         node.await_banner();
         node
     }
 
-    /// Starts it and waits only until it listens; see [`Node::await_banner`]. Its ports must be the
-    /// harness's or be given as flags.
+    /// Starts the node and waits only until it listens; see [`Node::await_banner`]. Its ports must
+    /// be the harness's or be given as flags.
     pub fn spawn(self) -> Node {
         let mut node = self.launch();
         eventually("the node to listen", || {
@@ -208,7 +209,7 @@ impl Starter {
     }
 }
 
-/// The RESP, HTTP and peer addresses that the flags name. The banner has the last word.
+/// The RESP, HTTP and peer addresses from the flags. Those in the banner replace them later.
 fn addresses_in(command: &Command) -> [SocketAddr; 3] {
     let value = |flag: &str| {
         let mut from_flag = command.get_args().skip_while(|arg| *arg != flag);
@@ -223,18 +224,19 @@ fn addresses_in(command: &Command) -> [SocketAddr; 3] {
     })
 }
 
-/// Reads what a node prints until it is ready, and goes on reading: a pipe that nobody reads would stop the node once it is full.
+/// Reads a node's banner, and then keeps collecting its log, because a full pipe would block the
+/// node.
 fn read_output(
     output: PipeReader,
     log: Arc<Mutex<String>>,
 ) -> (Receiver<String>, JoinHandle<String>) {
-    let (lines, heard) = mpsc::channel();
+    let (lines, received) = mpsc::channel();
     let rest = std::thread::spawn(move || {
         let mut output = BufReader::new(output);
         let mut line = String::new();
         while !line.starts_with("ready") {
             line.clear();
-            // Nobody listens any more when it took too long.
+            // The receiver is gone if the test timed out.
             if output.read_line(&mut line).expect("the banner is text") == 0
                 || lines.send(line.clone()).is_err()
             {
@@ -253,15 +255,15 @@ fn read_output(
         }
         log.lock().expect("no panic").clone()
     });
-    (heard, rest)
+    (received, rest)
 }
 
-/// A process that ends with this, also when the test fails while the node starts.
+/// A child process that is killed on drop, even if the test fails while the node starts.
 struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         drop(self.0.kill());
         drop(self.0.wait());
     }
@@ -269,7 +271,7 @@ impl Drop for Process {
 
 /// A running node.
 pub struct Node {
-    /// Its name.
+    /// The node's name.
     pub name: String,
     /// Where Redis clients connect.
     pub resp: SocketAddr,
@@ -277,9 +279,9 @@ pub struct Node {
     pub http: SocketAddr,
     /// Where other nodes connect.
     pub peer: SocketAddr,
-    /// Its data directory.
+    /// The node's data directory.
     pub data: PathBuf,
-    /// What it printed until it was ready.
+    /// The node's output up to its `ready` line.
     pub banner: String,
     banner_lines: Mutex<Receiver<String>>,
     killed: bool,
@@ -290,28 +292,28 @@ pub struct Node {
 }
 
 impl Drop for Node {
-    /// Adds the exit status and the log of a node that has ended to the output of a failing test.
+    /// If the test is failing and the node has exited, prints the node's exit status and log.
     fn drop(&mut self) {
         if std::thread::panicking()
             && !self.killed
             && let Ok(Some(status)) = self.child.0.try_wait()
             && let Some(Ok(printed)) = self.rest.take().map(JoinHandle::join)
         {
-            eprintln!("{} had ended with {status}:\n{printed}", self.name);
+            eprintln!("{} had exited with {status}:\n{printed}", self.name);
         }
     }
 }
 
-/// How a node ended.
+/// The exit status and output of a stopped node.
 pub struct Ended {
-    /// Its exit status.
+    /// The node's exit status.
     pub status: ExitStatus,
-    /// What it printed after the banner; everything, if nobody waited for the banner.
+    /// The node's output after the banner, or all of it if the test did not wait for the banner.
     pub printed: String,
 }
 
 impl Node {
-    /// A node in memory with the three guests.
+    /// Starts a node with in-memory storage and the guests `kv`, `ping` and `counter`.
     pub fn in_memory() -> Node {
         Starter::three(&["--storage", "memory"]).start()
     }
@@ -331,8 +333,8 @@ impl Node {
             }
         }
         if !banner.lines().any(|line| line.starts_with("ready")) {
-            let status = self.child.0.wait().expect("the program ends");
-            panic!("the node ended before it was ready: {status}\n{banner}");
+            let status = self.child.0.wait().expect("the process exits");
+            panic!("the node exited before it was ready: {status}\n{banner}");
         }
         [self.resp, self.http, self.peer] = ["resp", "http", "peer"].map(|label| {
             let line = banner.lines().find_map(|line| line.strip_prefix(label));
@@ -356,76 +358,77 @@ impl Node {
     /// A Redis client of the `redis` crate.
     pub fn redis(&self) -> redis::Connection {
         let client = redis::Client::open(format!("redis://{}", self.resp)).expect("an address");
-        let connection = client.get_connection().expect("the node takes clients");
+        let connection = client.get_connection().expect("the node accepts connections");
         connection
             .set_read_timeout(Some(PATIENCE))
             .expect("a timeout can be set");
         connection
     }
 
-    /// A client that shows replies as they are.
+    /// A RESP client that returns raw replies.
     pub fn client(&self) -> Client {
         Client::new(self.socket())
     }
 
-    /// The same in the wanted protocol.
+    /// A RESP client that uses the given protocol version.
     pub fn client_in(&self, protocol: Protocol) -> Client {
         let mut client = self.client();
         client.switch(protocol);
         client
     }
 
-    /// A bare connection.
+    /// A plain TCP connection to the RESP port.
     pub fn socket(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.resp).expect("the node takes clients");
+        let stream = TcpStream::connect(self.resp).expect("the node accepts connections");
         stream
             .set_read_timeout(Some(PATIENCE))
             .expect("a timeout can be set");
         stream
             .set_write_timeout(Some(PATIENCE))
             .expect("a timeout can be set");
-        stream.set_nodelay(true).expect("delay can be switched off");
+        stream.set_nodelay(true).expect("TCP_NODELAY can be set");
         stream
     }
 
-    /// Sends these bytes on a connection of their own and reads until the node closes it or `enough` says so.
+    /// Sends `bytes` on a new connection, and reads until the node closes it or `enough` returns
+    /// true.
     pub fn talk(&self, bytes: &[u8], enough: impl Fn(&[u8]) -> bool) -> Vec<u8> {
         let mut socket = self.socket();
-        // The node may close before it has read everything; what it said still counts.
+        // The node may close the connection before reading everything; its reply is still read.
         drop(socket.write_all(bytes));
-        let mut heard = Vec::new();
+        let mut received = Vec::new();
         let mut chunk = [0; 4096];
-        while !enough(&heard) {
+        while !enough(&received) {
             match socket.read(&mut chunk) {
                 Ok(0) => break,
-                Ok(count) => heard.extend_from_slice(chunk.get(..count).expect("read inside")),
+                Ok(count) => received.extend_from_slice(chunk.get(..count).expect("within the buffer")),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => break,
                 Err(error) => panic!("no answer: {error}"),
             }
         }
-        heard
+        received
     }
 
-    /// GET by HTTP: status and body.
+    /// Sends an HTTP GET, and returns the status and body.
     pub fn get(&self, path: &str) -> (u16, String) {
         let answer = self.request("GET", path, None);
         (answer.status, answer.body)
     }
 
-    /// GET of JSON.
+    /// Sends an HTTP GET, asserts status 200, and parses the body as JSON.
     pub fn json(&self, path: &str) -> Value {
         let (status, body) = self.get(path);
         assert_eq!(status, 200, "{path}: {body}");
         serde_json::from_str(&body).expect("JSON")
     }
 
-    /// POST of JSON: status and body.
+    /// Sends an HTTP POST with a JSON body, and returns the status and body.
     pub fn post(&self, path: &str, body: &str) -> (u16, String) {
         let answer = self.request("POST", path, Some(body));
         (answer.status, answer.body)
     }
 
-    /// Any request; a body is said to be JSON.
+    /// Sends an HTTP request with any method and an optional body.
     pub fn request(&self, method: &str, path: &str, body: Option<&str>) -> Answer {
         web::request(self.http, method, path, body)
     }
@@ -435,12 +438,12 @@ impl Node {
         Pending::begin(self.http, method, path, body)
     }
 
-    /// What happens in the cluster as this node sees it, from what it kept of the past on.
+    /// Subscribes to the node's cluster events, starting with those that it has retained.
     pub fn events(&self) -> Events {
         Events::of(self.http)
     }
 
-    /// The value of a metric with exactly these labels, written as in the text.
+    /// The value of a metric. `name` includes the labels, exactly as `/metrics` prints them.
     pub fn metric(&self, name: &str) -> Option<f64> {
         let (_, text) = self.get("/metrics");
         let line = text
@@ -449,7 +452,7 @@ impl Node {
         line.parse().ok()
     }
 
-    /// The command line against this node.
+    /// Runs a CLI command against this node.
     pub fn cli(&self, args: &[&str]) -> Output {
         let endpoint = format!("http://{}", self.http);
         let mut all = vec!["--endpoint", &endpoint];
@@ -457,20 +460,21 @@ impl Node {
         run(&all)
     }
 
-    /// The command line against this node, which has to succeed; returns what it printed.
+    /// Runs a CLI command against this node, asserts that it succeeds, and returns its output.
     pub fn must(&self, args: &[&str]) -> String {
         let output = self.cli(args);
         assert!(output.status.success(), "{args:?}: {}", text(&output));
         text(&output)
     }
 
-    /// The command line against this node, which has to refuse with these words.
+    /// Runs a CLI command against this node, and asserts that it fails with all of `words` in its
+    /// output.
     pub fn refuses(&self, args: &[&str], words: &[&str]) {
         let output = self.cli(args);
-        let said = text(&output);
-        assert!(!output.status.success(), "{args:?}: {said}");
+        let printed = text(&output);
+        assert!(!output.status.success(), "{args:?}: {printed}");
         for word in words {
-            assert!(said.contains(word), "{word:?} is not in {said}");
+            assert!(printed.contains(word), "{word:?} is not in {printed}");
         }
     }
 
@@ -479,29 +483,29 @@ impl Node {
         self.child.0.id()
     }
 
-    /// Ends it at once, as a crash does.
+    /// Kills the node with SIGKILL, as in a crash.
     pub fn kill(&mut self) {
         self.child.0.kill().expect("the node was running");
-        self.child.0.wait().expect("the node ends");
+        self.child.0.wait().expect("the node exits");
         self.killed = true;
     }
 
-    /// Whether a test has killed it.
+    /// Whether the test has killed the node.
     pub fn is_killed(&self) -> bool {
         self.killed
     }
 
-    /// Asks it to end, and goes on.
+    /// Sends SIGTERM without waiting for the node to exit.
     pub fn ask_to_end(&self) {
         signal("TERM", &self.pid().to_string());
     }
 
-    /// Whether it has ended.
+    /// Whether the node has exited.
     pub fn has_ended(&mut self) -> bool {
         self.child.0.try_wait().expect("a child").is_some()
     }
 
-    /// Waits until it has printed `text` at least `times` times after its banner.
+    /// Waits until the node has printed `text` at least `times` times after its banner.
     pub fn await_printed(&self, text: &str, times: usize) {
         eventually(&format!("{text:?} to be printed {times} times"), || {
             let log = self.log.lock().expect("no panic");
@@ -509,9 +513,9 @@ impl Node {
         });
     }
 
-    /// Waits until it ended.
+    /// Waits until the node exits.
     pub fn ended(mut self) -> Ended {
-        let status = eventually("the node to end", || {
+        let status = eventually("the node to exit", || {
             self.child.0.try_wait().expect("a child")
         });
         let printed = self.rest.take().map(|rest| rest.join().expect("a reader"));
@@ -522,7 +526,7 @@ impl Node {
         }
     }
 
-    /// Asks it to end, and waits until it did.
+    /// Sends SIGTERM and waits until the node exits.
     pub fn terminate(self) -> Ended {
         self.ask_to_end();
         self.ended()

@@ -40,7 +40,7 @@ impl RedisServer {
         }
     }
 
-    /// `None` while it starts, and false if its port was taken.
+    /// `None` while the server is starting, and false if its port was taken.
     fn has_started(&mut self) -> Option<bool> {
         let status = self.child.try_wait().expect("a child");
         let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
@@ -49,19 +49,19 @@ impl RedisServer {
         };
         assert!(
             log.contains("Address already in use"),
-            "redis-server ended with {status}:\n{log}"
+            "redis-server exited with {status}:\n{log}"
         );
         Some(false)
     }
 
-    /// Its `redis://` URL.
+    /// The server's `redis://` URL.
     pub fn url(&self) -> String {
         format!("redis://{}", self.address)
     }
 
-    /// A client that shows replies as they are.
+    /// A RESP client that returns raw replies.
     pub fn client(&self) -> Client {
-        let stream = TcpStream::connect(self.address).expect("redis-server takes clients");
+        let stream = TcpStream::connect(self.address).expect("redis-server accepts connections");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.set_nodelay(true).expect("no delay");
         Client::new(stream)
@@ -70,7 +70,7 @@ impl RedisServer {
 
 impl Drop for RedisServer {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }

@@ -1,4 +1,4 @@
-//! A Redis client that hides nothing: requests are bytes, replies are shown as they came.
+//! A minimal RESP client that sends raw bytes and preserves the wire type of each reply.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::net::TcpStream;
 /// Version of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// What every connection starts with.
+    /// The default for a new connection.
     Resp2,
     /// After `HELLO 3`.
     Resp3,
@@ -15,27 +15,27 @@ pub enum Protocol {
 /// A reply.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// `+`
+    /// A simple string (`+`).
     Simple(String),
-    /// `-`, first word and all.
+    /// An error (`-`), including its code.
     Error(String),
-    /// `:`
+    /// An integer (`:`).
     Int(i64),
-    /// `$`
+    /// A bulk string (`$`).
     Bulk(Vec<u8>),
-    /// `(`
+    /// A big number (`(`).
     Big(String),
-    /// `=`, without the format.
+    /// A verbatim string (`=`), without its format.
     Text(String),
-    /// Any of the three ways to say nothing.
+    /// RESP3 null, or RESP2's null bulk string or null array.
     Nil,
-    /// `*`
+    /// An array (`*`).
     Array(Vec<Reply>),
-    /// `%`
+    /// A map (`%`).
     Map(Vec<(Reply, Reply)>),
-    /// `~`
+    /// A set (`~`).
     Set(Vec<Reply>),
-    /// `#`
+    /// A boolean (`#`).
     Bool(bool),
 }
 
@@ -49,11 +49,11 @@ impl Reply {
     pub fn items(self) -> Vec<Reply> {
         match self {
             Reply::Array(items) | Reply::Set(items) => items,
-            other => panic!("no array: {other:?}"),
+            other => panic!("not an array: {other:?}"),
         }
     }
 
-    /// What is under a key of a map, which RESP2 writes as an array.
+    /// The value for `key` in a map, or in the flat array that RESP2 uses for maps.
     pub fn at(&self, key: &str) -> Option<&Reply> {
         let is = |found: &Reply| *found == Reply::from(key) || *found == Reply::Simple(key.into());
         match self {
@@ -65,30 +65,30 @@ impl Reply {
                 .chunks_exact(2)
                 .find(|pair| pair.first().is_some_and(is))
                 .and_then(|pair| pair.last()),
-            other => panic!("no map: {other:?}"),
+            other => panic!("not a map: {other:?}"),
         }
     }
 
-    /// Bytes as text.
+    /// The text of a string or error reply.
     pub fn text(&self) -> String {
         match self {
             Reply::Bulk(bytes) => String::from_utf8(bytes.clone()).expect("UTF-8"),
             Reply::Simple(text) | Reply::Error(text) | Reply::Text(text) | Reply::Big(text) => {
                 text.clone()
             }
-            other => panic!("no text: {other:?}"),
+            other => panic!("not a string: {other:?}"),
         }
     }
 
-    /// The number.
+    /// The value of an integer reply.
     pub fn int(&self) -> i64 {
         match self {
             Reply::Int(number) => *number,
-            other => panic!("no number: {other:?}"),
+            other => panic!("not an integer: {other:?}"),
         }
     }
 
-    /// Whether it is an error with that first word.
+    /// Whether the reply is an error with this code.
     pub fn is_error(&self, code: &str) -> bool {
         matches!(self, Reply::Error(text) if text.split(' ').next() == Some(code))
     }
@@ -112,7 +112,7 @@ impl<const N: usize> From<[&str; N]> for Reply {
     }
 }
 
-/// A command as clients send it.
+/// Encodes a command as a RESP array.
 pub fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut out = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
@@ -124,7 +124,7 @@ pub fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
     out
 }
 
-/// A command of words without spaces.
+/// Encodes a command given as space-separated arguments.
 pub fn line(words: &str) -> Vec<u8> {
     encode(&words.split(' ').collect::<Vec<_>>())
 }
@@ -158,13 +158,13 @@ impl Client {
         self.reply()
     }
 
-    /// Runs one command of words without spaces.
+    /// Runs one command given as space-separated arguments.
     pub fn run(&mut self, words: &str) -> Reply {
         self.send(&line(words));
         self.reply()
     }
 
-    /// Sends all of them at once, and then reads as many replies.
+    /// Sends all commands at once, and then reads one reply for each.
     pub fn pipeline(&mut self, commands: &[Vec<u8>]) -> Vec<Reply> {
         self.send(&commands.concat());
         commands.iter().map(|_| self.reply()).collect()
@@ -175,10 +175,10 @@ impl Client {
         self.reader
             .get_mut()
             .write_all(bytes)
-            .expect("the node reads");
+            .expect("the request is written");
     }
 
-    /// The connection itself.
+    /// The underlying TCP stream.
     pub fn stream(&self) -> &TcpStream {
         self.reader.get_ref()
     }
@@ -199,11 +199,11 @@ impl Client {
         }
     }
 
-    /// Runs one command on a node that may die or stop meanwhile. After an error nobody knows what became of the command, and
-    /// the connection is of no more use.
+    /// Runs one command on a node that may crash or stop meanwhile. After an error, the outcome is
+    /// unknown and the connection is unusable.
     ///
     /// # Errors
-    /// The connection broke, or its time was over.
+    /// The connection broke or timed out.
     pub fn attempt(&mut self, words: &[impl AsRef<[u8]>]) -> io::Result<Reply> {
         self.reader.get_mut().write_all(&encode(words))?;
         self.read()
@@ -215,20 +215,20 @@ impl Client {
 }
 
 impl Reply {
-    /// Reads one.
+    /// Reads one reply.
     ///
     /// # Errors
-    /// Those of the input, and [`ErrorKind::UnexpectedEof`] when it ends before the reply does.
+    /// The input's errors, and [`ErrorKind::UnexpectedEof`] if it ends within the reply.
     pub fn read(input: &mut impl BufRead) -> io::Result<Reply> {
         let mut line = Vec::new();
         input.read_until(b'\n', &mut line)?;
         let line = line.strip_suffix(b"\r\n");
         let line = line.ok_or(ErrorKind::UnexpectedEof)?;
         let text = String::from_utf8_lossy(line).into_owned();
-        let (kind, rest) = text.split_at_checked(1).expect("a reply has a kind");
+        let (kind, rest) = text.split_at_checked(1).expect("a reply has a type byte");
         let number = || {
             rest.parse::<i64>()
-                .unwrap_or_else(|_| panic!("no number: {text:?}"))
+                .unwrap_or_else(|_| panic!("not an integer: {text:?}"))
         };
         Ok(match kind {
             "+" => Reply::Simple(rest.into()),
@@ -257,14 +257,14 @@ impl Reply {
                 let pair = |_| Ok((Reply::read(input)?, Reply::read(input)?));
                 Reply::Map((0..length).map(pair).collect::<io::Result<_>>()?)
             }
-            _ => panic!("no reply: {text:?}"),
+            _ => panic!("invalid RESP reply: {text:?}"),
         })
     }
 
     fn bulk(input: &mut impl BufRead, kind: &str, length: usize) -> io::Result<Reply> {
         let mut bytes = vec![0; length + 2];
         input.read_exact(&mut bytes)?;
-        assert!(bytes.ends_with(b"\r\n"), "a bulk ends with its length");
+        assert!(bytes.ends_with(b"\r\n"), "bulk string lacks its CRLF");
         bytes.truncate(length);
         Ok(match kind {
             "$" => Reply::Bulk(bytes),

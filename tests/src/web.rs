@@ -1,4 +1,5 @@
-//! HTTP as tests speak it: a request and its answer, a request whose answer may never come, and the feed of events.
+//! HTTP helpers for tests: plain requests, requests that may never be answered, and the event
+//! stream.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,14 +8,14 @@ use serde_json::Value;
 
 use crate::PATIENCE;
 
-/// An answer by HTTP.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
-    /// Its status.
+    /// The status code.
     pub status: u16,
-    /// Its media type.
+    /// The `Content-Type` header.
     pub kind: String,
-    /// Its body.
+    /// The response body.
     pub body: String,
 }
 
@@ -32,7 +33,7 @@ pub(crate) fn request(address: SocketAddr, method: &str, path: &str, body: Optio
     let sent = match body {
         None => agent.run(request.body(()).expect("a request")),
         Some(body) => {
-            // As `curl -d` says of everything.
+            // `curl -d` sends this content type for every body.
             let request = request.header("content-type", "application/x-www-form-urlencoded");
             agent.run(request.body(body.to_owned()).expect("a request"))
         }
@@ -49,9 +50,9 @@ pub(crate) fn request(address: SocketAddr, method: &str, path: &str, body: Optio
     }
 }
 
-/// A connection on which one request was sent.
+/// Opens a connection and sends one request on it.
 fn send(address: SocketAddr, method: &str, path: &str, body: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(address).expect("the node takes clients");
+    let mut stream = TcpStream::connect(address).expect("the node accepts connections");
     stream
         .set_read_timeout(Some(PATIENCE))
         .expect("a timeout can be set");
@@ -60,11 +61,11 @@ fn send(address: SocketAddr, method: &str, path: &str, body: &str) -> TcpStream 
     let rest = format!("content-type: application/json\r\ncontent-length: {length}\r\n\r\n{body}");
     stream
         .write_all(format!("{head}{rest}").as_bytes())
-        .expect("the node reads");
+        .expect("the request is written");
     stream
 }
 
-/// A request that the node has, whose answer may never come: the node may be ended meanwhile.
+/// A request that has been sent, but may never be answered because the node may stop meanwhile.
 pub struct Pending(TcpStream);
 
 impl Pending {
@@ -85,7 +86,7 @@ impl Pending {
     }
 }
 
-/// The feed of a node, which goes on until the node ends.
+/// A node's event stream, which stays open until the node stops.
 pub struct Events(BufReader<TcpStream>);
 
 impl Events {
@@ -93,19 +94,19 @@ impl Events {
         Events(BufReader::new(send(address, "GET", "/v1/events", "")))
     }
 
-    /// Waits for the first event that is about a newer map than the one of that epoch.
+    /// Waits for the first event whose map epoch is greater than `epoch`.
     pub fn after(&mut self, epoch: u64) -> Value {
         let found = self.find(|event| event["epoch"].as_u64() > Some(epoch));
-        found.expect("the node lives until it has an event")
+        found.expect("the event arrives before the stream closes")
     }
 
-    /// Waits for the first event with these words.
+    /// Waits for the first event whose text contains `words`.
     pub fn wait_for(&mut self, words: &str) -> Value {
         let found = self.find(|event| {
             let text = event["text"].as_str();
             text.is_some_and(|text| text.contains(words))
         });
-        found.expect("the node lives until it has an event")
+        found.expect("the event arrives before the stream closes")
     }
 }
 
@@ -118,7 +119,7 @@ impl Iterator for Events {
             if self.0.read_line(&mut line).expect("the feed is text") == 0 {
                 return None;
             }
-            // What else stands there are names and numbers of events, and the lengths of chunks.
+            // Skip the other lines: event names, event ids and chunk lengths.
             if let Some(data) = line.strip_prefix("data: ") {
                 return Some(serde_json::from_str(data).expect("an event is JSON"));
             }

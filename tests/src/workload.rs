@@ -1,7 +1,8 @@
-//! What clients ask for, decided by a seed: one generator for each kind of key that the checkers judge.
+//! Seeded generators of client requests, one for each kind of key that the checkers support.
 //!
-//! A client takes turns. In each the workload says what to ask, a closure of the test's asks the cluster and says what came of
-//! it, and the recorder takes both down. All the rest is the test's: how many clients, when they stop, what a timeout is.
+//! In each *turn* of a client, the workload generates a request, the test's closure sends it and
+//! returns the outcome, and the recorder records both. The test decides the number of clients, when
+//! they stop and their timeouts.
 
 pub mod commands;
 pub mod couriers;
@@ -12,13 +13,14 @@ use std::collections::BTreeMap;
 use crate::checkers::{Action, Answer, Outcome, Recorder, Ticket};
 use crate::dice::Dice;
 
-/// How many turns a client may have before the numbers of its writes run into those of the next client.
+/// The most turns per client. Beyond it, a client's written values would collide with the next
+/// client's.
 pub const TURNS_MAX: u64 = 1_000_000_000;
 
-/// Share of the causal writes that carry no context at all, as a client that never reads.
+/// The share of causal writes that carry no context, as from a client that never reads.
 const BLIND_PERCENT: u8 = 5;
-/// Share of the causal writes after which the client goes on with the context that it has just used: its next write is a
-/// sibling of this one.
+/// The share of causal writes after which the client reuses the same context, so that its next
+/// write is a sibling.
 const STALE_PERCENT: u8 = 10;
 
 /// A kind of key.
@@ -26,7 +28,7 @@ const STALE_PERCENT: u8 = 10;
 pub enum Kind {
     /// A set that only grows, for C1 and C5.
     Set,
-    /// A register with siblings whose writes carry what they read, for C2 and C5.
+    /// A causal register with siblings, whose writes carry a context, for C2 and C5.
     Causal,
     /// A counter, for C3, C5 and C7.
     Counter,
@@ -37,23 +39,24 @@ pub enum Kind {
 /// The shape of a workload; all clients of a run share it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// What the keys are.
+    /// The kind of all keys.
     pub kind: Kind,
-    /// What all keys begin with; a number follows.
+    /// The prefix of all keys; a number follows it.
     pub prefix: String,
     /// How many keys are in use at a time.
     pub keys: usize,
-    /// After so many turns each client leaves its keys for as many new ones; never if none.
+    /// The number of turns after which each client moves to a fresh set of keys; `None` for never.
     pub turns_per_round: Option<u64>,
-    /// Share of reads among the turns. A causal client reads besides whenever it has no context to write with.
+    /// The share of turns that are reads. A causal client also reads whenever it has no context to
+    /// write with.
     pub reads_percent: u8,
     /// Share of deletions among the causal writes that have read something.
     pub deletes_percent: u8,
 }
 
 impl Plan {
-    /// Eight keys for ever: a tenth of the turns read (half of them for registers, which only reads can judge), and a tenth of
-    /// the causal writes delete.
+    /// A plan with eight fixed keys. A tenth of the turns are reads (half for registers, which only
+    /// reads can check), and a tenth of the causal writes are deletions.
     pub fn new(kind: Kind) -> Plan {
         let (prefix, reads_percent) = match kind {
             Kind::Set => ("set-", 10),
@@ -71,7 +74,7 @@ impl Plan {
         }
     }
 
-    /// The same with so many times as many reads.
+    /// Multiplies the share of reads by `times`.
     pub fn reading(self, times: u8) -> Plan {
         Plan {
             reads_percent: self.reads_percent.saturating_mul(times).min(100),
@@ -80,15 +83,16 @@ impl Plan {
     }
 }
 
-/// What a client is to ask.
+/// A request that a client should send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// The client.
     pub client: u32,
     /// The key.
     pub key: String,
-    /// What to ask. A [`Action::Put`] or [`Action::Delete`] that has read something goes with the context of this client's
-    /// last successful read of the key; one that has read nothing goes without a context.
+    /// The operation. An [`Action::Put`] or [`Action::Delete`] with a non-empty `read` is sent with
+    /// the context of this client's last successful read of the key, and otherwise without a
+    /// context.
     pub action: Action,
 }
 
@@ -99,7 +103,7 @@ pub struct Workload {
     client: u32,
     dice: Dice,
     turns: u64,
-    /// What a causal client read last of each key and may write with.
+    /// The versions that a causal client last read of each key, which its next write replaces.
     contexts: BTreeMap<String, Vec<u64>>,
 }
 
@@ -115,7 +119,8 @@ impl Workload {
         }
     }
 
-    /// What to ask next. A number that it writes is the client's, times [`TURNS_MAX`], plus the turn's: unique among all clients.
+    /// Generates the next request. A written value is `client * TURNS_MAX + turn`, so it is unique
+    /// across clients.
     ///
     /// # Panics
     /// After [`TURNS_MAX`] turns.
@@ -125,7 +130,7 @@ impl Workload {
             .turns_per_round
             .map_or(0, |turns| self.turns / turns.max(1));
         self.turns += 1;
-        assert!(self.turns < TURNS_MAX, "the workload is used up");
+        assert!(self.turns < TURNS_MAX, "the workload exceeded TURNS_MAX");
         let place = self.dice.index(self.plan.keys) as u64;
         let number = round * self.plan.keys as u64 + place;
         let key = format!("{}{number}", self.plan.prefix);
@@ -162,7 +167,7 @@ impl Workload {
         }
     }
 
-    /// Tells it what came of a request.
+    /// Feeds a request's outcome back, so that later causal writes carry the right context.
     pub fn learn(&mut self, request: &Request, outcome: &Outcome) {
         let causal_read = self.plan.kind == Kind::Causal && request.action == Action::Read;
         if let (true, Outcome::Ok(Answer::Values(values))) = (causal_read, outcome) {
@@ -170,7 +175,8 @@ impl Workload {
         }
     }
 
-    /// One turn: asks and records. `now` is the clock that all clients share, see [`crate::checkers::Operation::invoked`].
+    /// Generates, sends and records one request. `now` is the clock that all clients share; see
+    /// [`crate::checkers::Operation::invoked`].
     pub fn turn(
         &mut self,
         recorder: &Recorder,
@@ -183,7 +189,8 @@ impl Workload {
         recorder.complete(now(), ticket, outcome);
     }
 
-    /// The same for a client that is a task. One that is dropped in the middle leaves an operation of unknown outcome.
+    /// The async version of [`Workload::turn`]. If the future is dropped midway, the operation's
+    /// outcome stays unknown.
     pub async fn turn_async(
         &mut self,
         recorder: &Recorder,

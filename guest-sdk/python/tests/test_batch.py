@@ -97,7 +97,7 @@ def test_an_error_drops_the_writes() -> None:
     assert run(body) == b"\1" + sized(b"LIMITED") + sized(b"no")
 
 
-def test_an_exception_is_an_error_with_its_place() -> None:
+def test_an_exception_becomes_an_error_with_its_source_location() -> None:
     def body(key: Key) -> float:
         return 1 / 0
 

@@ -1,4 +1,4 @@
-"""What is derived from a signature, and how arguments are parsed."""
+"""Tests command declarations derived from signatures, and argument parsing."""
 
 from collections.abc import Callable
 

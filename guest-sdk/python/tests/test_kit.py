@@ -96,13 +96,13 @@ def test_ranges_are_ordered_and_bounded(node: TestNode) -> None:
         ("config.get_int('bad', 0)", "setting bad is 'x'"),
     ],
 )
-def test_a_refused_command_keeps_nothing(node: TestNode, code: str, why: str) -> None:
+def test_a_failed_command_stores_nothing(node: TestNode, code: str, why: str) -> None:
     with pytest.raises(Error, match=why):
         node.call("RUN k", f"store.put(key, 1), effects.publish('c', 'm'), {code}")
     assert (node.rows(), node.published) == ({}, [])
 
 
-def test_a_number_that_the_host_cannot_take_is_named(node: TestNode) -> None:
+def test_an_out_of_range_number_is_named_in_the_error(node: TestNode) -> None:
     with pytest.raises(ValueError, match="due_ms must be an int"):
         node.call("RUN k", "effects.set_timer('t', Call(note, key), due_ms=1.5)")
 

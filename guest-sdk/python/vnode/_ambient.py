@@ -32,7 +32,7 @@ class _CommandRandom(random.Random):
         return super().getrandbits(k)
 
     def gauss(self, mu: float = 0.0, sigma: float = 1.0) -> float:
-        # It keeps every second result for the next call.
+        # Reseed first: `gauss` caches every second result for the next call.
         self._follow()
         return super().gauss(mu, sigma)
 

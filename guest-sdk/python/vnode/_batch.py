@@ -45,7 +45,7 @@ class _Frame:
         return self.values[key]
 
     def put(self, key: bytes, value: bytes | None, lifetime: Lifetime) -> None:
-        # The host has the words to refuse a write by a read command.
+        # Defer a write by a read command, so that the host produces the error.
         if not self.may_write or key not in self.keys:
             self.extended()
         if lifetime == "unchanged":
@@ -130,7 +130,7 @@ def _failed(exception: BaseException) -> bytes:
 
 
 def resp(value: Reply) -> bytes:
-    """A reply in RESP3."""
+    """Encodes a reply as RESP3."""
     if isinstance(value, bytes):
         return b"$%d\r\n%b\r\n" % (len(value), value)
     if isinstance(value, str):

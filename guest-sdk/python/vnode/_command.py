@@ -17,7 +17,7 @@ Parser: TypeAlias = Callable[[bytes], object]
 
 
 class Keys(NamedTuple):
-    """Which words are keys. The command's name is word 0, and -1 is the last."""
+    """Which arguments are keys. The command's name is at position 0, and -1 is the last."""
 
     first: int
     last: int
@@ -93,7 +93,7 @@ class Command:
             raise Error(f"wrong number of arguments for '{self.name.lower()}' command")
 
     def _add(self, parameter: inspect.Parameter) -> str:
-        """Takes in the next parameter, and returns its syntax."""
+        """Adds the next parameter, and returns its syntax."""
         name, hint = parameter.name, parameter.annotation
         if isinstance(hint, str):
             # `get_type_hints` would also resolve the return type, whose names may not be imported.

@@ -21,7 +21,7 @@ def as_error(exception: BaseException) -> Error:
     kind = type(exception).__name__
     # The exception's text may contain users' data, which does not belong in the log.
     log.error(f"{kind} at {', called from '.join(places[:16])}")
-    # The place comes first, because the host cuts a long message.
+    # The source location comes first, because the host truncates a long message.
     text = f"{kind} at {places[0]}: {exception}".removesuffix(": ")
     return Error(text.encode(errors="backslashreplace").decode())
 

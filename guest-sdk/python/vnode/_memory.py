@@ -33,12 +33,12 @@ class Timer:
 
 @dataclass
 class State:
-    """What one service has stored."""
+    """The stored state of one service."""
 
     rows: dict[bytes, tuple[bytes, int | None]] = field(default_factory=dict)
     """Each key's value and deadline."""
     timers: dict[tuple[bytes, bytes], Timer] = field(default_factory=dict)
-    """By tag and name."""
+    """The timers, by tag and name."""
 
 
 class MemoryTransaction:

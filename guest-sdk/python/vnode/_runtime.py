@@ -1,4 +1,4 @@
-"""The seam between the SDK and what runs it: the host's two interfaces, or the test kit."""
+"""The SDK's backend interface, implemented for the host's two interfaces and the test kit."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ class Call:
 
 @dataclass(frozen=True)
 class HttpRequest:
-    """What `effects.call_http` was given."""
+    """The arguments of `effects.call_http`."""
 
     method: str
     url: str
@@ -45,7 +45,7 @@ class Bounds:
 
 
 class Transaction(Protocol):
-    """What the running command can ask for."""
+    """The host operations available to the running command."""
 
     now_ms: int
     seed: int
@@ -55,7 +55,7 @@ class Transaction(Protocol):
     def delete(self, key: bytes) -> bool: ...
 
     def extended(self) -> "Extended":
-        """The rest, which the batch interface does not have."""
+        """The host operations that the batch interface lacks."""
 
 
 class Extended(Protocol):
@@ -82,7 +82,7 @@ class _Idle:
 
 IDLE: Transaction = _Idle()
 
-# Whoever runs a command sets these.
+# The backend sets these before it runs a command.
 transaction: Transaction = IDLE
 read_config: Callable[[str], str | None] = _outside
 write_log: Callable[[Level, str], None] = print

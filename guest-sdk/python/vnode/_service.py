@@ -15,7 +15,7 @@ class Options(TypedDict, total=False):
     waits: bool
     """The command may call `effects.wait`."""
     aggregate: Aggregate
-    """Run once for each of `*keys: Key`, wherever it is stored, and combine the replies so."""
+    """Run once for each of `*keys: Key`, wherever it is stored, and combine the replies."""
 
 
 class Declare:

@@ -1,4 +1,4 @@
-"""The typed interface: one command per call, with the host's imports at hand.
+"""The typed interface: one command per call, with access to the host's imports.
 
 This imports the bindings that componentize-py generates, so it loads only in a component.
 """
@@ -39,7 +39,7 @@ def write_log(level: Level, message: str) -> None:
 
 
 def _host(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Calls an import, and raises its refusal as an `Error`."""
+    """Calls an import, and raises its failure as an `Error`."""
     try:
         return function(*args, **kwargs)
     except Err as refusal:
@@ -126,7 +126,7 @@ def _invocation(call: Call) -> effects.Invocation:
 
 
 def _nodes(value: Reply) -> Iterator[types.Node]:
-    """A reply in pre-order."""
+    """Flattens a reply into nodes in pre-order."""
     if isinstance(value, bytes):
         yield types.Node_Bulk(value)
     elif isinstance(value, Status):

@@ -6,10 +6,10 @@ from typing import Any, TypeAlias
 INT_MIN, INT_MAX = -(2**63), 2**63 - 1
 
 Data: TypeAlias = bytes | str | int | float
-"""What can be stored or sent. Text is encoded as UTF-8, and numbers in decimal."""
+"""The types that can be stored or sent. Text is encoded as UTF-8, and numbers in decimal."""
 
 Reply: TypeAlias = Data | Sequence["Reply"] | Mapping[Any, "Reply"] | None
-"""What a command may return. Sequences must be lists or tuples, and mappings dicts."""
+"""The types that a command may return. Sequences must be lists or tuples, and mappings dicts."""
 
 
 class Error(Exception):
@@ -58,7 +58,7 @@ def encode(data: Data) -> bytes:
 
 
 def parse_int(word: bytes) -> int:
-    """Accepts what Redis does: 64 bits, without spaces, a plus sign or leading zeros."""
+    """Parses an integer as Redis does: 64 bits, without spaces, a plus sign or leading zeros."""
     try:
         number = int(word)
         if INT_MIN <= number <= INT_MAX and b"%d" % number == word:

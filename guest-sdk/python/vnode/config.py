@@ -1,4 +1,4 @@
-"""What an operator has set with `host service set NAME --set KEY=VALUE`.
+"""The service's settings, from `host service set NAME --set KEY=VALUE`.
 
 Read it in commands: the top level of a module runs when the guest is built.
 """

@@ -61,7 +61,7 @@ def publish(channel: Data, message: Data) -> None:
 
 
 def wait(timeout_ms: int) -> None:
-    """Has this command run again when a row of its tag changes. Declare it with `waits=True`.
+    """Runs this command again when a row of its tag changes. Declare it with `waits=True`.
 
     This returns at once, but the command's writes and reply are dropped and its client keeps
     waiting. After `timeout_ms` (0 is never) the command runs a last time, in which this does

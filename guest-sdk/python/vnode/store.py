@@ -93,7 +93,7 @@ class Range:
         return _runtime.transaction.extended().read_range(self._bounds, True)
 
     def keys(self) -> list[bytes]:
-        """The keys alone."""
+        """Only the keys."""
         return [row.key for row in _runtime.transaction.extended().read_range(self._bounds, False)]
 
     def delete(self) -> int:

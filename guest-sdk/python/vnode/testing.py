@@ -73,10 +73,10 @@ class TestNode:
         self.caller: str | None = None
         """The user who sends the commands of `call` and `start`."""
         self.published: list[tuple[bytes, bytes]] = []
-        """Each channel and message so far."""
+        """The published channels and messages."""
         self.http_calls: list[HttpCall] = []
         self.logs: list[tuple[str, str]] = []
-        """Each level and line so far."""
+        """The logged levels and lines."""
         self._first = service
         self._services = {one.name: one for one in (service, *others)}
         self._states = {name: State() for name in self._services}
@@ -124,7 +124,7 @@ class TestNode:
         return self._services[name]
 
     def _next_due(self, until: int) -> Callable[[], object] | None:
-        """Moves the clock to the next timer or timeout, and returns what is then to be done."""
+        """Moves the clock to the next timer or timeout, and returns the action that is due."""
         due: list[tuple[int, Callable[[], object]]] = [
             (timer.due_ms, partial(self._fire, name, key))
             for name, state in self._states.items()

@@ -1,4 +1,5 @@
-//! The `effects` interface of a native build: checks each effect as the host does, and keeps it.
+//! The `effects` interface of a native build. It validates each effect as the host does, and
+//! records it.
 
 use super::{ROWS, hash};
 use crate::effects::{Call, Effect};
@@ -8,15 +9,15 @@ use crate::{Error, Result};
 const PERIOD_MIN_MS: u64 = 10;
 const EFFECTS_MAX: usize = 1024;
 
-/// The running command, as far as effects depend on it.
+/// The properties of the running command that its effects are validated against.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
-    /// The hash of its first key.
+    /// The hash of the command's first key.
     pub(crate) tag: u64,
     pub(crate) service: &'static str,
     pub(crate) kind: Kind,
     pub(crate) may_wait: bool,
-    /// All commands of its guest.
+    /// All commands of the guest.
     pub(crate) commands: &'static [CommandSpec],
 }
 
@@ -72,7 +73,7 @@ impl Owner {
         }
     }
 
-    /// The tag of a command of this guest, once it has `more` arguments.
+    /// Validates a call to this guest that will get `more` extra arguments, and returns its tag.
     fn tag_of(&self, call: &Call, more: usize) -> Result<u64> {
         let mut commands = self.commands.iter();
         let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&call.command));

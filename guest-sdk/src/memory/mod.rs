@@ -1,7 +1,7 @@
-//! The store of a native build: rows in memory with the host's semantics, for tests.
+//! The store backend of a native build: in-memory rows with the host's semantics, for tests.
 //!
-//! Each thread has its own, so tests that run side by side do not mix. Scans go by a hash, as on the ring, so that no
-//! test passes because keys happened to come sorted.
+//! Each thread has its own store, so parallel tests are isolated. Scans run in hash order, as on
+//! the ring, so that no test can rely on sorted keys.
 
 mod effects;
 mod object;
@@ -26,7 +26,7 @@ thread_local! {
     static STAMP: RefCell<u64> = const { RefCell::new(0) };
 }
 
-/// A position on the ring and the key there.
+/// A ring position and a key, which together give the scan order.
 type Place = (u64, Vec<u8>);
 
 /// The rows of one vnode.
@@ -36,26 +36,26 @@ pub(crate) struct Memory {
     actor: u64,
     merge: Merge,
     access: Access,
-    /// The time by which deadlines are tested.
+    /// The current time, against which deadlines are checked.
     pub(crate) now_ms: u64,
-    /// The running command, if it may have effects, and those that it has had.
+    /// The running command, if it may have effects. Its effects so far are in `effects`.
     pub(crate) owner: Option<Owner>,
     pub(crate) effects: Vec<Effect>,
-    /// What the rows of the running command were before it.
+    /// The previous state of each row that the running command wrote, for rollback.
     undo: Vec<(Place, Option<object::Object>)>,
 }
 
-/// What the running command may touch.
+/// The keys that the running command may access, and whether it may write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Access {
-    /// Where its own keys lie; it sees no others. None: it is about all keys.
+    /// The hashes of the keys that the command may access; `None` allows all keys.
     pub(crate) near: Option<Vec<u64>>,
-    /// Whether it is declared to write.
+    /// Whether the command is declared to write.
     pub(crate) writes: bool,
 }
 
 impl Access {
-    /// All keys.
+    /// Allows access to all keys.
     pub(crate) const fn to_all(writes: bool) -> Access {
         Access { near: None, writes }
     }
@@ -71,7 +71,7 @@ pub(crate) fn within<R>(memory: &mut Memory, f: impl FnOnce() -> R) -> R {
 
 pub(crate) fn get(key: &[u8]) -> Result<Option<Vec<u8>>> {
     ROWS.with_borrow(|memory| {
-        memory.reach(key)?;
+        memory.check_access(key)?;
         Ok(memory.get(key))
     })
 }
@@ -98,7 +98,7 @@ pub(crate) fn put_for(key: &[u8], value: &[u8], lifetime: Lifetime) -> Result<()
 
 pub(crate) fn deadline(key: &[u8]) -> Result<Option<u64>> {
     ROWS.with_borrow(|memory| {
-        memory.reach(key)?;
+        memory.check_access(key)?;
         Ok(memory.life(&place(key)).flatten())
     })
 }
@@ -125,7 +125,7 @@ pub(crate) fn count() -> Result<u64> {
 
 pub(crate) fn get_object(key: &[u8]) -> Result<Object> {
     ROWS.with_borrow(|memory| {
-        memory.reach(key)?;
+        memory.check_access(key)?;
         Ok(memory.object(key))
     })
 }
@@ -163,7 +163,7 @@ impl Memory {
         self.undo.clear();
     }
 
-    /// Ends a command; what it wrote goes unless `keep`.
+    /// Ends a command, and rolls back its writes unless `keep` is set.
     pub(crate) fn end(&mut self, keep: bool) {
         self.access = Access::to_all(true);
         for (place, before) in self.undo.drain(..).rev() {
@@ -175,7 +175,7 @@ impl Memory {
         }
     }
 
-    /// Takes in what another vnode of the same keys has.
+    /// Merges the rows of another replica into this one.
     pub(crate) fn merge(&mut self, other: &Self) {
         for (place, theirs) in &other.rows {
             let mine = self.rows.entry(place.clone()).or_default();
@@ -186,7 +186,7 @@ impl Memory {
         }
     }
 
-    /// The rows by key, with the value that `get` answers.
+    /// The rows by key, with the value that `get` returns.
     pub(crate) fn sorted(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let live = self.live().map(|(_, key)| key);
         live.filter_map(|key| Some((key.clone(), self.get(key)?)))
@@ -210,7 +210,7 @@ impl Memory {
         })
     }
 
-    /// `None` if there is no value, and otherwise its deadline.
+    /// `None` if the key has no value, and otherwise its optional deadline.
     fn life(&self, place: &Place) -> Option<Option<u64>> {
         let merges = matches!(self.merge, Merge::Custom(_));
         self.rows.get(place)?.life(self.now_ms, merges)
@@ -224,8 +224,9 @@ impl Memory {
         self.live().filter(|(_, key)| private_hash(key).is_none())
     }
 
-    /// Refuses a key that most likely lies in another partition than those of the command.
-    fn reach(&self, key: &[u8]) -> Result<()> {
+    /// Rejects a key outside the command's tags, because on a real ring it would probably be in
+    /// another partition.
+    fn check_access(&self, key: &[u8]) -> Result<()> {
         let near = self.access.near.as_ref();
         if near.is_none_or(|hashes| hashes.contains(&hash(key))) {
             return Ok(());
@@ -256,7 +257,7 @@ impl Memory {
             ));
         }
         self.check_writable()?;
-        self.reach(key)?;
+        self.check_access(key)?;
         let place = place(key);
         self.undo
             .push((place.clone(), self.rows.get(&place).cloned()));
@@ -272,7 +273,7 @@ impl Memory {
         let after = cursor.map(|cursor| {
             let (hash, key) = cursor
                 .split_first_chunk()
-                .ok_or("the cursor is not one of this host's")?;
+                .ok_or("invalid cursor: it was not issued by this host")?;
             Ok::<Place, Error>((u64::from_be_bytes(*hash), key.to_vec()))
         });
         let after = after.transpose()?;
@@ -318,7 +319,7 @@ fn place(key: &[u8]) -> Place {
     (hash(key), key.to_vec())
 }
 
-/// A clock that never stands still, so that of two writes in a test one is the latest.
+/// A strictly increasing timestamp, so that no two writes in a test tie.
 fn stamp() -> u64 {
     STAMP.with_borrow_mut(|stamp| {
         *stamp += 1;
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_beside_values_that_were_not_seen_covers_the_new_one_alone() {
+    fn returned_context_does_not_cover_unseen_siblings() {
         let memory = &mut Memory::new(1, Merge::Siblings);
         let put = |memory: &mut Memory, value: &str, context: &[u8]| {
             within(memory, || put_object(b"k", value.as_bytes(), context)).unwrap()
@@ -351,7 +352,7 @@ mod tests {
         assert_eq!(values(memory), ["more", "bread"]);
         put(memory, "most", &more);
         assert_eq!(values(memory), ["most", "bread"]);
-        // A deletion is no value that could be lost.
+        // A concurrent tombstone is not a sibling that needs to be kept.
         within(memory, || delete(b"k")).unwrap();
         let first = put(memory, "first", b"");
         put(memory, "second", &first);
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_write_and_a_deletion_the_later_is_the_last_write() {
+    fn concurrent_write_and_delete_resolve_by_the_merge_policy() {
         for (merge, left) in [
             (Merge::LastWrite, &[][..]),
             (Merge::Siblings, &["there"][..]),

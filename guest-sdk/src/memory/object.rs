@@ -1,24 +1,25 @@
-//! One key's versions and what happened to it: a dotted version set, as small as tests need it.
+//! One key's versions and causal history: a minimal dotted version vector set for tests.
 
 use std::collections::BTreeMap;
 
 use crate::Result;
 
-/// One write: who, and the writer's how-manieth for this key.
+/// Identifies one write by its actor and that actor's counter for this key.
 type Dot = (u64, u64);
 
-/// Of each writer, how many of its writes were seen.
+/// A version vector: the number of writes seen from each actor.
 type Clock = BTreeMap<u64, u64>;
 
-/// First byte of every context that is not empty, so that other bytes are refused.
+/// First byte of every non-empty context, so that arbitrary bytes are rejected.
 const CONTEXT_MARK: u8 = 0xc1;
-/// The same of one that ends with the dot of its owner's last write, which stands beside values that he has not seen.
+/// First byte of a context that ends with the dot of the caller's last write. The dot is separate
+/// from the clock because that write may have siblings that the caller has not seen.
 const CONTEXT_MARK_OWN: u8 = 0xc2;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Object {
     clock: Clock,
-    /// Latest first.
+    /// The concurrent versions, latest first.
     versions: Vec<Version>,
 }
 
@@ -26,7 +27,7 @@ pub(super) struct Object {
 struct Version {
     dot: Dot,
     stamp: u64,
-    /// None is a deletion.
+    /// `None` is a tombstone.
     value: Option<Vec<u8>>,
     deadline_ms: Option<u64>,
 }
@@ -47,8 +48,8 @@ impl Object {
         unexpired.filter_map(|version| version.value.as_ref())
     }
 
-    /// `None` if the key has no value, and otherwise its deadline. If siblings are merged, it lasts
-    /// as long as any of them. If not, the latest decides.
+    /// `None` if the key has no value, and otherwise its optional deadline. If siblings are merged,
+    /// the longest deadline applies; otherwise that of the latest value.
     pub(super) fn life(&self, now_ms: u64, merges: bool) -> Option<Option<u64>> {
         let mut written = self.versions.iter().filter(|one| one.value.is_some());
         let decisive = match merges {
@@ -58,7 +59,7 @@ impl Object {
         Some(decisive.filter(|one| !one.has_expired(now_ms))?.deadline_ms)
     }
 
-    /// Covers every version here; empty for a key never written.
+    /// A context that covers every version of this object; empty for a key never written.
     pub(super) fn context(&self) -> Vec<u8> {
         if self.clock.is_empty() {
             return Vec::new();
@@ -66,7 +67,7 @@ impl Object {
         encode(&self.clock, None)
     }
 
-    /// Replaces every version with a value, or with a deletion.
+    /// Replaces every version with a value or a tombstone.
     pub(super) fn put(
         &mut self,
         actor: u64,
@@ -78,7 +79,8 @@ impl Object {
         self.insert(actor, stamp, value, deadline_ms);
     }
 
-    /// Replaces the versions that `context` covers. Returns a context that covers those and the new one, and nothing beside it.
+    /// Replaces the versions that `context` covers. Returns a context that covers those and the new
+    /// version, but no other sibling.
     pub(super) fn put_seen(
         &mut self,
         actor: u64,
@@ -94,7 +96,7 @@ impl Object {
         Ok(encode(&seen, Some(dot)))
     }
 
-    /// Takes in what another replica of the key has.
+    /// Merges another replica's versions of the key.
     pub(super) fn merge(&mut self, other: &Self) {
         let has = |object: &Self, dot| object.versions.iter().any(|version| version.dot == dot);
         self.versions
@@ -109,7 +111,7 @@ impl Object {
         join(&mut self.clock, &other.clock);
     }
 
-    /// Loses all versions but the latest, be it a value or a deletion.
+    /// Discards all versions but the latest, whether that is a value or a tombstone.
     pub(super) fn keep_latest(&mut self) {
         self.versions.truncate(1);
     }
@@ -151,13 +153,13 @@ fn encode(clock: &Clock, own: Option<Dot>) -> Vec<u8> {
     bytes
 }
 
-/// What [`encode`] wrote.
+/// The inverse of [`encode`].
 fn decode(context: &[u8]) -> Result<(Clock, Option<Dot>)> {
     let (has_own, pairs) = match context {
         [] => (false, context),
         [CONTEXT_MARK, pairs @ ..] if pairs.len().is_multiple_of(16) => (false, pairs),
         [CONTEXT_MARK_OWN, pairs @ ..] if pairs.len().is_multiple_of(16) => (true, pairs),
-        _ => return Err("the context is not one of this host's".into()),
+        _ => return Err("invalid context: it was not issued by this host".into()),
     };
     let (numbers, _) = pairs.as_chunks();
     let (pairs, _) = numbers.as_chunks();

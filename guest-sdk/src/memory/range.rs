@@ -1,15 +1,15 @@
-//! Ranges of keys in the native store. Each fits into one page.
+//! Range reads and deletes in the in-memory store. Every range fits into one page.
 
 use super::{Memory, ROWS, hash, place, tag};
 use crate::bindings::vnode::host::ranges::Range;
 use crate::store::{Projection, Row};
 use crate::{Error, Result};
 
-/// In front of the hash in a private prefix. The host uses other bytes.
+/// The marker before the hash in a private prefix. The host uses a different marker.
 const PRIVATE: &[u8] = b"\xffprivate:";
 
 pub(crate) fn private_prefix(key: &[u8]) -> Result<Vec<u8>> {
-    ROWS.with_borrow(|memory| memory.reach(key))?;
+    ROWS.with_borrow(|memory| memory.check_access(key))?;
     Ok([PRIVATE, &hash(key).to_be_bytes()].concat())
 }
 
@@ -59,7 +59,7 @@ impl Memory {
             let why = format!("the prefix {prefix:?} of a range must contain a whole {{tag}}");
             return Err(Error::err(why));
         }
-        self.reach(prefix)?;
+        self.check_access(prefix)?;
         let places = self.rows.range(place(prefix)..).map(|(place, _)| place);
         let mut keys: Vec<_> = places
             .take_while(|(_, key)| key.starts_with(prefix))

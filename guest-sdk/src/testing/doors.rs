@@ -1,23 +1,24 @@
-//! The host's side of the two doors: frames in, answers out, replies raised from nodes and from RESP3.
+//! The host's side of the batch and typed interfaces: encodes frames, and decodes answers and
+//! replies.
 
 use crate::bindings::vnode::host::types::{self, Node};
 use crate::spec::CommandSpec;
 use crate::store::Lifetime;
 use crate::{Error, Format, Reply, Result, Vnode};
 
-/// The position of a declared key, and its new value or none.
+/// The position of a declared key, and its new value or `None` for a delete.
 type Effect = (usize, Option<(Vec<u8>, Lifetime)>);
 
-/// What came back for one frame.
+/// The guest's answer to one frame.
 #[derive(Debug, PartialEq)]
 pub(super) enum Answer {
-    /// The declared keys that change, each with its new value or none, and the reply.
+    /// The command succeeded, with these writes and this reply.
     Done { effects: Vec<Effect>, reply: Reply },
-    /// The command goes through the typed door.
+    /// The command must run again through the typed interface.
     Deferred,
 }
 
-/// One frame for `command`; `value` has what the store answers for a key.
+/// Encodes one frame for `command`. `value` looks up a key's stored value.
 pub(super) fn frame<T: Vnode>(
     command: &types::Command,
     spec: &CommandSpec,
@@ -57,7 +58,7 @@ pub(super) fn frame<T: Vnode>(
     frame
 }
 
-/// Reads the one answer in `answers`.
+/// Decodes `answers`, which must hold exactly one answer.
 pub(super) fn answer(answers: &[u8]) -> Result<Answer> {
     let mut reader = Reader(answers);
     let answer = reader
@@ -66,27 +67,27 @@ pub(super) fn answer(answers: &[u8]) -> Result<Answer> {
     if reader.0.is_empty() {
         Ok(answer)
     } else {
-        Err("bytes follow the answer".into())
+        Err("trailing bytes after the batch answer".into())
     }
 }
 
-/// The reply in a pre-order list of nodes.
+/// Rebuilds one reply from a pre-order list of nodes.
 pub(super) fn raise(nodes: types::Reply) -> Result<Reply> {
     match <[Reply; 1]>::try_from(raise_all(nodes)?) {
         Ok([reply]) => Ok(reply),
         Err(replies) => Err(Error::err(format!(
-            "{} replies instead of one",
+            "expected one reply, got {}",
             replies.len()
         ))),
     }
 }
 
-/// The values in a pre-order list of nodes.
+/// Rebuilds all replies in a pre-order list of nodes.
 pub(super) fn raise_all(nodes: types::Reply) -> Result<Vec<Reply>> {
     let mut nodes = nodes.into_iter();
     let mut replies = Vec::new();
     while !nodes.as_slice().is_empty() {
-        replies.push(raise_one(&mut nodes).ok_or("an aggregate has fewer members than it says")?);
+        replies.push(raise_one(&mut nodes).ok_or("an aggregate has fewer members than its count")?);
     }
     Ok(replies)
 }
@@ -136,7 +137,7 @@ fn short(number: usize) -> [u8; 2] {
     u16::try_from(number).unwrap_or(u16::MAX).to_le_bytes()
 }
 
-/// What is left to read; every function answers none when the layout does not hold.
+/// The unread input. Every method returns `None` if it is malformed.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -171,7 +172,7 @@ impl<'a> Reader<'a> {
         Some((key, Some((self.bytes()?.to_vec(), lifetime))))
     }
 
-    /// One RESP3 value.
+    /// Reads one RESP3 value.
     fn reply(&mut self) -> Option<Reply> {
         let (sign, head) = self.line()?;
         let count = || head.parse::<usize>().ok();
@@ -209,7 +210,7 @@ impl<'a> Reader<'a> {
         Some((*sign, std::str::from_utf8(text).ok()?))
     }
 
-    /// So many bytes, and the end of the line behind them.
+    /// Reads `length` bytes and the CRLF after them.
     fn blob(&mut self, length: usize) -> Option<&'a [u8]> {
         let bytes = self.take(length)?;
         (self.take(2)? == b"\r\n").then_some(bytes)
@@ -236,7 +237,7 @@ mod tests {
     use super::*;
     use crate::{convert, resp};
 
-    /// Every shape of reply, some within others.
+    /// Replies of every type, including nested aggregates.
     fn replies() -> Vec<Reply> {
         let mut replies = vec![
             Reply::nil(),
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn no_reply_is_lost_on_either_way() {
+    fn replies_round_trip_through_nodes_and_resp3() {
         for reply in replies() {
             assert_eq!(raise(convert::lower(reply.clone())), Ok(reply.clone()));
             let mut wire = Vec::new();
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_cut_short_is_refused() {
+    fn truncated_answer_is_rejected() {
         let mut whole = vec![0, 1, 0, 0, 0, 1, 1, 0, 0, 0, b'v', 5, 0, 0, 0];
         whole.extend(b"+OK\r\n");
         let done = Answer::Done {

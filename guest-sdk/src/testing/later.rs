@@ -10,12 +10,13 @@ use crate::effects::{Call, Effect, Http};
 use crate::memory::hash;
 use crate::{Error, Reply, Result, Vnode};
 
-/// As in a host with default settings.
+/// The retry limits of a host with default settings.
 const ATTEMPTS: u32 = 12;
 const BACKOFF_FIRST_MS: u64 = 100;
 const BACKOFF_MAX_MS: u64 = 60_000;
 
-/// A timer by its tag and name, or a message by its sender, receiver and number.
+/// Identifies a timer by its tag and name, or a message by its sender, receiver and sequence
+/// number.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Id {
     Timer(u64, Vec<u8>),
@@ -25,7 +26,7 @@ enum Id {
 #[derive(Clone, Debug)]
 struct Task {
     due_ms: u64,
-    /// For a timer that repeats: its next run and its period.
+    /// For a repeating timer: its next run and its period.
     repeats: Option<(u64, u64)>,
     failures: u32,
     call: Call,
@@ -43,7 +44,7 @@ pub(super) struct Later {
 }
 
 impl Later {
-    /// Takes an effect of a command of this tag that has committed.
+    /// Records an effect of a committed command with this tag.
     pub(super) fn commit(&mut self, (service, tag): (&str, u64), now_ms: u64, effect: Effect) {
         let task = |due_ms: u64, every_ms: Option<u64>, call| Task {
             due_ms,
@@ -75,7 +76,7 @@ impl Later {
         }
     }
 
-    /// Removes the task that runs next, if that is by `until_ms`.
+    /// Removes and returns the next task, if it is due by `until_ms`.
     fn take_due(&mut self, until_ms: u64) -> Option<(Id, Task)> {
         let is_first = |id: &Id| match *id {
             Id::Message(from, to, _) => {
@@ -95,9 +96,9 @@ impl Later {
 }
 
 impl<T: Vnode> TestVnode<T> {
-    /// Moves the clock forward; it stands still otherwise. On the way rows expire, timers fire and
-    /// the messages to this service arrive. Those that fail are retried as in a host.
-    /// `Duration::ZERO` runs what is due now.
+    /// Advances the clock, which otherwise stands still. Meanwhile rows expire, timers fire and
+    /// messages to this service are delivered. Failed timers and messages are retried as in a host.
+    /// `Duration::ZERO` runs the tasks that are already due.
     pub fn advance(&mut self, time: Duration) {
         let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let until_ms = self.memory.now_ms.saturating_add(ms);
@@ -110,7 +111,7 @@ impl<T: Vnode> TestVnode<T> {
 
     fn run_task(&mut self, id: Id, mut task: Task) {
         let now_ms = self.memory.now_ms;
-        // First, so that the command can cancel or replace it.
+        // Schedule the next run first, so that the command can cancel or replace it.
         if let Some((at_ms, every_ms)) = task.repeats {
             let due_ms = now_ms.saturating_add(every_ms - (now_ms - at_ms) % every_ms);
             let next = Task {
@@ -134,23 +135,24 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    /// Removes the channels and messages that commands have published, as text.
+    /// Removes and returns the published channels and messages, as text.
     pub fn take_published(&mut self) -> Vec<(String, String)> {
         mem::take(&mut self.later.published)
     }
 
-    /// Removes the messages to other services, each with the name of its service.
+    /// Removes and returns the messages sent to other services, each with the service's name.
     pub fn take_sent(&mut self) -> Vec<(String, Call)> {
         mem::take(&mut self.later.sent)
     }
 
-    /// Removes the HTTP requests. None is really made; see [`respond`](Self::respond).
+    /// Removes and returns the HTTP requests. The test kit never sends them; see
+    /// [`respond`](Self::respond).
     pub fn take_requests(&mut self) -> Vec<Http> {
         mem::take(&mut self.later.requests)
     }
 
-    /// Runs the command that a request has named for its response. A status that a host retries
-    /// is an error here, since the command would never see it.
+    /// Runs the request's `on_response` command with this status and body. A status that a host
+    /// would retry is an error here, because the command would never see it.
     pub fn respond(
         &mut self,
         request: &Http,
@@ -165,7 +167,7 @@ impl<T: Vnode> TestVnode<T> {
         let call = request
             .on_response
             .clone()
-            .ok_or("the request wants no response")?;
+            .ok_or("the request has no on_response command")?;
         self.call(&*words(&call.arg(status.to_string()).arg(body)))
     }
 
@@ -174,7 +176,8 @@ impl<T: Vnode> TestVnode<T> {
         &self.later.dead
     }
 
-    /// The timeout with which the last command asked to wait. Here it has timed out at once.
+    /// The timeout that the last command passed to `wait`, if it called it. In the test kit, a wait
+    /// times out immediately.
     pub fn waited(&self) -> Option<Duration> {
         self.later.waited
     }

@@ -1,8 +1,9 @@
-//! A vnode without a host: commands in, replies out, rows in memory.
+//! The test kit, which runs a vnode without a host, on rows in memory.
 //!
-//! [`TestVnode`] treats a vnode as the host does: the arity is checked, each command is a transaction, the pages of a
-//! coverage command are joined, and [`restart`](TestVnode::restart) keeps the rows and nothing else. Commands go
-//! through the packed door first, as in a host, unless [`through`](TestVnode::through) says otherwise.
+//! [`TestVnode`] treats a vnode as the host does: the arity is checked, each command is a
+//! transaction, the pages of a coverage command are combined, and [`restart`](TestVnode::restart)
+//! keeps only the rows. As in a host, commands try the batch interface first;
+//! [`through`](TestVnode::through) changes that.
 //!
 //! ```
 //! use guest_sdk::prelude::*;
@@ -49,17 +50,18 @@ pub use words::Words;
 pub use crate::caller::source::set_caller;
 pub use crate::config::source::set_config;
 
-/// Which way commands reach the vnode. The answers must not differ.
+/// The interface through which commands reach the vnode. Both must give the same replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Door {
-    /// Packed, and through the typed door when the command is deferred: what a host does.
+    /// The batch interface, falling back to the typed interface for deferred commands, as in a
+    /// host.
     #[default]
     Batch,
-    /// Typed: what a host does for guests in other languages.
+    /// Only the typed interface (`vnode.handle`), as for a guest that does not export `batch`.
     Typed,
 }
 
-/// A vnode, its rows, and what the host would know.
+/// A vnode under test, with its rows and a simulated host.
 #[derive(Debug)]
 pub struct TestVnode<T> {
     identity: Identity,
@@ -86,7 +88,7 @@ impl<T: Vnode> TestVnode<T> {
         })
     }
 
-    /// A vnode without rows at this place.
+    /// A vnode without rows, with the given identity.
     pub fn with(identity: Identity) -> Self {
         const { check::<T>() };
         Self {
@@ -100,21 +102,21 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    /// The same vnode, called through this door.
+    /// Sends all further commands through the given interface.
     pub fn through(mut self, door: Door) -> Self {
         self.door = door;
         self
     }
 
-    /// The same vnode in a service with `placement = "single"`, whose commands reach every key.
+    /// Simulates a service with `placement = "single"`, whose commands can access every key.
     pub fn single(mut self) -> Self {
         self.is_single = true;
         self
     }
 
-    /// Sends a command as a client would; `"GET a"` and `["GET", "a"]` are the same. A coverage command is answered
-    /// from all its pages. A command that aggregates several keys runs once for each, so the
-    /// failure of one does not undo the others.
+    /// Sends a command as a client would; `"GET a"` and `["GET", "a"]` are equivalent. A coverage
+    /// command returns all its pages combined. A command that aggregates several keys runs once per
+    /// key, so one failure does not undo the other runs.
     pub fn call(&mut self, words: impl Words) -> Result<Reply> {
         let words = words.words();
         let spec = Self::spec(&words)?;
@@ -142,7 +144,7 @@ impl<T: Vnode> TestVnode<T> {
         let command = self.command(spec, words);
         let key = spec.key_positions(words.len()).next();
         let tag = key.and_then(|at| words.get(at)).map(|key| hash(key));
-        self.ensure()?;
+        self.ensure_instance()?;
         self.memory.owner = tag.map(|tag| Owner {
             tag,
             service: T::NAME,
@@ -170,7 +172,8 @@ impl<T: Vnode> TestVnode<T> {
         self.one_page(spec, &words, cursor)
     }
 
-    /// Ends the instance, as a crash or a swap does. The next call makes a new one from the rows.
+    /// Drops the instance, as a crash or an upgrade does. The next call creates a new instance on
+    /// the same rows.
     pub fn restart(&mut self) {
         self.instance = None;
     }
@@ -180,7 +183,7 @@ impl<T: Vnode> TestVnode<T> {
         self.memory.now_ms = now_ms;
     }
 
-    /// The stored value of a key, as `store::get` answers it.
+    /// The stored value of a key, as `store::get` returns it.
     pub fn value(&self, key: impl AsRef<[u8]>) -> Option<Vec<u8>> {
         self.memory.get(key.as_ref())
     }
@@ -190,8 +193,8 @@ impl<T: Vnode> TestVnode<T> {
         self.memory.sorted()
     }
 
-    /// Takes in the rows of another replica, as handoff, repair and anti-entropy do. Give the two different
-    /// `actor`s, or they take each other's writes for their own.
+    /// Merges in the rows of another replica, as handoff, repair and anti-entropy do. Give the two
+    /// replicas different `actor`s, or each mistakes the other's writes for its own.
     pub fn merge_from(&mut self, other: &Self) {
         self.memory.merge(&other.memory);
     }
@@ -231,7 +234,7 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    /// The packed way; none when the command was deferred.
+    /// Runs the command through the batch interface. Returns `None` if it was deferred.
     fn call_batch(&mut self, spec: &CommandSpec, words: &[Vec<u8>]) -> Option<Result<Reply>> {
         let command = self.command(spec, words);
         let frame = doors::frame::<T>(&command, spec, |key| self.memory.get(key));
@@ -265,21 +268,21 @@ impl<T: Vnode> TestVnode<T> {
         let mut cursor: Option<Vec<u8>> = None;
         loop {
             let page = self.one_page(spec, words, cursor.as_deref())?;
-            let stands = page.items.is_empty() && page.next == cursor;
+            let is_stuck = page.items.is_empty() && page.next == cursor;
             items.extend(page.items);
             cursor = page.next;
             if cursor.is_none() {
                 break;
             }
-            if stands {
-                return Err("a page without items goes on where it began".into());
+            if is_stuck {
+                return Err("coverage made no progress: an empty page repeated its cursor".into());
             }
         }
         match spec.aggregate {
             Aggregate::Sum => {
                 let numbers = items.iter().map(|item| match item {
                     Reply::Int(number) => Ok(*number),
-                    other => Err(Error::err(format!("a page to sum has {other:?}"))),
+                    other => Err(Error::err(format!("cannot sum non-integer {other:?}"))),
                 });
                 Ok(Reply::int(numbers.sum::<Result<i64>>()?))
             }
@@ -308,7 +311,7 @@ impl<T: Vnode> TestVnode<T> {
         })
     }
 
-    /// What a command of this kind may touch.
+    /// The keys that this command may access, and whether it may write.
     fn access(&self, spec: &CommandSpec, words: &[Vec<u8>]) -> Access {
         let index = T::COMMANDS.iter().position(|one| one.name == spec.name);
         let counted = index.map(|index| T::details(index).counted_keys(words));
@@ -321,7 +324,7 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    /// Refuses keys of different tags, which share a partition only by chance.
+    /// Rejects keys with different tags, because they are not guaranteed to share a partition.
     fn check_together(&self, spec: &CommandSpec, words: &[Vec<u8>]) -> Result<()> {
         let hashes = self.access(spec, words).near.unwrap_or_default();
         if hashes.iter().all(|hash| Some(hash) == hashes.first()) {
@@ -344,7 +347,7 @@ impl<T: Vnode> TestVnode<T> {
     where
         Error: From<E>,
     {
-        self.ensure()?;
+        self.ensure_instance()?;
         self.memory.begin(access);
         let instance = &mut self.instance;
         let result = within(&mut self.memory, || f(instance));
@@ -352,7 +355,7 @@ impl<T: Vnode> TestVnode<T> {
         result.map_err(Error::from)
     }
 
-    fn ensure(&mut self) -> Result<()> {
+    fn ensure_instance(&mut self) -> Result<()> {
         if self.instance.is_none() {
             let identity = self.identity.clone();
             self.memory.begin(Access::to_all(false));
@@ -369,13 +372,13 @@ fn wrong_arity(spec: &CommandSpec) -> Error {
     Error::err(format!("wrong number of arguments for '{name}' command"))
 }
 
-/// Different bits for each call, the same in each run of a test.
+/// A deterministic seed that differs for each call.
 fn seed(call: u64) -> u64 {
     let mixed = (call ^ (call >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed ^ (mixed >> 27)
 }
 
-/// The texts in an array, sorted: the order of a coverage command's answer says nothing.
+/// The strings in an array reply, sorted. Use it for coverage commands, whose order is unspecified.
 pub fn sorted(reply: &Reply) -> Vec<String> {
     let texts = reply.items().iter().filter_map(Reply::as_bytes);
     let mut texts: Vec<_> = texts

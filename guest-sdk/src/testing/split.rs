@@ -1,10 +1,10 @@
-//! Splits a command with several keys into one call for each, and joins the replies.
+//! Splits a multi-key command into one call per key, and combines the replies.
 
 use crate::spec::{Aggregate, CommandSpec};
 use crate::{Error, Reply, Result};
 
-/// The words of each call: a key with what follows it, between the words that all share. `None` if
-/// the last key lacks some of its own.
+/// The arguments of each call: one key with its own arguments, between the shared ones. `None` if
+/// the last key is missing arguments.
 pub(super) fn calls(spec: &CommandSpec, words: &[Vec<u8>]) -> Option<Vec<Vec<Vec<u8>>>> {
     let keys = spec.key_positions(words.len());
     let ends = keys.clone().next().zip(keys.clone().last());
@@ -17,7 +17,7 @@ pub(super) fn calls(spec: &CommandSpec, words: &[Vec<u8>]) -> Option<Vec<Vec<Vec
     keys.map(call).collect()
 }
 
-/// The reply to a command whose calls had these replies.
+/// Combines the replies of the per-key calls into the command's reply.
 pub(super) fn join(aggregate: Aggregate, replies: Vec<Reply>) -> Result<Reply> {
     let is_alone = replies.len() == 1;
     let mut replies = replies.into_iter();

@@ -1,8 +1,9 @@
-//! The forms in which a test writes a command.
+//! The ways in which a test can write a command.
 
-/// The words of a command: a line with spaces between them, or a list when a word has spaces or other bytes.
+/// A command's name and arguments: a space-separated line, or a list if an argument contains spaces
+/// or binary data.
 pub trait Words {
-    /// The words, the name first.
+    /// The command's name, followed by its arguments.
     fn words(&self) -> Vec<Vec<u8>>;
 }
 

@@ -7,13 +7,13 @@ import { CommandError } from './error.ts';
 /** A parameter whose handler argument has type `T`. */
 export interface Param<T> {
   readonly count: 'one' | 'optional' | 'many';
-  /** For each word of one occurrence, whether it is a key. */
+  /** For each argument of one occurrence, whether it is a key. */
   readonly keys: readonly boolean[];
-  /** Parses the parameter called `name`, whose first word is `words[at]`. */
+  /** Parses the parameter called `name`, whose first argument is `words[at]`. */
   readonly parse: (words: readonly Binary[], at: number, name: string) => T;
 }
 
-/** A parameter of exactly one word. */
+/** A parameter that consumes exactly one argument. */
 export interface Word<T> extends Param<T> {
   readonly count: 'one';
 }
@@ -70,7 +70,7 @@ export function json<T = unknown>(validate = (value: unknown) => value as T): Wo
   };
 }
 
-/** One word or none, after the required parameters. */
+/** One argument or none, after the required parameters. */
 export function optional<T>(param: Word<T>): Param<T | undefined>;
 export function optional<T>(param: Word<T>, fallback: T): Param<T>;
 export function optional<T>(param: Word<T>, fallback?: T): Param<T | undefined> {
@@ -81,7 +81,7 @@ export function optional<T>(param: Word<T>, fallback?: T): Param<T | undefined> 
   };
 }
 
-/** One or more words, as the last parameter. */
+/** One or more arguments, as the last parameter. */
 export function many<T>(param: Word<T>): Param<T[]> {
   return {
     count: 'many',
@@ -90,7 +90,7 @@ export function many<T>(param: Word<T>): Param<T[]> {
   };
 }
 
-/** One or more pairs of words, as the last parameter. */
+/** One or more pairs of arguments, as the last parameter. */
 export function pairs<A, B>(first: Word<A>, second: Word<B>): Param<[A, B][]> {
   return {
     count: 'many',

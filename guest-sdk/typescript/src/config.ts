@@ -1,4 +1,4 @@
-// What an operator has set with `host service set NAME --set KEY=VALUE`.
+// The service's settings, from `host service set NAME --set KEY=VALUE`.
 
 import { toInteger } from './binary.ts';
 import { CommandError } from './error.ts';

@@ -1,4 +1,4 @@
-// What the SDK needs from its surroundings. The component's imports, a frame of the batch interface
+// The SDK's backend interface. The component's imports, a frame of the batch interface
 // and the test kit each provide it.
 
 import type { Binary } from './binary.ts';
@@ -29,7 +29,7 @@ export interface HttpRequest {
   body: Binary;
 }
 
-/** What every command can use, even in the batch interface. */
+/** The operations that every command can use, even in the batch interface. */
 export interface Transaction {
   now(): number;
   /** The low and the high half of the command's seed. */
@@ -39,7 +39,7 @@ export interface Transaction {
   delete(key: Binary): boolean;
   config(key: string): string | undefined;
   log(level: Level, message: string): void;
-  /** Everything else. In the batch interface this defers the command. */
+  /** All other operations. In the batch interface, using them defers the command. */
   host(): Host;
 }
 
@@ -57,7 +57,7 @@ export interface Host extends Transaction {
   caller(): string | undefined;
 }
 
-/** Stands in while no command runs. */
+/** The placeholder transaction while no command is running. */
 export const NO_TRANSACTION = new Proxy({} as Transaction, {
   get() {
     throw new Error('no command is running; move this call into a handler or into `init`');

@@ -1,4 +1,4 @@
-// What a handler returns, and its form in the typed interface.
+// A handler's return value, and its form in the typed interface.
 
 import { fromText, toBytes, wellFormed } from './binary.ts';
 

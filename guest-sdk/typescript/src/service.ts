@@ -5,7 +5,7 @@ import { specOf, type Spec } from './spec.ts';
 
 export interface Declaration {
   name: string;
-  /** Strong unless stated. In a causal service, the latest of concurrent writes wins. */
+  /** Defaults to strong. In a causal service, the latest of concurrent writes wins. */
   consistency?: 'strong' | 'causal';
   /** Runs when an instance starts. Throw to refuse a bad configuration. */
   init?: () => void;

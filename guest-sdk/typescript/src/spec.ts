@@ -1,11 +1,11 @@
-// Derives what the host needs to know about a command from its declaration.
+// Derives a command's spec for the host from its declaration.
 
 import type { Binary } from './binary.ts';
 import type { Command, Options, Params } from './command.ts';
 import { CommandError } from './error.ts';
 import type { Reply } from './reply.ts';
 
-/** Positions count as in Redis: the name is word 0, and -1 is the last word. */
+/** Positions count as in Redis: the name is at 0, and -1 is the last argument. */
 export interface KeyRange {
   first: number;
   last: number;
@@ -16,14 +16,14 @@ export interface Spec {
   name: string;
   summary: string;
   syntax: string;
-  /** The number of words with the name; -N means N or more. */
+  /** The number of arguments, counting the name; -N means N or more. */
   arity: number;
   kind: 'read' | 'write' | 'any';
   keys: KeyRange | undefined;
   blind: boolean;
   aggregate: Options['aggregate'] | 'single';
   waits: boolean;
-  /** Parses the words after the name, and runs the handler. */
+  /** Parses the arguments after the name, and runs the handler. */
   run: (words: readonly Binary[]) => Reply;
 }
 
@@ -61,7 +61,7 @@ export function specOf(name: string, command: Command): Spec {
   };
 }
 
-/** The indexes of the keys among `count` words after the name. */
+/** The indexes of the keys among `count` arguments after the name. */
 export function keyIndexes({ keys }: Spec, count: number): number[] {
   if (!keys) return [];
   const last = keys.last < 0 ? count : Math.min(keys.last, count);
@@ -79,7 +79,7 @@ function syntaxOf(params: Params): string {
   return words.join(' ');
 }
 
-/** For each word, whether it is a key. A repeated parameter appears twice, to show its step. */
+/** For each argument, whether it is a key. A repeated parameter appears twice, to show its step. */
 function keyPattern(params: Params): boolean[] {
   return Object.values(params).flatMap(({ count, keys }) =>
     count === 'many' ? [...keys, ...keys] : keys,

@@ -58,7 +58,7 @@ test('each frame gets its own answer, in order', () => {
   assert.equal(answer(incr, ...frames), expected.join(''));
 });
 
-test('writes name the first place of their key, and carry any bytes', () => {
+test('writes refer to their key by its first position, and are binary-safe', () => {
   const set = write('', { rows: arg.pairs(arg.key, arg.bytes) }, ({ rows }) => {
     for (const [key, value] of rows) store.put(key, value);
     return OK;
@@ -70,7 +70,7 @@ test('writes name the first place of their key, and carry any bytes', () => {
   );
 });
 
-test('the last write of a key counts, with the lifetime that the writes add up to', () => {
+test('the last write to a key wins, with the combined lifetime of all its writes', () => {
   const keep = () => store.put('k', 'v', 'keep');
   const expire = (ms: number) => store.put('k', 'x', { expiresInMs: ms });
   const cases: [() => unknown, string][] = [
@@ -85,7 +85,7 @@ test('the last write of a key counts, with the lifetime that the writes add up t
   assert.equal(answerTo(() => store.delete('k'), ABSENT), ok('+OK\r\n'));
 });
 
-test('a command that needs more than its keys is deferred, even if it catches that', () => {
+test('a command that needs more than its keys is deferred, even if it catches the error', () => {
   const actions = [
     () => store.get('{k}other'),
     () => store.expiresAt('k'),
@@ -99,7 +99,7 @@ test('a command that needs more than its keys is deferred, even if it catches th
   assert.equal(answer(writingRead, frame(['k'], [ABSENT])), DEFERRED);
 });
 
-test('the time and random numbers come from the frame, wherever it stands', () => {
+test('time and random numbers depend on the frame, not on its position', () => {
   replaceClockAndRandom();
   const dice = read('', {}, () => [Date.now(), Math.random()]);
   const frames = [1, 2, 2 ** 32 + 1].map((seed) => frame([], [], { now: 5, seed }));
@@ -109,7 +109,7 @@ test('the time and random numbers come from the frame, wherever it stands', () =
   assert.match(alone[0]!, /\*2\r\n:5\r\n,0\.\d+\r\n$/);
 });
 
-test('frames that are cut short trap', () => {
+test('truncated frames trap', () => {
   const get = read('', { key: arg.key }, ({ key }) => store.get(key));
   const whole = frame(['k'], [present('value')]);
   for (let length = 1; length < whole.length; length++) {

@@ -69,7 +69,7 @@ test('arguments are parsed into the types that the handler sees', () => {
   assert.throws(() => host.call('X', 1, 1, '', '[]', 'a', 'b'), usage);
 });
 
-test('a bad argument is refused by name', () => {
+test('the error for a bad argument names the parameter', () => {
   const refusing = arg.json(() => {
     throw new TypeError('expected a cart');
   });

@@ -75,7 +75,7 @@ test('a cycle of messages fails the test instead of hanging it', () => {
   assert.throws(() => host.advance(), /form a cycle/);
 });
 
-test('an HTTP call is recorded, and its response is a command', () => {
+test('an HTTP call is recorded, and its response runs a command', () => {
   const { host, run } = start();
   const request = { url: 'http://127.0.0.1/hook', headers: { accept: 'text/plain' }, body: 'é' };
   run(() => effects.callHttp(request, ['NOTE', 'k', 'got']));

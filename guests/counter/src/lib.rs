@@ -1,11 +1,11 @@
-//! Counters that lose no increment, wherever in the cluster it is counted.
+//! CRDT counters that lose no increment, whichever replica applies it.
 
 mod tally;
 
 use guest_sdk::prelude::*;
 use tally::Tally;
 
-/// The vnode. It counts under a name of its own, so that nobody else overwrites what it counted.
+/// The vnode. It counts under its own actor id, so no other replica overwrites its increments.
 #[derive(Default)]
 pub struct Counter {
     actor: u64,
@@ -38,7 +38,7 @@ impl Vnode for Counter {
             "DECRBY" => -i128::from(command.int(2)?),
             "COUNT" => {
                 let sum = stored(key)?.sum();
-                // Increments that did not know of each other may leave the range together.
+                // Concurrent increments may together overflow an `i64`.
                 let sum = sum.clamp(i64::MIN.into(), i64::MAX.into());
                 return i64::try_from(sum).map(Reply::int).map_err(|_| Error::overflow());
             }

@@ -1,23 +1,24 @@
-//! What each actor counted: a PN-counter.
+//! A PN-counter, with separate totals for each actor.
 //!
-//! An actor's two totals, up and down, only grow, and only that actor changes them. So of two versions the larger
-//! total is the later one, and joining takes the larger of each.
+//! An actor's totals of increments and decrements only grow, and only that actor changes them. The
+//! larger total is therefore the later one, and merging takes the maximum of each.
 
 use std::collections::BTreeMap;
 
 use guest_sdk::prelude::*;
 
-/// Last byte of a tally with totals of 16 bytes. Usually they have 8, which is all that older versions of this guest read.
+/// The last byte of an encoding with 16-byte totals. Totals usually take 8 bytes, which is the only
+/// format that older versions of this guest read.
 const WIDE: u8 = b'w';
 
-/// A counter's value as it is stored: of each actor its name, what it added and what it subtracted.
+/// A counter's stored value: each actor's total increments and total decrements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally(BTreeMap<u64, (u128, u128)>);
 
 impl Tally {
-    /// Reads what [`encode`](Self::encode) wrote; none for any other bytes.
+    /// The inverse of [`encode`](Self::encode); `None` for any other bytes.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        // No length is both: one is a multiple of 8, the other is not.
+        // The formats cannot be confused: only the narrow one has a length divisible by 8.
         let (entries, size) = match bytes {
             [entries @ .., WIDE] if entries.len().is_multiple_of(40) => (entries, 16),
             _ if bytes.len().is_multiple_of(24) => (bytes, 8),
@@ -47,7 +48,7 @@ impl Tally {
         bytes
     }
 
-    /// Counts `amount` for `actor`.
+    /// Adds `amount` to the totals of `actor`.
     pub(crate) fn add(&mut self, actor: u64, amount: i128) -> Result<()> {
         let (up, down) = self.0.entry(actor).or_default();
         let total = if amount < 0 { down } else { up };
@@ -55,7 +56,7 @@ impl Tally {
         Ok(())
     }
 
-    /// What all actors counted together.
+    /// The counter's value, summed over all actors.
     pub(crate) fn sum(&self) -> i128 {
         let counted = self.0.values().map(|(up, down)| up.wrapping_sub(*down).cast_signed());
         counted.fold(0, i128::wrapping_add)
@@ -69,7 +70,7 @@ impl Tally {
     }
 }
 
-/// Joins concurrent values. Bytes that are no tally count nothing.
+/// Merges concurrent values, ignoring those that do not decode.
 pub(crate) fn merge(_key: &[u8], values: &[Vec<u8>]) -> Vec<u8> {
     let mut all = Tally::default();
     for tally in values.iter().filter_map(|value| Tally::decode(value)) {
@@ -110,7 +111,7 @@ mod tests {
         };
         for a in &samples() {
             assert_eq!(&join(&[a, a]), a, "idempotent");
-            assert_eq!(&join(&[a]), a, "alone");
+            assert_eq!(&join(&[a]), a, "merging one value returns it");
             for b in &samples() {
                 assert_eq!(join(&[a, b]), join(&[b, a]), "commutative");
                 for c in &samples() {
@@ -123,11 +124,11 @@ mod tests {
     }
 
     #[test]
-    fn bytes_and_back() {
+    fn encoding_round_trips() {
         for bytes in samples() {
             assert_eq!(Tally::decode(&bytes).unwrap().encode(), bytes);
         }
-        // Other versions of this guest read and join them during an upgrade.
+        // Small totals keep the narrow format, which older versions merge during an upgrade.
         assert!(samples()[..5].iter().all(|bytes| bytes.len() % 24 == 0));
         assert_eq!(Tally::decode(b"12345"), None);
         assert_eq!(Tally::decode(&[0; 25]), None);

@@ -1,4 +1,4 @@
-//! Counting in one place and in several.
+//! Tests the counter on one replica and on several.
 
 use counter::Counter;
 use guest_sdk::prelude::*;
@@ -28,7 +28,7 @@ fn counts_up_and_down() -> Result<()> {
 }
 
 #[test]
-fn refuses_what_does_not_fit() -> Result<()> {
+fn overflow_and_non_integers_are_rejected() -> Result<()> {
     let mut counter = replica(1);
     counter.call("INCRBY a 9223372036854775807")?;
     assert_eq!(counter.call("INCR a"), Err(Error::overflow()));
@@ -41,7 +41,7 @@ fn refuses_what_does_not_fit() -> Result<()> {
 }
 
 #[test]
-fn a_counter_at_nothing_counts_on_however_much_went_through_it() -> Result<()> {
+fn counter_still_works_after_its_totals_exceed_64_bits() -> Result<()> {
     let mut counter = replica(1);
     for _ in 0..5 {
         counter.call("INCRBY hits 9223372036854775807")?;
@@ -59,7 +59,7 @@ fn concurrent_increments_all_count() -> Result<()> {
     west.call("DECR hits")?;
     east.merge_from(&west);
     assert_eq!(east.call("COUNT hits")?, 6);
-    // Merging again, or the other way round, counts nothing twice.
+    // Merging again, or in the other direction, counts nothing twice.
     east.merge_from(&west);
     west.merge_from(&east);
     assert_eq!(east.call("INCR hits")?, 7);

@@ -47,7 +47,7 @@ pub(crate) fn time_left(command: &Command, unit: i64) -> Result<Reply> {
     }))
 }
 
-/// Writes a key's value again with another lifetime. Answers whether it had one.
+/// Rewrites a key's value with a new lifetime. Replies 1 if the key had a value, and otherwise 0.
 fn renew(key: &[u8], lifetime: Lifetime) -> Result<Reply> {
     let Some(value) = store::get(key)? else {
         return Ok(Reply::int(0));
@@ -63,7 +63,7 @@ fn positive(command: &Command, position: usize, unit: i64) -> Result<Lifetime> {
     }
 }
 
-/// The lifetime that ends so many units from now as the word at `position` says.
+/// The lifetime given by the argument at `position`, as a number of units from now.
 fn lifetime(command: &Command, position: usize, unit: i64) -> Result<Lifetime> {
     let now = command.context().now_ms.cast_signed();
     let ms = command.int(position)?.checked_mul(unit);

@@ -1,11 +1,13 @@
-//! Redis' patterns: `*`, `?`, `[abc]`, `[a-z]`, `[^x]`, and `\` in front of a byte that stands for itself.
+//! Redis' glob patterns: `*`, `?`, `[abc]`, `[a-z]`, `[^x]`, and `\` to escape a byte.
 //!
-//! Time is at most the product of the two lengths: after a mismatch only the last `*` takes one more byte.
+//! Matching takes at most pattern length times text length steps, because only the last `*`
+//! backtracks.
 
 /// Whether all of `text` matches `pattern`.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
-    // What to try again when the rest fails: the pattern after the last `*`, and the text that it did not take yet.
+    // The backtracking point: the pattern after the last `*`, and the text that this `*` has not
+    // consumed.
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
         if let [b'*', rest @ ..] = pattern {
@@ -13,7 +15,7 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
             retry = Some((rest, text));
             continue;
         }
-        match (text, one(pattern, text)) {
+        match (text, match_one(pattern, text)) {
             (_, Some((pattern_rest, text_rest))) => (pattern, text) = (pattern_rest, text_rest),
             ([], None) if pattern.is_empty() => return true,
             _ => match retry {
@@ -27,8 +29,8 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// Matches one byte of `text` with one element of `pattern`, which is not a `*`; what is left of both.
-fn one<'a>(pattern: &'a [u8], text: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+/// Matches one byte of `text` against one pattern element other than `*`. Returns the rest of both.
+fn match_one<'a>(pattern: &'a [u8], text: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (byte, text) = text.split_first()?;
     let (fits, pattern) = match pattern {
         [] => return None,
@@ -43,8 +45,8 @@ fn one<'a>(pattern: &'a [u8], text: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     fits.then_some((pattern, text))
 }
 
-/// Whether `byte` is in the class whose text begins at `pattern`, and what follows the class. One without an end ends
-/// with the pattern.
+/// Returns whether `byte` is in the character class that starts `pattern`, and the pattern after
+/// the class. An unclosed class extends to the end of the pattern.
 fn class(mut pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     let mut fits = false;
     loop {
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_take_no_time() {
+    fn many_stars_do_not_cause_exponential_backtracking() {
         let pattern = b"a*".repeat(500);
         let text = b"a".repeat(4000);
         assert!(matches(&pattern, &text));

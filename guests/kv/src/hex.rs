@@ -2,13 +2,13 @@
 
 use guest_sdk::prelude::*;
 
-/// Two digits for each byte.
+/// Encodes bytes as lower-case hex.
 pub(crate) fn encode(bytes: &[u8]) -> String {
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
-/// The bytes again.
+/// Decodes hex text.
 pub(crate) fn decode(text: &[u8]) -> Result<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let byte = |pair: &[u8]| match pair {
@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_in_comes_out() {
+    fn hex_round_trips_and_invalid_text_is_rejected() {
         let all: Vec<u8> = (0..=255).collect();
         assert_eq!(decode(encode(&all).as_bytes()), Ok(all));
         assert_eq!(decode(b""), Ok(vec![]));

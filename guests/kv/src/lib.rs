@@ -1,7 +1,8 @@
-//! A key-value store with the commands that every Redis client knows.
+//! A key-value store with the basic Redis commands.
 //!
-//! A plain write replaces what its coordinator sees. Writes that truly did not know of each other stay side by side:
-//! GET answers the latest, VGET all of them with the causal context that VPUT takes back.
+//! A plain write replaces the versions that its coordinating replica sees. Concurrent writes are
+//! kept as siblings: GET returns the latest, and VGET returns all of them with a causal context to
+//! pass to VPUT.
 
 mod expiry;
 mod glob;
@@ -10,7 +11,7 @@ mod scan;
 
 use guest_sdk::prelude::*;
 
-/// The store's vnode. All that it knows is in the rows.
+/// The vnode. It has no fields, because all state is in the store.
 #[derive(Default)]
 pub struct Kv;
 
@@ -105,7 +106,7 @@ impl Vnode for Kv {
     }
 }
 
-/// Counts the keys of `command` for which `holds`.
+/// Counts the keys of `command` for which `holds` returns true.
 fn count(command: &Command, holds: impl Fn(&[u8]) -> Result<bool>) -> Result<Reply> {
     let mut count = 0;
     for key in command.keys() {

@@ -1,14 +1,14 @@
-//! The commands that look at the whole ring, one page at a time.
+//! The coverage commands, which read the whole ring one page at a time.
 
 use guest_sdk::prelude::*;
 
 use crate::glob;
 
-/// Rows of one page of a command that has no COUNT.
+/// Rows per page for commands without a COUNT option.
 const PAGE_ROWS: u32 = 1000;
-/// COUNT of SCAN when the client does not say, as in Redis.
+/// SCAN's default COUNT, as in Redis.
 const SCAN_COUNT: u32 = 10;
-/// Most that a client gets for COUNT; it is a hint in Redis too.
+/// The cap on SCAN's COUNT, which is only a hint in Redis too.
 const SCAN_COUNT_MAX: u32 = 1000;
 
 /// `KEYS [pattern]`
@@ -43,7 +43,8 @@ pub(crate) fn clear(cursor: Option<&[u8]>) -> Result<Page> {
     Ok(Page::new([Reply::ok()], scan.next))
 }
 
-/// `SCAN cursor [MATCH pattern] [COUNT count]`: one page is one call, and the host turns the client's cursor into ours.
+/// `SCAN cursor [MATCH pattern] [COUNT count]`. Each call returns one page. The host translates the
+/// client's cursor into `cursor`.
 pub(crate) fn page(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     let mut count = SCAN_COUNT;
     let mut pattern = None;

@@ -11,7 +11,7 @@ fn a_key_lasts_until_its_deadline_through_both_interfaces() -> Result<()> {
     let (ok, int) = (Reply::ok, Reply::int);
     for door in [Door::Batch, Door::Typed] {
         let mut kv = TestVnode::<Kv>::new().through(door);
-        // The milliseconds that pass first, a command, and its reply.
+        // Each row has the milliseconds to wait first, a command, and its expected reply.
         for (wait, line, reply) in [
             (0, "SET a 1 EX 10", ok()),
             (400, "TTL a", int(10)),
@@ -42,7 +42,7 @@ fn a_key_lasts_until_its_deadline_through_both_interfaces() -> Result<()> {
 }
 
 #[test]
-fn an_impossible_time_is_refused() {
+fn invalid_expire_time_is_rejected() {
     let mut kv = TestVnode::<Kv>::new();
     for (line, name) in [
         ("SET a 1 EX 0", "set"),

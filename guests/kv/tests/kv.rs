@@ -1,4 +1,4 @@
-//! The commands of the store, as a client meets them.
+//! Tests the kv commands from a client's point of view.
 
 use guest_sdk::prelude::*;
 use guest_sdk::testing::{Door, TestVnode, sorted};
@@ -13,7 +13,7 @@ fn filled(keys: usize) -> Result<TestVnode<Kv>> {
 }
 
 #[test]
-fn values_come_back_until_they_are_deleted() -> Result<()> {
+fn values_are_readable_until_deleted() -> Result<()> {
     for door in [Door::Batch, Door::Typed] {
         let mut kv = TestVnode::<Kv>::new().through(door);
         assert_eq!(kv.call("GET a")?, Reply::nil());
@@ -36,7 +36,7 @@ fn values_come_back_until_they_are_deleted() -> Result<()> {
 }
 
 #[test]
-fn any_bytes_are_a_value() -> Result<()> {
+fn keys_and_values_are_binary_safe() -> Result<()> {
     let mut kv = TestVnode::<Kv>::new();
     let all: Vec<u8> = (0..=255).collect();
     kv.call([b"SET", &all[..], &all[..]])?;
@@ -47,7 +47,7 @@ fn any_bytes_are_a_value() -> Result<()> {
 }
 
 #[test]
-fn options_of_redis_are_refused_and_not_ignored() {
+fn unsupported_redis_options_are_rejected_not_ignored() {
     let mut kv = TestVnode::<Kv>::new();
     for line in [
         "SET a 1 EX",
@@ -90,7 +90,7 @@ fn coverage_sees_every_row_once() -> Result<()> {
 }
 
 #[test]
-fn a_page_of_scan_has_as_many_rows_as_asked() -> Result<()> {
+fn scan_page_size_follows_count() -> Result<()> {
     let mut kv = filled(30)?;
     for (line, expected) in [
         ("SCAN 0", 10),
@@ -117,7 +117,7 @@ fn concurrent_values_stay_until_a_context_replaces_them() -> Result<()> {
     east.call("SET cart milk")?;
     west.call("SET cart bread")?;
     east.merge_from(&west);
-    assert_eq!(east.call("GET cart")?, "bread", "the latest");
+    assert_eq!(east.call("GET cart")?, "bread", "GET returns the latest sibling");
 
     let reply = east.call("VGET cart")?;
     let [Reply::Bulk(context), values] = reply.items() else {
@@ -145,7 +145,7 @@ fn concurrent_values_stay_until_a_context_replaces_them() -> Result<()> {
 }
 
 #[test]
-fn vput_answers_the_context_for_the_next_one() -> Result<()> {
+fn vput_returns_the_context_for_the_next_vput() -> Result<()> {
     let mut kv = TestVnode::<Kv>::new();
     assert_eq!(
         kv.call("VGET k")?,

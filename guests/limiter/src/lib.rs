@@ -6,7 +6,7 @@ use guest_sdk::args::Key;
 use guest_sdk::prelude::*;
 use guest_sdk::store::Lifetime;
 
-/// Has no fields: what must last is in the store.
+/// The vnode. It has no fields, because all state is in the store.
 #[derive(Default)]
 pub struct Limiter;
 

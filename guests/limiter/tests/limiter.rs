@@ -1,4 +1,4 @@
-//! The limiter on the test kit's clock.
+//! Tests the limiter with the test kit's simulated clock.
 
 use std::time::Duration;
 

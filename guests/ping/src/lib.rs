@@ -1,8 +1,9 @@
-//! The smallest vnode: it stores nothing and says where it is.
+//! The smallest vnode. It stores nothing, and replies with the partition and node that ran the
+//! command.
 
 use guest_sdk::prelude::*;
 
-/// The vnode. It remembers its place, because the index is no part of a command's context.
+/// The vnode. It keeps the partition index from `init`, because a command's context lacks it.
 #[derive(Default)]
 pub struct Ping {
     partition_index: String,
@@ -13,7 +14,8 @@ guest_sdk::export!(Ping);
 impl Vnode for Ping {
     const NAME: &'static str = "ping";
     const COMMANDS: &'static [CommandSpec] = &[
-        // The number is hashed as `ping<n>`, so each number has its partition; without one, any will do.
+        // The number is hashed as `ping<n>` to pick a partition. Without a number, the partition is
+        // random.
         any("PING").arity(-1).key(1).prefix("ping").syntax("[n]").summary("Ask where it is"),
     ];
 

@@ -1,4 +1,4 @@
-//! Where a vnode says it is.
+//! Tests the replies to PING.
 
 use guest_sdk::prelude::*;
 use guest_sdk::testing::TestVnode;
@@ -16,7 +16,7 @@ fn vnode() -> TestVnode<Ping> {
 }
 
 #[test]
-fn pong_and_the_place() -> Result<()> {
+fn ping_replies_with_partition_and_node() -> Result<()> {
     let reply = vnode().call("PING")?;
     assert_eq!(
         reply,
@@ -26,7 +26,7 @@ fn pong_and_the_place() -> Result<()> {
 }
 
 #[test]
-fn pong_and_the_next_number() -> Result<()> {
+fn ping_with_a_number_replies_with_its_successor() -> Result<()> {
     let reply = vnode().call("PING.PING 3")?;
     let expected = [
         Reply::simple("pong"),
@@ -39,7 +39,7 @@ fn pong_and_the_next_number() -> Result<()> {
 }
 
 #[test]
-fn what_is_no_number_is_refused() {
+fn invalid_ping_arguments_are_rejected() {
     assert_eq!(vnode().call("PING three"), Err(Error::not_an_integer()));
     assert_eq!(
         vnode().call("PING 9223372036854775807"),

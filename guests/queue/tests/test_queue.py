@@ -10,7 +10,7 @@ def node() -> TestNode:
     return TestNode(service, config={"attempts": "2"})
 
 
-def test_jobs_come_in_order_and_acknowledged_ones_leave_nothing(node: TestNode) -> None:
+def test_jobs_are_delivered_in_order_and_removed_when_acknowledged(node: TestNode) -> None:
     jobs = [node.call("PUSH q", f"job {n}") for n in range(1, 12)]
     for job in jobs:
         assert node.call("POP q") == [job, b"job %d" % job, 1]

@@ -24,7 +24,7 @@ impl LongDouble {
         // The syntax is that of `f64`.
         let rough: f64 = number::parse(word).filter(|_| word.len() <= TEXT_BYTES_MAX)?;
         if !word.iter().any(u8::is_ascii_digit) {
-            // Any infinity will do, since no sum with one is accepted.
+            // The sign does not matter, because every sum with an infinity is rejected.
             return rough.is_infinite().then_some(Self(X87DoubleExtended::INFINITY));
         }
         let text = str::from_utf8(word).ok()?;
@@ -43,7 +43,7 @@ impl LongDouble {
         if !sum.is_finite() {
             return Err("increment would produce NaN or Infinity".into());
         }
-        // Its magnitude is significand * 2^exponent.
+        // The sum's magnitude is significand * 2^exponent.
         let bits = sum.to_bits();
         let significand = bits & u128::from(u64::MAX);
         let exponent = i32::try_from((bits >> 64) & 0x7fff).unwrap_or(0) - 16383 - 63;

@@ -8,13 +8,13 @@ use guest_sdk::prelude::*;
 pub(crate) const NOT_A_FLOAT: &str = "value is not a valid float";
 pub(crate) const NOT_POSITIVE: &str = "value is out of range, must be positive";
 
-/// An integer in its shortest spelling, so not `+1`, `01` or `-0`.
+/// Parses an integer in canonical form, so not `+1`, `01` or `-0`.
 pub(crate) fn integer(word: &[u8]) -> Result<i64> {
     let is_shortest = matches!(word, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     parse(word).filter(|_| is_shortest).ok_or_else(Error::not_an_integer)
 }
 
-/// An integer whose sign gives a direction, so that its negation must exist too.
+/// Parses a count whose sign gives a direction. Rejects `i64::MIN`, which cannot be negated.
 pub(crate) fn signed_count(word: &[u8]) -> Result<i64> {
     match integer(word)? {
         i64::MIN => Err(out_of_range(-i64::MAX, i64::MAX)),
@@ -32,7 +32,7 @@ pub(crate) fn count(word: &[u8], min: i64, complaint: &'static str) -> Result<us
     count.map(magnitude).ok_or_else(|| complaint.into())
 }
 
-/// For counts in which 0 means no limit.
+/// Maps a count of 0 to "no limit".
 pub(crate) fn or_all(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }
@@ -78,7 +78,7 @@ pub(crate) fn positions(first: i64, last: i64, len: usize) -> Range<usize> {
     start..end.max(start)
 }
 
-/// What `LIMIT offset count` leaves of `len` elements. A negative count means all.
+/// The positions that `LIMIT offset count` selects from `len` elements. A negative count means all.
 pub(crate) fn limited(offset: usize, count: i64, len: usize) -> Range<usize> {
     let start = offset.min(len);
     let count = if count < 0 { len } else { magnitude(count) };

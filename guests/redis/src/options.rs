@@ -2,11 +2,11 @@
 
 use guest_sdk::prelude::*;
 
-/// The words that have not been read yet. A method consumes words only if they match.
+/// The unread arguments. A method consumes arguments only if they match.
 pub(crate) struct Options<'a>(&'a [&'a [u8]]);
 
 impl<'a> Options<'a> {
-    /// The words of `command` from `position` on.
+    /// The arguments of `command` from `position` on.
     pub(crate) fn new(command: &Command<'a>, position: usize) -> Self {
         Self(command.rest(position))
     }
@@ -19,23 +19,23 @@ impl<'a> Options<'a> {
         !self.0.is_empty()
     }
 
-    /// Consumes `keyword`.
+    /// Consumes `keyword` if it is next, and returns whether it was.
     pub(crate) fn flag(&mut self, keyword: &str) -> bool {
         self.values(keyword, 0).is_some()
     }
 
-    /// Consumes one of the keywords, and returns what it stands for.
+    /// Consumes one of the keywords, and returns its associated value.
     pub(crate) fn choice<T: Copy>(&mut self, choices: &[(&str, T)]) -> Option<T> {
         let chosen = choices.iter().find(|(keyword, _)| self.flag(keyword));
         chosen.map(|(_, meaning)| *meaning)
     }
 
-    /// Consumes `keyword` and the word after it.
+    /// Consumes `keyword` and the argument after it.
     pub(crate) fn value(&mut self, keyword: &str) -> Option<&'a [u8]> {
         self.values(keyword, 1)?.first().copied()
     }
 
-    /// Consumes `keyword` and `count` words after it.
+    /// Consumes `keyword` and `count` arguments after it.
     pub(crate) fn values(&mut self, keyword: &str, count: usize) -> Option<&'a [&'a [u8]]> {
         let (first, rest) = self.0.split_first()?;
         let (values, rest) = rest.split_at_checked(count)?;
@@ -45,7 +45,7 @@ impl<'a> Options<'a> {
         })
     }
 
-    /// Fails if any word is left.
+    /// Fails if any argument is left.
     pub(crate) fn finish(self) -> Result<()> {
         match self.0 {
             [] => Ok(()),

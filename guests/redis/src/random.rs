@@ -16,7 +16,7 @@ impl Random {
         Self { seed, draws: 0 }
     }
 
-    /// A number below `bound`, or 0 if there is none.
+    /// A random number below `bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.draws += 1;
         let bits = xxh3_64_with_seed(&self.draws.to_le_bytes(), self.seed);

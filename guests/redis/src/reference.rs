@@ -47,7 +47,7 @@ fn page() -> String {
 }
 
 #[test]
-fn the_page_is_current() {
+fn generated_command_reference_is_current() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(PAGE, page()).unwrap();
     }

@@ -13,7 +13,7 @@ pub(crate) enum Handler {
     Coverage(CoverageFn),
 }
 
-/// One command: what the host is told about it, and the function that runs it.
+/// One command: its declaration for the host, and the function that runs it.
 #[derive(Clone, Copy)]
 pub(crate) struct Definition {
     pub(crate) spec: CommandSpec,
@@ -21,7 +21,7 @@ pub(crate) struct Definition {
     pub(crate) handler: Handler,
 }
 
-/// A command that only reads. Its first argument is its key, unless it says otherwise.
+/// Defines a read-only command. By default its first argument is its key.
 pub(crate) const fn read(name: &'static str, arity: i32, run: CommandFn) -> Definition {
     Definition::new(
         guest_sdk::read(name).arity(arity).key(1),
@@ -69,13 +69,13 @@ impl Definition {
         self.keys(1, -1, step)
     }
 
-    /// The word at `position` counts the keys after it, and there are no other keys.
+    /// The argument at `position` counts the keys after it, and there are no other keys.
     pub(crate) const fn counted_keys(mut self, position: u32) -> Self {
         self.spec = self.spec.key(position + 1);
         self.counted_sources(position)
     }
 
-    /// The word at `position` counts the keys after it, and the first argument is a key too.
+    /// The argument at `position` counts the keys after it, and the first argument is a key too.
     pub(crate) const fn counted_sources(mut self, position: u32) -> Self {
         self.details = self.details.key_count(position);
         self

@@ -1,5 +1,5 @@
-//! What the differential test in `tests/it/redis` cannot compare with Redis: time, order,
-//! randomness and this guest's own limits.
+//! Tests behaviour that the differential test in `tests/it/redis` cannot compare with Redis: time,
+//! order, randomness and this guest's own limits.
 
 #![allow(
     clippy::unwrap_used,
@@ -44,7 +44,7 @@ fn check(cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn deadlines_survive_changes_and_then_pass() {
+fn deadlines_survive_updates_and_keys_then_expire() {
     let mut redis = TestVnode::<Redis>::new().single();
     run(
         &mut redis,
@@ -152,7 +152,7 @@ fn sizes_from_clients_are_bounded() {
 }
 
 #[test]
-fn memory_usage_follows_the_size() {
+fn memory_usage_is_close_to_the_stored_size() {
     let mut redis = TestVnode::<Redis>::new();
     run(
         &mut redis,
@@ -168,7 +168,7 @@ fn memory_usage_follows_the_size() {
 }
 
 #[test]
-fn unsupported_commands_say_so() {
+fn unsupported_commands_return_a_not_supported_error() {
     let mut redis = TestVnode::<Redis>::new();
     for name in Redis::YIELDS {
         let error = redis.call([name, "key"]).unwrap_err();

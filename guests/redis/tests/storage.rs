@@ -1,4 +1,4 @@
-//! What becomes of the rows of large collections.
+//! Tests how the pages of large collections are stored and reclaimed.
 
 #![allow(
     clippy::unwrap_used,
@@ -37,7 +37,7 @@ fn run(redis: &mut Vnode, commands: &str) {
 }
 
 #[test]
-fn no_row_is_left_however_a_collection_ends() {
+fn every_way_of_removing_a_collection_reclaims_all_its_rows() {
     let endings = [
         ("DEL k", Duration::ZERO),
         ("UNLINK k", Duration::ZERO),
@@ -58,7 +58,7 @@ fn no_row_is_left_however_a_collection_ends() {
                 redis.advance(age);
                 assert!(
                     redis.rows().len() > 256,
-                    "{add}: more pages than one step deletes"
+                    "{add}: the test needs more pages than one reclaim step deletes"
                 );
                 run(&mut redis, ending);
                 redis.advance(delay);
@@ -70,7 +70,7 @@ fn no_row_is_left_however_a_collection_ends() {
 }
 
 #[test]
-fn a_collection_that_shrinks_gives_up_its_pages_without_a_timer() {
+fn shrinking_collection_frees_its_pages_without_a_timer() {
     let mut redis = Vnode::new();
     fill(&mut redis, "RPUSH", b"list", 5000);
     fill(&mut redis, "ZADD", b"zset", 5000);
@@ -87,7 +87,7 @@ fn a_collection_that_shrinks_gives_up_its_pages_without_a_timer() {
 }
 
 #[test]
-fn timers_leave_living_collections_alone() {
+fn reclaim_timers_do_not_touch_live_collections() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"old", 500);
     let content = redis.call("HGETALL old").unwrap();
@@ -109,8 +109,8 @@ fn timers_leave_living_collections_alone() {
 fn reclaim_is_harmless_with_any_arguments() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"k", 500);
-    // A string whose type byte and content spell an owner row, and a key that looks like its page.
-    // Its key has the length of a real prefix, which is the shortest of the private rows.
+    // Forge an owner row from a string's type byte and content, plus a key that looks like its
+    // page. The forged key has the length of a real prefix, which is the shortest private key.
     let length = redis.rows().keys().map(Vec::len).filter(|length| *length > 1).min().unwrap();
     let forged = format!("{:-<length$}", "{k}forged");
     redis.call([b"SET", forged.as_bytes(), b"\x01k\x04gone\x00"]).unwrap();
@@ -128,7 +128,7 @@ fn reclaim_is_harmless_with_any_arguments() {
 }
 
 #[test]
-fn any_bytes_are_a_key() {
+fn keys_are_binary_safe() {
     let keys: [&[u8]; 6] = [b"", b"a}b", b"{}x", b"{", b"\xff\x00\r\n", &[b'k'; 4096]];
     for (add, count) in TYPES {
         let mut redis = Vnode::new();
@@ -183,7 +183,7 @@ fn long_shared_prefixes_keep_a_sorted_set_usable() {
 }
 
 #[test]
-fn a_scan_returns_every_member_that_stays() {
+fn scan_returns_every_member_present_throughout_the_scan() {
     let mut redis = Vnode::new();
     let mut stayers: BTreeSet<_> = (0..1000).map(|n| format!("stays:{n}").into_bytes()).collect();
     for member in &stayers {

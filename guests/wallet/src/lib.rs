@@ -7,7 +7,7 @@
 use guest_sdk::effects::Call;
 use guest_sdk::prelude::*;
 
-/// Has no fields: what must last is in the store.
+/// The vnode. It has no fields, because all state is in the store.
 #[derive(Default)]
 pub struct Wallet;
 
@@ -82,7 +82,7 @@ impl Rows<'_> {
         store::get_int(self.key(row))
     }
 
-    /// Changes a number, unless it would fall below zero.
+    /// Adds `amount` to the number in `row`. Fails if the result would be negative.
     fn add(&self, row: &str, amount: i64) -> Result<i64> {
         let before = self.get(row)?;
         let after = before.checked_add(amount).ok_or_else(Error::overflow)?;

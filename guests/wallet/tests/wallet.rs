@@ -1,4 +1,4 @@
-//! The wallet's rules, without a host.
+//! Tests the wallet without a host.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use guest_sdk::testing::TestVnode;
 use wallet::Wallet;
 
 #[test]
-fn pays_out_only_what_is_covered() -> Result<()> {
+fn withdrawal_needs_a_sufficient_balance() -> Result<()> {
     let mut wallet = TestVnode::<Wallet>::new();
     assert_eq!(wallet.call("DEPOSIT ann 100")?, 100);
     assert_eq!(wallet.call("WITHDRAW ann 30")?, 70);
@@ -34,12 +34,12 @@ fn a_refused_transfer_changes_no_row() -> Result<()> {
 }
 
 #[test]
-fn a_transfer_arrives_only_if_it_is_covered() -> Result<()> {
+fn transfer_is_delivered_only_with_a_sufficient_balance() -> Result<()> {
     let mut wallet = TestVnode::<Wallet>::new();
     wallet.call("DEPOSIT ann 10")?;
     wallet.call("TRANSFER ann 11 bob").unwrap_err();
     assert_eq!(wallet.call("TRANSFER ann 4 bob")?, 6);
-    assert_eq!(wallet.value("{bob}balance"), None, "it is on its way");
+    assert_eq!(wallet.value("{bob}balance"), None, "not delivered yet");
     wallet.advance(Duration::ZERO);
     assert_eq!(wallet.value("{bob}balance"), Some(b"4".into()));
     Ok(())

@@ -1,7 +1,9 @@
-//! C1: sets that only grow. Simple enough to bear any fault, which makes it the main check for lost writes.
+//! C1: grow-only sets. The property holds under any fault, which makes it the main check for lost
+//! writes.
 //!
-//! Jepsen's set workload: clients add elements that are unique, and once the faults are over and replicas agree the set is
-//! read. Acknowledged elements must be in it; elements of unknown outcome may be.
+//! This is Jepsen's set workload. Clients add unique elements, and the set is read once the faults
+//! have ended and the replicas agree. It must contain the acknowledged elements, and may contain
+//! those of unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -9,26 +11,26 @@ use std::fmt::{self, Display};
 use super::history::{Action, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// What became of the elements of all sets.
+/// The result of checking all sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AckedSet {
-    /// Keys.
+    /// The number of keys checked.
     pub keys: usize,
-    /// Elements whose addition was acknowledged.
+    /// The number of elements whose addition was acknowledged.
     pub acked: usize,
-    /// Elements of unknown outcome.
+    /// The number of elements whose addition has an unknown outcome.
     pub unknown: usize,
-    /// Those of them that are there.
+    /// How many elements of unknown outcome are in the final sets.
     pub unknown_present: usize,
-    /// Elements whose addition was refused.
+    /// The number of elements whose addition was rejected.
     pub failed: usize,
-    /// Acknowledged elements that are not there.
+    /// Acknowledged elements that are missing from the final sets.
     pub lost: Vec<Element>,
-    /// Elements that are there although nobody ever added them.
+    /// Elements in the final sets that no client added.
     pub phantom: Vec<Element>,
-    /// Elements that are there although their addition was refused, which says that it has no effect.
+    /// Elements in the final sets whose addition was rejected and so should have had no effect.
     pub failed_present: Vec<Element>,
-    /// Keys that were written to and that nobody read at the end.
+    /// Keys that were written but have no final read.
     pub unread: Vec<String>,
 }
 
@@ -39,7 +41,7 @@ pub struct Element {
     pub key: String,
     /// The element.
     pub element: u64,
-    /// How it came to be added, if it was: the acknowledged attempt if there is one.
+    /// The operation that added the element, if any. An acknowledged attempt is preferred.
     pub added: Option<Operation>,
 }
 
@@ -47,15 +49,17 @@ impl Display for Element {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.added {
             Some(operation) => write!(f, "{operation}"),
-            None => write!(f, "{} of {:?}, which nobody added", self.element, self.key),
+            None => write!(f, "{} of {:?}, which no client added", self.element, self.key),
         }
     }
 }
 
 impl AckedSet {
-    /// Judges the [`Action::Add`]s of a history by what each set held at the end, with faults over and replicas converged.
+    /// Checks a history's [`Action::Add`]s against the final sets, read after the replicas
+    /// converged.
     ///
-    /// A key that could not be read must be missing in `end`, and so must keys that are no sets: an empty set means that everything is gone.
+    /// `end` must omit keys that could not be read and keys that are not sets, because an empty set
+    /// means that every element was lost.
     pub fn check(history: &History, end: &BTreeMap<String, BTreeSet<u64>>) -> AckedSet {
         let mut verdict = AckedSet::default();
         let keys = history.with(|action| matches!(action, Action::Add { .. }));
@@ -96,8 +100,8 @@ impl AckedSet {
                 self.unknown_present += usize::from(present(element));
             }
         }
-        let strangers = end.into_iter().flatten();
-        for element in strangers.filter(|element| !added.contains_key(element)) {
+        let final_elements = end.into_iter().flatten();
+        for element in final_elements.filter(|element| !added.contains_key(element)) {
             self.phantom.push(Element {
                 key: key.to_owned(),
                 element: *element,
@@ -107,7 +111,7 @@ impl AckedSet {
     }
 }
 
-/// The attempt to add each element that says most: acknowledged before unknown before refused.
+/// The most conclusive attempt to add each element: acknowledged, then unknown, then rejected.
 fn attempts<'a>(operations: &[&'a Operation]) -> BTreeMap<u64, &'a Operation> {
     let weight = |operation: &Operation| match operation {
         operation if operation.is_ok() => 2,
@@ -141,11 +145,11 @@ impl Verdict for AckedSet {
         let text = |element: &Element| element.to_string();
         lines.cases("acknowledged and lost", self.lost.iter().map(text));
         lines.cases(
-            "there, though nobody added it",
+            "present but never added",
             self.phantom.iter().map(text),
         );
         let surfaced = self.failed_present.iter().map(text);
-        lines.cases("there, though its client was told that it failed", surfaced);
+        lines.cases("present although the add failed", surfaced);
         let unread = self.unread.iter().map(|key| format!("{key:?}"));
         lines.cases("not read at the end", unread);
         if self.acked == 0 {
@@ -187,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledged_elements_are_there_and_unknown_ones_may_be() {
+    fn acknowledged_elements_are_required_and_unknown_ones_optional() {
         let history = history([
             done(1, add(1), 0..2),
             unknown(2, add(2), 1..5),
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_phantom_and_failed_yet_present_are_told_apart() {
+    fn lost_phantom_and_failed_elements_are_reported_separately() {
         let history = history([
             done(1, add(1), 0..2),
             done(1, add(2), 3..4),
@@ -216,8 +220,8 @@ mod tests {
         assert_eq!(
             verdict.explanation(),
             "acknowledged and lost: 1\n  client 1: \"k\" add 2  [3..4] ok\n\
-             there, though nobody added it: 1\n  9 of \"k\", which nobody added\n\
-             there, though its client was told that it failed: 1\n  client 2: \"k\" add 3  [6..8] fail: refused\n"
+             present but never added: 1\n  9 of \"k\", which no client added\n\
+             present although the add failed: 1\n  client 2: \"k\" add 3  [6..8] fail: refused\n"
         );
     }
 
@@ -235,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn without_evidence_nothing_holds() {
+    fn missing_final_read_or_empty_history_is_undecided() {
         let one = history([done(1, add(1), 0..2)]);
         let unread = AckedSet::check(&one, &BTreeMap::new());
         assert_eq!(unread.judgement(), Judgement::Undecided);
@@ -246,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_is_cut_in_the_explanation_and_not_in_the_figures() {
+    fn explanation_is_truncated_but_counts_are_complete() {
         let history = history((0..25).map(|element| done(1, add(element), 0..2)));
         let verdict = AckedSet::check(&history, &end(&[]));
         assert_eq!(verdict.lost.len(), 25);
@@ -256,7 +260,7 @@ mod tests {
     }
 
     proptest! {
-        /// A store that keeps what it acknowledges passes, whatever it does with the rest, until it drops one.
+        /// A store that keeps every acknowledged element passes, and fails once it drops one.
         #[test]
         fn a_lossy_set_is_caught(
             fates in prop::collection::vec((0..4_u8, any::<bool>()), 1..60),

@@ -1,17 +1,17 @@
-//! Which write of a causal register descends from which, by what each had read.
+//! The causal order of a register's writes, derived from the versions that each write had read.
 
 use std::collections::BTreeMap;
 
 use super::history::{Action, Operation};
 
-/// The writes of one key as a graph; an id that was read and never written is in it, without a past.
+/// The graph of one key's writes. An id that was read but never written is a node without parents.
 pub(crate) struct Ancestry {
     numbers: BTreeMap<u64, usize>,
-    /// What each write had read.
+    /// For each write, the writes that it had read.
     parents: Vec<Vec<usize>>,
 }
 
-/// Some writes, and all that they descend from.
+/// A set of writes with all their ancestors.
 pub(crate) struct Past<'a> {
     ancestry: &'a Ancestry,
     reached: Vec<bool>,
@@ -42,13 +42,14 @@ impl Ancestry {
         })
     }
 
-    /// These writes and what they descend from.
+    /// These writes and their ancestors.
     pub(crate) fn past(&self, of: impl IntoIterator<Item = u64>) -> Past<'_> {
         let numbers = of.into_iter().filter_map(|id| self.numbers.get(&id));
         self.reach(numbers.copied().collect())
     }
 
-    /// What these writes descend from: themselves only if one of the others does.
+    /// The ancestors of these writes. It includes one of the writes only if another descends from
+    /// it.
     pub(crate) fn strict_past(&self, of: impl IntoIterator<Item = u64>) -> Past<'_> {
         let numbers = of.into_iter().filter_map(|id| self.numbers.get(&id));
         let parents = numbers.filter_map(|number| self.parents.get(*number));

@@ -1,26 +1,28 @@
-//! C6: once faults are over, replicas are equal, every node knows the same map, and nobody holds data for another.
+//! C6: after the faults end, replicas are equal, all nodes have the same map, and no fallback holds
+//! data.
 //!
-//! It judges one look at the cluster. Convergence takes time, so a test looks until it holds or patience ends, and says which.
+//! It checks one snapshot of the cluster. Convergence takes time, so a test polls until the check
+//! holds or times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
 use super::{Judgement, Lines, Verdict};
 
-/// What one node tells about itself. Digests are only compared, so any text will do.
+/// One node's reported state. Digests are only compared for equality, so they may be any text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeState {
     /// The node's name.
     pub node: String,
-    /// Digest of the map that it knows.
+    /// The digest of the node's cluster map.
     pub ring: String,
-    /// Bytes that it holds as a fallback for other nodes.
+    /// The bytes that the node holds as a fallback for other nodes.
     pub fallback_bytes: u64,
-    /// The replicas that it holds as a primary.
+    /// The replicas that the node holds as an owner.
     pub replicas: Vec<Replica>,
 }
 
-/// One primary's copy of one range of keys.
+/// One owner's copy of one range of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     /// The range: the number of the first partition that owns its keys.
@@ -31,40 +33,40 @@ pub struct Replica {
     pub digest: String,
 }
 
-/// How much there must be.
+/// The expected size of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expected {
-    /// Nodes that must have told.
+    /// The number of nodes that must report.
     pub nodes: usize,
-    /// Ranges, numbered from 0: the ring's size.
+    /// The ring size. Ranges are numbered from 0.
     pub ranges: u32,
     /// Copies of each range.
     pub copies: usize,
 }
 
-/// Whether replicas, maps and fallbacks are as they must be.
+/// The result of comparing replicas, maps and fallbacks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Convergence {
-    /// Nodes that told.
+    /// The number of nodes that reported.
     pub nodes: usize,
-    /// Ranges that were told of.
+    /// The number of ranges reported.
     pub ranges: usize,
-    /// Copies that were told of.
+    /// The number of copies reported.
     pub copies: usize,
-    /// Nodes that did not tell, so that nothing can be concluded.
+    /// The number of nodes that did not report. Any missing node makes the verdict undecided.
     pub nodes_missing: usize,
-    /// Ranges whose copies differ: which node's partition holds what.
+    /// The ranges whose copies differ, with each copy's node, partition and digest.
     pub unequal: BTreeMap<u32, Vec<String>>,
-    /// Ranges with another number of copies than they must have, and who holds one.
+    /// The ranges with a wrong number of copies, with each copy's node and partition.
     pub miscounted: BTreeMap<u32, Vec<String>>,
     /// Bytes on fallbacks, by node; only nodes that hold some.
     pub fallback_bytes: BTreeMap<String, u64>,
-    /// The maps that are known, with who knows which; empty when all know the same.
+    /// The distinct cluster maps, with the nodes that have each. Empty if all nodes agree.
     pub rings: BTreeMap<String, Vec<String>>,
 }
 
 impl Convergence {
-    /// Judges what the nodes tell at one time.
+    /// Checks one snapshot of the nodes' states.
     pub fn check(expected: Expected, nodes: &[NodeState]) -> Convergence {
         let names: BTreeSet<&str> = nodes.iter().map(|state| state.node.as_str()).collect();
         let mut verdict = Convergence {
@@ -93,8 +95,8 @@ impl Convergence {
         }
         verdict.ranges = copies.len();
         verdict.copies = copies.values().map(Vec::len).sum();
-        let told = copies.keys().copied();
-        let all: BTreeSet<u32> = told.chain(0..expected.ranges).collect();
+        let reported = copies.keys().copied();
+        let all: BTreeSet<u32> = reported.chain(0..expected.ranges).collect();
         for range in all {
             let copies = copies.get(&range).map_or(&[][..], Vec::as_slice);
             verdict.judge(expected, range, copies);
@@ -112,7 +114,8 @@ impl Convergence {
         }
         let stray = range >= expected.ranges;
         let holders: BTreeSet<u32> = copies.iter().map(|(_, copy)| copy.partition).collect();
-        // Two nodes that both take themselves for a partition's owner hold two copies and one too few.
+        // If two nodes both claim one partition, the number of copies looks right although one is
+        // missing.
         let doubled = holders.len() != copies.len();
         if stray || doubled || copies.len() != expected.copies {
             let held = copies.iter();
@@ -135,7 +138,7 @@ impl Verdict for Convergence {
     fn explanation(&self) -> String {
         let mut lines = Lines::default();
         if self.nodes_missing > 0 || self.nodes == 0 {
-            lines.line(&format!("nodes that did not tell: {}", self.nodes_missing));
+            lines.line(&format!("nodes that did not report: {}", self.nodes_missing));
         }
         let rings = self.rings.iter();
         let rings = rings.map(|(ring, nodes)| format!("{ring} at {}", nodes.join(", ")));
@@ -189,7 +192,7 @@ mod tests {
         copies: 3,
     };
 
-    /// Three nodes and eight partitions, each range on its partition and the next two.
+    /// Three nodes and eight partitions, with each range stored on its partition and the next two.
     fn converged() -> Vec<NodeState> {
         let mut nodes: Vec<NodeState> = (1..=3)
             .map(|number| NodeState {
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_copies_one_map_and_no_hints_hold() {
+    fn converged_cluster_passes() {
         let verdict = Convergence::check(THREE, &converged());
         assert_eq!(verdict.explanation(), "");
         assert_eq!(
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_is_named() {
+    fn explanation_lists_each_kind_of_divergence() {
         let mut nodes = converged();
         nodes[1].replicas[0].digest = "other".into();
         nodes[2].fallback_bytes = 17;
@@ -243,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_that_nobody_or_one_too_many_holds_is_found() {
+    fn range_with_no_copy_or_an_extra_copy_is_reported() {
         let mut nodes = converged();
         for state in &mut nodes {
             state.replicas.retain(|replica| replica.range != 5);
@@ -266,21 +269,21 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_leaves_it_undecided() {
+    fn missing_node_report_makes_the_verdict_undecided() {
         let verdict = Convergence::check(THREE, &converged()[..2]);
         assert_eq!(verdict.judgement(), Judgement::Undecided);
         assert!(
             verdict
                 .explanation()
-                .starts_with("nodes that did not tell: 1\n")
+                .starts_with("nodes that did not report: 1\n")
         );
-        let nobody = Convergence::check(Expected { nodes: 0, ..THREE }, &[]);
-        assert_eq!(nobody.judgement(), Judgement::Undecided);
+        let no_nodes = Convergence::check(Expected { nodes: 0, ..THREE }, &[]);
+        assert_eq!(no_nodes.judgement(), Judgement::Undecided);
     }
 
     proptest! {
         #[test]
-        fn any_one_digest_that_differs_is_found(
+        fn any_single_differing_digest_is_reported(
             node in 0..3_usize,
             at in any::<prop::sample::Index>(),
         ) {

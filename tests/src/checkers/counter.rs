@@ -1,8 +1,9 @@
-//! C3: counters. An increment cannot be repeated without harm, so the sum tells whether one was.
+//! C3: counters. Increments are not idempotent, so the sum reveals a repeated one.
 //!
-//! At the end `acked ≤ final ≤ acked + unknown`: below is lost, above ran twice. The upper bound is weak when many outcomes are
-//! unknown, because those hide what ran twice; the ledger (C7) is exact and belongs beside it. Every count that a client saw on
-//! the way has an upper bound too, by what was begun until then.
+//! The final value must satisfy `acked ≤ final ≤ acked + unknown`: less means a lost increment, and
+//! more means a repeated one. Many unknown outcomes weaken the upper bound, so use the exact ledger
+//! check (C7) as well. Each count that a client saw is also bounded by the increments invoked until
+//! then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -10,55 +11,56 @@ use std::fmt::{self, Display};
 use super::history::{Action, Answer, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// What all counters came to.
+/// The result of checking all counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counter {
-    /// Keys.
+    /// The number of keys checked.
     pub keys: usize,
     /// Sum of the acknowledged increments.
     pub acked: u64,
-    /// Sum of those of unknown outcome.
+    /// Sum of the increments of unknown outcome.
     pub unknown: u64,
-    /// Sum of those refused.
+    /// Sum of the rejected increments.
     pub failed: u64,
     /// Sum of the counters at the end.
     pub end: u64,
-    /// Counters that came to less than was acknowledged: increments were lost.
+    /// Counters below their acknowledged total, which means that increments were lost.
     pub low: Vec<OutOfBounds>,
-    /// Counters that came to more than was ever tried: increments ran twice, or failed ones took effect.
+    /// Counters above their attempted total, which means that increments ran twice or failed ones
+    /// took effect.
     pub high: Vec<OutOfBounds>,
-    /// Counts that a client saw before so much could have been counted.
+    /// Counts that a client saw before enough increments had been invoked.
     pub too_high: Vec<TooHigh>,
-    /// Keys that were written to and that nobody read at the end.
+    /// Keys that were written but have no final read.
     pub unread: Vec<String>,
 }
 
-/// A counter that came to what it cannot have come to.
+/// A counter whose final value is out of bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutOfBounds {
     /// The counter's key.
     pub key: String,
-    /// What it came to.
+    /// The counter's final value.
     pub end: u64,
-    /// The least that it must have come to: all that was acknowledged.
+    /// The lower bound: the sum of acknowledged increments.
     pub least: u64,
-    /// The most that it can have come to: all of that and what is unknown.
+    /// The upper bound: the sum of acknowledged and unknown increments.
     pub most: u64,
 }
 
-/// An answer above all increments that had begun.
+/// A returned count that exceeds the sum of all increments invoked by then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TooHigh {
-    /// The operation that was answered so.
+    /// The operation that returned the count.
     pub operation: Operation,
-    /// The most that can have been counted when the answer came.
+    /// The highest possible count when the operation completed.
     pub most: u64,
 }
 
 impl Display for OutOfBounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (end, least, most) = (self.end, self.least, self.most);
-        write!(f, "{:?} came to {end}, not {least}..={most}", self.key)
+        write!(f, "{:?} ended at {end}, not {least}..={most}", self.key)
     }
 }
 
@@ -69,9 +71,11 @@ impl Display for TooHigh {
 }
 
 impl Counter {
-    /// Judges the [`Action::Increment`]s of a history by what each counter came to, with faults over and replicas converged.
+    /// Checks a history's [`Action::Increment`]s against the final counters, read after the
+    /// replicas converged.
     ///
-    /// A counter that could not be read must be missing in `end`, and so must keys of other kinds; one that does not exist is 0.
+    /// `end` must omit counters that could not be read and keys of other kinds. A counter that does
+    /// not exist is 0.
     pub fn check(history: &History, end: &BTreeMap<String, u64>) -> Counter {
         let mut verdict = Counter::default();
         let keys = history.with(|action| matches!(action, Action::Increment { .. }));
@@ -158,11 +162,11 @@ impl Verdict for Counter {
     fn explanation(&self) -> String {
         let mut lines = Lines::default();
         let low = self.low.iter().map(OutOfBounds::to_string);
-        lines.cases("less than was acknowledged", low);
+        lines.cases("below the acknowledged total", low);
         let high = self.high.iter().map(OutOfBounds::to_string);
-        lines.cases("more than was tried", high);
+        lines.cases("above the attempted total", high);
         let too_high = self.too_high.iter().map(TooHigh::to_string);
-        lines.cases("more than was tried by then", too_high);
+        lines.cases("above the total attempted by then", too_high);
         let unread = self.unread.iter().map(|key| format!("{key:?}"));
         lines.cases("not read at the end", unread);
         if self.acked == 0 {
@@ -207,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_lies_between_what_was_acknowledged_and_what_was_tried() {
+    fn final_count_must_lie_between_acknowledged_and_attempted_totals() {
         let history = history([
             done(1, ONE, 0..2),
             done(2, Action::Increment { by: 5 }, 1..3),
@@ -220,7 +224,7 @@ mod tests {
         let high = Counter::check(&history, &end(8));
         assert_eq!(
             high.explanation(),
-            "more than was tried: 1\n  \"k\" came to 8, not 6..=7\n"
+            "above the attempted total: 1\n  \"k\" ended at 8, not 6..=7\n"
         );
         assert_eq!(
             high.to_string(),
@@ -230,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_increments_cannot_hide_a_double_one_that_was_seen_before_them() {
+    fn later_unknown_increment_does_not_hide_an_observed_duplicate() {
         let history = history([
             count(1, ONE, 2, 0..2),
             count(2, Action::Read, 2, 1..4),
@@ -238,15 +242,15 @@ mod tests {
         ]);
         let verdict = Counter::check(&history, &end(2));
         assert_eq!(verdict.judgement(), Judgement::Violated);
-        // The read may have seen the increment of unknown outcome; the first answer cannot.
+        // The read may have seen the increment of unknown outcome; the first reply cannot have.
         assert_eq!(
             verdict.explanation(),
-            "more than was tried by then: 1\n  client 1: \"k\" increment by 1 -> 2  [0..2] ok (at most 1 by then)\n"
+            "above the total attempted by then: 1\n  client 1: \"k\" increment by 1 -> 2  [0..2] ok (at most 1 by then)\n"
         );
     }
 
     #[test]
-    fn without_evidence_nothing_holds() {
+    fn missing_final_read_or_empty_history_does_not_pass() {
         let one = history([done(1, ONE, 0..2)]);
         let unread = Counter::check(&one, &BTreeMap::new());
         assert_eq!(unread.judgement(), Judgement::Undecided);
@@ -258,7 +262,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_increment_that_runs_not_at_all_or_twice_is_caught(
+        fn lost_or_repeated_increment_is_caught(
             unknown_applied in prop::collection::vec(any::<bool>(), 0..10),
             acked in 1..50_u64,
         ) {

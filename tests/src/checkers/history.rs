@@ -1,6 +1,6 @@
-//! What clients did and saw: the only thing that most checkers know about a run.
+//! The recorded requests and replies of all clients, which are the only input of most checkers.
 //!
-//! On disk it is one JSON object per line, first one about the whole, then one for each operation.
+//! The file format is JSON lines: a header, then one line per operation.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -10,46 +10,47 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-/// The format of the file; another one is refused.
+/// The file format's version. Files of other versions are rejected.
 const FORMAT: u32 = 1;
 
-/// How many values of an answer a line shows; the file has all.
+/// The most values of an answer that `Display` shows. The file has all of them.
 const SHOWN_MAX: usize = 12;
 
-/// What a client asked for.
+/// A client's request.
 ///
-/// A key is of one kind for its whole life: set, causal register, counter or register. The numbers that stand for values are
-/// unique within a key, except that registers may write a value again.
+/// Each key has one kind throughout: set, causal register, counter or register. Values are numbers
+/// that are unique within a key, except that registers may write a value again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// What is there, whatever the kind of the key.
+    /// Reads a key of any kind.
     Read,
-    /// One more element of a set that only grows.
+    /// Adds an element to a grow-only set.
     Add {
         /// The element.
         element: u64,
     },
-    /// A version of a causal register, in place of those it read.
+    /// Writes a version of a causal register, replacing the versions that the client read.
     Put {
-        /// The version.
+        /// The new version's id.
         id: u64,
         /// The versions that the write's causal context covers; none for a blind write.
         read: Vec<u64>,
     },
-    /// An end of a causal register, in place of what it read. Nobody ever sees its id.
+    /// Deletes the versions of a causal register that the client read. Its id is never visible to
+    /// reads.
     Delete {
-        /// The deletion.
+        /// The deletion's id.
         id: u64,
         /// The versions that the deletion's causal context covers.
         read: Vec<u64>,
     },
-    /// So much more of a counter.
+    /// Increments a counter.
     Increment {
-        /// How much.
+        /// The amount to add.
         by: u64,
     },
-    /// A register's new value.
+    /// Writes a register.
     Write {
         /// The value.
         value: u64,
@@ -57,7 +58,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The number that the operation put into the key, if it is one that puts something there.
+    /// The element, version id or value that the operation writes, if any.
     pub fn written(&self) -> Option<u64> {
         match self {
             Action::Add { element: number }
@@ -82,15 +83,16 @@ impl Display for Action {
     }
 }
 
-/// What a client was answered.
+/// The reply to an acknowledged operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// It was done.
+    /// The write succeeded.
     Done,
-    /// What is there: a set's elements, a causal register's siblings, a register's value; empty for nothing.
+    /// A set's elements, a causal register's siblings or a register's value; empty if the key has
+    /// none.
     Values(Vec<u64>),
-    /// What a counter has come to.
+    /// A counter's value.
     Count(u64),
 }
 
@@ -113,12 +115,13 @@ impl Display for Answer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was acknowledged.
+    /// The operation was acknowledged.
     Ok(Answer),
-    /// It was refused and surely has no effect, for this reason. Not for a write that some replicas have applied, though too
-    /// few: that one is unknown.
+    /// The operation was rejected for this reason and certainly had no effect. A write that reached
+    /// some replicas but missed its quorum is `Unknown` instead.
     Fail(String),
-    /// Nobody knows, for this reason. It may take effect at any time after its invocation, or never.
+    /// The outcome is unknown, for this reason. The operation may take effect at any time after its
+    /// invocation, or never.
     Unknown(String),
 }
 
@@ -129,13 +132,15 @@ pub struct Operation {
     pub client: u32,
     /// The key.
     pub key: String,
-    /// What was asked.
+    /// The request.
     pub action: Action,
-    /// When, in monotonic nanoseconds or any other count that all clients share. Taken before the request left.
+    /// The time just before the request was sent, in monotonic nanoseconds or any other unit that
+    /// all clients share.
     pub invoked: u64,
-    /// When the answer had come or the client gave up, in the same unit; none while it still waits.
+    /// The time when the reply arrived or the client gave up, in the same unit; `None` while
+    /// pending.
     pub completed: Option<u64>,
-    /// What came of it.
+    /// How the operation ended.
     pub outcome: Outcome,
 }
 
@@ -148,17 +153,17 @@ impl Operation {
         }
     }
 
-    /// Whether it was acknowledged.
+    /// Whether the operation was acknowledged.
     pub fn is_ok(&self) -> bool {
         self.answer().is_some()
     }
 
-    /// Whether it surely has no effect.
+    /// Whether the operation certainly had no effect.
     pub fn is_fail(&self) -> bool {
         matches!(self.outcome, Outcome::Fail(_))
     }
 
-    /// Whether it may or may not have had an effect.
+    /// Whether the operation's effect is unknown.
     pub fn is_unknown(&self) -> bool {
         matches!(self.outcome, Outcome::Unknown(_))
     }
@@ -186,7 +191,7 @@ impl Display for Operation {
 /// All operations of a run, in the order of their invocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
-    /// What whoever looks at it later has to know: seed, schedule, commit.
+    /// Context for reproducing the run, such as its seed, fault schedule and commit.
     pub note: String,
     /// The operations.
     pub operations: Vec<Operation>,
@@ -212,14 +217,14 @@ impl History {
         keys
     }
 
-    /// The same for those keys only on which something was asked for that a checker is about.
+    /// Like `by_key`, but only for keys with at least one action that matches `about`.
     pub(crate) fn with(&self, about: fn(&Action) -> bool) -> BTreeMap<&str, Vec<&Operation>> {
         let mut keys = self.by_key();
         keys.retain(|_, operations| operations.iter().any(|each| about(&each.action)));
         keys
     }
 
-    /// Writes it, a line for each operation after one about the whole.
+    /// Writes the history as a header line followed by one line per operation.
     pub fn write(&self, mut out: impl Write) -> io::Result<()> {
         let head = Head {
             history: FORMAT,
@@ -235,7 +240,7 @@ impl History {
         out.flush()
     }
 
-    /// Reads what [`History::write`] wrote. A file that is cut short is an error, not a shorter history.
+    /// Reads the output of [`History::write`]. A truncated file is an error.
     pub fn read(input: impl BufRead) -> io::Result<History> {
         let wrong = |number: usize, what: String| {
             io::Error::new(
@@ -246,11 +251,11 @@ impl History {
         let mut lines = input.lines();
         let first = lines
             .next()
-            .ok_or_else(|| wrong(1, "it is empty".into()))??;
+            .ok_or_else(|| wrong(1, "the file is empty".into()))??;
         let head: Head =
             serde_json::from_str(&first).map_err(|error| wrong(1, error.to_string()))?;
         if head.history != FORMAT {
-            let what = format!("its format is {}, not {FORMAT}", head.history);
+            let what = format!("format version is {}, not {FORMAT}", head.history);
             return Err(wrong(1, what));
         }
         let mut operations = Vec::new();
@@ -259,8 +264,8 @@ impl History {
             operations.push(operation.map_err(|error| wrong(number + 2, error.to_string()))?);
         }
         if operations.len() != head.operations {
-            let (found, told) = (operations.len(), head.operations);
-            let what = format!("it ends after {found} of {told} operations");
+            let (found, expected) = (operations.len(), head.operations);
+            let what = format!("file ends after {found} of {expected} operations");
             return Err(wrong(found + 1, what));
         }
         Ok(History {
@@ -269,12 +274,12 @@ impl History {
         })
     }
 
-    /// Writes it to a file, in place of what was there.
+    /// Writes the history to a file, overwriting it.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         self.write(BufWriter::new(File::create(path)?))
     }
 
-    /// Reads it from a file.
+    /// Reads a history from a file.
     pub fn load(path: &Path) -> io::Result<History> {
         History::read(BufReader::new(File::open(path)?))
     }
@@ -300,7 +305,7 @@ impl Display for History {
 
 #[cfg(test)]
 pub(crate) mod made {
-    //! Histories made by hand: `made::ok(client, "k", action, answer, from..to)`.
+    //! Builders for test histories, such as `done(client, action, from..to)`.
 
     use std::ops::Range;
 
@@ -391,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn history_round_trips_through_a_file() {
         let history = every_kind();
         let text = written(&history);
         assert_eq!(text.lines().count(), 7);
@@ -404,23 +409,23 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_cut_short_or_foreign_is_refused_with_its_line() {
+    fn truncated_or_unknown_format_file_is_rejected_with_a_line_number() {
         let text = written(&every_kind());
         let refused = |text: &str| History::read(text.as_bytes()).unwrap_err().to_string();
         let whole_lines: Vec<&str> = text.lines().collect();
         let short = whole_lines[..4].join("\n");
         assert_eq!(
             refused(&short),
-            "history, line 4: it ends after 3 of 6 operations"
+            "history, line 4: file ends after 3 of 6 operations"
         );
         assert!(refused(&text[..text.len() - 9]).starts_with("history, line 7: "));
-        assert_eq!(refused(""), "history, line 1: it is empty");
+        assert_eq!(refused(""), "history, line 1: the file is empty");
         let newer = text.replacen("\"history\":1", "\"history\":2", 1);
-        assert_eq!(refused(&newer), "history, line 1: its format is 2, not 1");
+        assert_eq!(refused(&newer), "history, line 1: format version is 2, not 1");
     }
 
     #[test]
-    fn a_long_answer_is_cut_in_a_line() {
+    fn display_truncates_long_answers() {
         let all: Vec<u64> = (0..14).collect();
         let long = read(1, &all, 0..1).to_string();
         let shown = "[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11] and 2 more";
@@ -429,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_reads_as_a_line() {
+    fn each_operation_is_displayed_on_one_line() {
         let history = every_kind();
         let lines: Vec<String> = history
             .operations

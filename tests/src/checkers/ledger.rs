@@ -1,7 +1,9 @@
-//! C7: what each vnode ran. Exact where counters (C3) are not: unknown outcomes hide nothing here.
+//! C7: no vnode runs a command twice. Unlike the counter check (C3), it stays exact when outcomes
+//! are unknown.
 //!
-//! The rows come from builds that keep such a book, simulations above all, or from counters each of which one command counts
-//! up. A vnode's line goes on through restarts and swaps of its guest, so rows of different generations add up.
+//! The rows come from builds that log executions, mainly simulations, or from one counter per
+//! command. A vnode's record continues across restarts and guest upgrades, so rows of different
+//! generations add up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -11,24 +13,24 @@ use super::{Judgement, Lines, Verdict};
 /// How often a vnode ran a command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
-    /// The vnode: service, partition and node, or however else it is told from all others.
+    /// A unique name for the vnode, such as its service, partition and node.
     pub vnode: String,
     /// The request id.
     pub command: u128,
-    /// Digest of the command, to find two that share an id.
+    /// The command's digest, to detect different commands that share an id.
     pub digest: u64,
-    /// Generation of the guest that ran it.
+    /// The generation of the guest that ran the command.
     pub generation: u64,
-    /// How often it ran there.
+    /// How often the command ran on this vnode in this generation.
     pub count: u64,
 }
 
-/// Whether every vnode ran every command once at most.
+/// The result of checking that each vnode ran each command at most once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
-    /// Vnodes.
+    /// The number of vnodes.
     pub vnodes: usize,
-    /// Different commands.
+    /// The number of distinct commands.
     pub commands: usize,
     /// Runs of all commands on all vnodes.
     pub runs: u64,
@@ -45,7 +47,7 @@ pub struct Twice {
     pub vnode: String,
     /// The request id.
     pub command: u128,
-    /// How often each generation ran it.
+    /// How often each guest generation ran the command.
     pub runs: BTreeMap<u64, u64>,
 }
 
@@ -60,7 +62,7 @@ impl Display for Twice {
 }
 
 impl Ledger {
-    /// Judges the rows of all vnodes.
+    /// Checks the rows of all vnodes.
     pub fn check(rows: &[Row]) -> Ledger {
         let mut lines: BTreeMap<(&str, u128), BTreeMap<u64, u64>> = BTreeMap::new();
         let mut digests: BTreeMap<u128, BTreeSet<u64>> = BTreeMap::new();
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_on_either_side_of_a_swap_is_a_second_one() {
+    fn runs_before_and_after_a_guest_swap_count_as_a_duplicate() {
         let verdict = Ledger::check(&[row("kv/3@a", 0xbeef, 1, 1), row("kv/3@a", 0xbeef, 2, 1)]);
         assert_eq!(verdict.judgement(), Judgement::Violated);
         assert_eq!(
@@ -181,13 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_book_proves_nothing() {
+    fn empty_ledger_is_undecided() {
         assert_eq!(Ledger::check(&[]).judgement(), Judgement::Undecided);
     }
 
     proptest! {
         #[test]
-        fn one_more_run_of_anything_is_found(
+        fn any_duplicate_run_is_reported(
             ran in prop::collection::btree_set((0..5_u32, 0..50_u128), 1..80),
             at in any::<prop::sample::Index>(),
             generation in 0..3_u64,

@@ -1,9 +1,10 @@
-//! C2: causal registers. What is gone must have been superseded by a write that had read it.
+//! C2: causal registers. A version may disappear only if a write that had read it superseded it.
 //!
-//! Each write carries the ids of the versions that its client had read, as the causal context does in the cluster. At the end
-//! an acknowledged id may be absent only if one that is present descends from it. This finds what a set that only grows cannot:
-//! last-write-wins, a replica that forgot and numbers its writes anew (riak_kv 679), an old tombstone that eats a new value,
-//! and deleted values that come back.
+//! Each write carries the ids of the versions that its client had read, like a causal context. An
+//! acknowledged id may be missing from the final state only if a surviving version descends from
+//! it. This finds bugs that grow-only sets cannot: last-write-wins, a replica that lost its data
+//! and reuses write counters (riak_kv 679), an old tombstone that deletes a new value, and
+//! resurrected values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -12,30 +13,31 @@ use super::ancestry::Ancestry;
 use super::history::{Action, Answer, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// What became of the versions of all causal registers.
+/// The result of checking all causal registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lineage {
-    /// Keys.
+    /// The number of keys checked.
     pub keys: usize,
     /// Acknowledged writes and deletions.
     pub acked: usize,
     /// Writes and deletions of unknown outcome.
     pub unknown: usize,
-    /// Those that were refused.
+    /// Writes and deletions that were rejected.
     pub failed: usize,
-    /// Acknowledged writes that are absent, and rightly so.
+    /// Acknowledged writes that are absent because they were superseded.
     pub superseded: usize,
     /// The most siblings that a key had at the end.
     pub siblings_max: usize,
-    /// Acknowledged writes that are absent although nothing present, and no deletion, descends from them.
+    /// Acknowledged writes that are absent although no surviving version or deletion descends from
+    /// them.
     pub lost: Vec<Version>,
-    /// Versions that are there although a write descends from them that was acknowledged or is there itself.
+    /// Surviving versions that an acknowledged or surviving write had superseded.
     pub resurrected: Vec<Version>,
-    /// Versions that are there or were read, and that nobody ever wrote.
+    /// Versions that survive or were read, but that no client wrote.
     pub phantom: Vec<Version>,
-    /// Versions that are there or were read although their writes were refused.
+    /// Versions that survive or were read although their writes were rejected.
     pub failed_present: Vec<Version>,
-    /// Keys that were written to and that nobody read at the end.
+    /// Keys that were written but have no final read.
     pub unread: Vec<String>,
 }
 
@@ -44,7 +46,7 @@ pub struct Lineage {
 pub struct Version {
     /// The register's key.
     pub key: String,
-    /// The version.
+    /// The version's id.
     pub id: u64,
     /// The operation that wrote it, if there was one.
     pub written: Option<Operation>,
@@ -54,16 +56,17 @@ impl Display for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.written {
             Some(operation) => write!(f, "{operation}"),
-            None => write!(f, "{} of {:?}, which nobody wrote", self.id, self.key),
+            None => write!(f, "{} of {:?}, which no client wrote", self.id, self.key),
         }
     }
 }
 
 impl Lineage {
-    /// Judges the [`Action::Put`]s and [`Action::Delete`]s of a history by the siblings of each key at the end, with faults
-    /// over and replicas converged.
+    /// Checks a history's [`Action::Put`]s and [`Action::Delete`]s against each key's final
+    /// siblings, read after the replicas converged.
     ///
-    /// A key that could not be read must be missing in `end`, and so must keys of other kinds: no siblings mean that everything is gone.
+    /// `end` must omit keys that could not be read and keys of other kinds, because an empty set
+    /// means that every version is gone.
     pub fn check(history: &History, end: &BTreeMap<String, BTreeSet<u64>>) -> Lineage {
         let mut verdict = Lineage::default();
         let keys =
@@ -91,7 +94,8 @@ impl Lineage {
         };
         self.siblings_max = self.siblings_max.max(end.len());
 
-        // A deletion is never seen. One of unknown outcome is the only one that could explain some absences, so it may.
+        // Deletions are invisible to reads, so assume that every deletion that did not fail took
+        // effect.
         let deleted = writes
             .iter()
             .filter(|(_, write)| matches!(write.action, Action::Delete { .. }) && !write.is_fail());
@@ -129,7 +133,8 @@ impl Lineage {
     }
 }
 
-/// The write of each id; of several attempts an acknowledged one, else one that is not refused.
+/// The write of each id. Of several attempts, prefers an acknowledged one, then one that was not
+/// rejected.
 fn writes<'a>(operations: &[&'a Operation]) -> BTreeMap<u64, &'a Operation> {
     let mut writes: BTreeMap<u64, &Operation> = BTreeMap::new();
     for operation in operations {
@@ -171,11 +176,11 @@ impl Verdict for Lineage {
         let lost = self.lost.iter().map(text);
         lines.cases("acknowledged, gone, and not superseded", lost);
         let back = self.resurrected.iter().map(text);
-        lines.cases("there again, though superseded", back);
-        let strangers = self.phantom.iter().map(text);
-        lines.cases("seen, though nobody wrote it", strangers);
+        lines.cases("present although superseded", back);
+        let phantoms = self.phantom.iter().map(text);
+        lines.cases("seen but never written", phantoms);
         let surfaced = self.failed_present.iter().map(text);
-        lines.cases("seen, though its client was told that it failed", surfaced);
+        lines.cases("seen although the write failed", surfaced);
         let unread = self.unread.iter().map(|key| format!("{key:?}"));
         lines.cases("not read at the end", unread);
         if self.acked == 0 {

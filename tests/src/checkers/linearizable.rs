@@ -1,29 +1,30 @@
-//! C4: registers that behave as if there were one copy of each.
+//! C4: linearizable registers.
 //!
-//! Each key is judged alone, which is enough (linearizability is local: Herlihy and Wing 1990; Horn and Kroening 2015 for what
-//! that saves). Per key it is the search of Wing and Gong (1993) with Lowe's memory of configurations (2017), see `search.rs`.
+//! Each key is checked separately, because linearizability is local (Herlihy and Wing 1990; Horn
+//! and Kroening 2015 measure the saving). The per-key search is that of Wing and Gong (1993) with
+//! Lowe's memoization of configurations (2017); see `search.rs`.
 //!
-//! Only a mode that promises one copy can be held to it. In the others it shows that the faults bite: where concurrent writes
-//! are settled by the wall clock it must find violations.
+//! Only a mode that promises linearizability must pass. In other modes the check shows that the
+//! faults are effective: it must find violations where wall clocks resolve concurrent writes.
 
 mod search;
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 
-use self::search::{Call, End, Held, search};
+use self::search::{Call, SearchResult, Content, search};
 use super::history::{Action, Answer, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// Steps after which [`Linearizable::check`] gives a search up, some seconds' worth.
+/// The step limit of one search in [`Linearizable::check`], which takes a few seconds.
 pub const STEPS_MAX: usize = 2_000_000;
 
-/// Whether each register behaved as one copy.
+/// The result of checking each register for linearizability.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Linearizable {
-    /// Keys.
+    /// The number of keys checked.
     pub keys: usize,
-    /// Acknowledged operations, which all had to be explained.
+    /// Acknowledged operations, all of which must be linearized.
     pub acked: usize,
     /// Writes of unknown outcome, each of which may have taken effect at any time after its invocation.
     pub unknown: usize,
@@ -33,18 +34,20 @@ pub struct Linearizable {
     pub steps: usize,
     /// The first violation on each key that has one.
     pub violations: Vec<Violation>,
-    /// Keys on which the search was given up.
+    /// Keys whose search hit a limit.
     pub undecided: Vec<String>,
 }
 
-/// What on one key no single copy can explain.
+/// A non-linearizable part of one key's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The register's key.
     pub key: String,
-    /// How many operations had been acknowledged when the first contradiction was complete. Up to the one before, all is well.
+    /// The number of acknowledged operations in the shortest non-linearizable prefix of the
+    /// history.
     pub prefix: usize,
-    /// The shortest end of that prefix which is a contradiction whatever happened before; last the one that completes it.
+    /// The shortest suffix of that prefix that is non-linearizable from any earlier state. The
+    /// operation that completes the violation is last.
     pub window: Vec<Operation>,
 }
 
@@ -53,7 +56,8 @@ impl Display for Violation {
         let (key, count, prefix) = (&self.key, self.window.len(), self.prefix);
         write!(
             f,
-            "{key:?}: no order of these {count} explains the last (acknowledged as number {prefix} of the key)"
+            "{key:?}: no order of these {count} operations explains the last one \
+             (ack number {prefix})"
         )?;
         for operation in &self.window {
             write!(f, "\n    {operation}")?;
@@ -63,15 +67,16 @@ impl Display for Violation {
 }
 
 impl Linearizable {
-    /// Judges the keys of a history on which there are [`Action::Write`]s; at first each holds nothing.
+    /// Checks the keys that have [`Action::Write`]s. Each register starts empty.
     ///
-    /// Thousands of operations on a key, dozens of them at once, are quick if each value is written once. Where values come
-    /// again and many outcomes are unknown, keys have to be short or they stay undecided.
+    /// If each value is written once, thousands of operations per key with dozens in flight are
+    /// fast to check. If values repeat and many outcomes are unknown, a key's history must be short
+    /// or it stays undecided.
     pub fn check(history: &History) -> Linearizable {
         Linearizable::check_within(history, STEPS_MAX)
     }
 
-    /// The same with another limit on the steps of one search.
+    /// Like [`Linearizable::check`], with a custom step limit per search.
     pub fn check_within(history: &History, steps_max: usize) -> Linearizable {
         let mut verdict = Linearizable::default();
         for (key, operations) in history.with(|action| matches!(action, Action::Write { .. })) {
@@ -83,9 +88,9 @@ impl Linearizable {
                 steps: 0,
             };
             match register.search(ALL) {
-                End::Explained => {}
-                End::GaveUp => verdict.undecided.push(key.to_owned()),
-                End::Contradiction => verdict.violations.push(register.violation(key)),
+                SearchResult::Explained => {}
+                SearchResult::GaveUp => verdict.undecided.push(key.to_owned()),
+                SearchResult::Contradiction => verdict.violations.push(register.violation(key)),
             }
             verdict.steps += register.steps;
         }
@@ -103,18 +108,20 @@ impl Linearizable {
 }
 
 struct Register<'a> {
-    /// In the order of their invocation.
+    /// The register's operations, in invocation order.
     operations: &'a [&'a Operation],
     steps_max: usize,
     steps: usize,
 }
 
-/// The part of a register's history that is looked at.
+/// The time window of a register's history that a search examines.
 #[derive(Clone, Copy)]
 struct Part {
-    /// What had completed before is left out; what it wrote may be what the register holds at first.
+    /// Operations that completed earlier are omitted. Any value that they wrote is a possible
+    /// initial value.
     from: u64,
-    /// Later is not known yet: what had not completed until then, with it, may or may not have taken effect.
+    /// The end of the window. Operations that complete after it are treated as having an unknown
+    /// outcome.
     to: u64,
 }
 
@@ -124,33 +131,33 @@ const ALL: Part = Part {
 };
 
 impl Register<'_> {
-    /// What the contradiction in the whole is, in short.
+    /// Finds the shortest window that shows the history's violation.
     ///
-    /// A contradiction never goes away when more is known, so both ends of the shortest one are found by bisection.
+    /// Extending a window never removes a violation, so both ends are found by bisection.
     fn violation(&mut self, key: &str) -> Violation {
         let acked = self.operations.iter().filter(|each| each.is_ok());
         let mut ends: Vec<u64> = acked.filter_map(|each| each.completed).collect();
         ends.sort_unstable();
         let end = |count: usize| ends.get(count - 1).copied().unwrap_or(u64::MAX);
 
-        let (mut well, mut prefix) = (0, ends.len());
-        while prefix - well > 1 {
-            let middle = well.midpoint(prefix);
+        let (mut passing, mut prefix) = (0, ends.len());
+        while prefix - passing > 1 {
+            let middle = passing.midpoint(prefix);
             let to = end(middle);
             match self.contradicts(Part { from: 0, to }) {
-                false => well = middle,
+                false => passing = middle,
                 true => prefix = middle,
             }
         }
         let to = end(prefix);
 
-        let (mut first, mut well) = (1, prefix + 1);
+        let (mut first, mut passing) = (1, prefix + 1);
         let start = |first: usize| if first == 1 { 0 } else { end(first) };
-        while well - first > 1 {
-            let middle = well.midpoint(first);
+        while passing - first > 1 {
+            let middle = passing.midpoint(first);
             let from = start(middle);
             match self.contradicts(Part { from, to }) {
-                false => well = middle,
+                false => passing = middle,
                 true => first = middle,
             }
         }
@@ -166,10 +173,10 @@ impl Register<'_> {
     }
 
     fn contradicts(&mut self, part: Part) -> bool {
-        self.search(part) == End::Contradiction
+        self.search(part) == SearchResult::Contradiction
     }
 
-    fn search(&mut self, part: Part) -> End {
+    fn search(&mut self, part: Part) -> SearchResult {
         let (_, calls, start) = self.calls(part);
         let mut steps_left = self.steps_max;
         let end = search(&calls, &start, &mut steps_left);
@@ -177,11 +184,13 @@ impl Register<'_> {
         end
     }
 
-    /// The operations to be explained, also as the search wants them, and what the register may hold at first.
+    /// Returns the operations in the window, their form for the search, and the possible initial
+    /// values.
     ///
-    /// What completed before the part begins, and before anything in it was invoked, came before all of it: only what it wrote
-    /// matters. A write that completed before but overlaps with the part may have taken effect in its midst, or before.
-    fn calls(&self, part: Part) -> (Vec<&Operation>, Vec<Call>, BTreeSet<Held>) {
+    /// An operation that completed before the window and before every invocation in it precedes all
+    /// of them, so only its written value matters. A write that completed earlier but overlaps an
+    /// operation in the window may have taken effect during the window or before it.
+    fn calls(&self, part: Part) -> (Vec<&Operation>, Vec<Call>, BTreeSet<Content>) {
         let known = self.operations.iter().copied().filter(|each| {
             let relevant = each.action.written().is_some() || each.is_ok();
             relevant && !each.is_fail() && each.invoked <= part.to
@@ -189,14 +198,14 @@ impl Register<'_> {
         let all: Vec<(&Operation, Call)> = known.map(|each| (each, call(each))).collect();
         let inside = |call: &Call| (part.from..=part.to).contains(&call.completed);
         let reads = all.iter().filter(|(_, call)| !call.write && inside(call));
-        let seen: BTreeSet<Held> = reads.map(|(_, call)| call.held).collect();
+        let seen: BTreeSet<Content> = reads.map(|(_, call)| call.held).collect();
         let open =
             |call: &Call| call.write && call.completed > part.to && seen.contains(&call.held);
         let within = all.iter().filter(|(_, call)| inside(call) || open(call));
         let begin = within.map(|(_, call)| call.invoked).min();
         let begin = begin.unwrap_or(u64::MAX).min(part.from);
 
-        let mut start = BTreeSet::from([Held::Nothing]);
+        let mut start = BTreeSet::from([Content::Nothing]);
         let (mut operations, mut calls) = (Vec::new(), Vec::new());
         for (operation, call) in all {
             let before = call.write && call.completed < begin;
@@ -217,8 +226,8 @@ impl Register<'_> {
 fn call(operation: &Operation) -> Call {
     let needed = operation.is_ok();
     let completed = operation.completed.filter(|_| needed);
-    let written = operation.action.written().map(Held::Value);
-    let answered = || operation.answer().map_or(Held::Impossible, held);
+    let written = operation.action.written().map(Content::Value);
+    let answered = || operation.answer().map_or(Content::Impossible, held);
     Call {
         write: written.is_some(),
         held: written.unwrap_or_else(answered),
@@ -228,14 +237,14 @@ fn call(operation: &Operation) -> Call {
     }
 }
 
-fn held(answer: &Answer) -> Held {
+fn held(answer: &Answer) -> Content {
     match answer {
         Answer::Values(values) => match values[..] {
-            [] => Held::Nothing,
-            [value] => Held::Value(value),
-            _ => Held::Impossible,
+            [] => Content::Nothing,
+            [value] => Content::Value(value),
+            _ => Content::Impossible,
         },
-        Answer::Done | Answer::Count(_) => Held::Impossible,
+        Answer::Done | Answer::Count(_) => Content::Impossible,
     }
 }
 
@@ -253,11 +262,11 @@ impl Verdict for Linearizable {
     fn explanation(&self) -> String {
         let mut lines = Lines::default();
         let violations = self.violations.iter().map(Violation::to_string);
-        lines.cases("keys without an order that explains them", violations);
+        lines.cases("non-linearizable keys", violations);
         let undecided = self.undecided.iter().map(|key| format!("{key:?}"));
-        lines.cases("keys given up after too many steps", undecided);
+        lines.cases("keys whose search hit the step limit", undecided);
         if self.acked == 0 {
-            lines.line("nothing was acknowledged, so there was nothing to explain");
+            lines.line("nothing was acknowledged, so there was nothing to check");
         }
         lines.text()
     }

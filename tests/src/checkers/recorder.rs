@@ -1,29 +1,30 @@
-//! Takes down operations while clients run, on any number of threads or tasks.
+//! Records client operations from any number of threads or tasks.
 //!
-//! It reads no clock: who calls passes the time, so that a simulation's is as good as the machine's.
+//! The caller passes in the time, so simulated and real clocks both work.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::history::{Action, History, Operation, Outcome};
 
-/// A history in the making. Shared by reference; a call takes a lock for as long as a push takes.
+/// Collects a history. Share it by reference; each call locks only briefly.
 #[derive(Debug, Default)]
 pub struct Recorder {
     operations: Mutex<Vec<Operation>>,
 }
 
-/// An operation that has begun. One that is dropped stays unknown, as that of a client that died.
+/// A handle to an invoked operation. If it is dropped, the outcome stays unknown, as if the client
+/// had crashed.
 #[must_use = "an operation whose end is not recorded is unknown"]
 #[derive(Debug)]
 pub struct Ticket(usize);
 
 impl Recorder {
-    /// One with nothing in it.
+    /// Creates an empty recorder.
     pub fn new() -> Recorder {
         Recorder::default()
     }
 
-    /// Takes down that a client begins an operation. `now` must have been read before the request leaves.
+    /// Records the start of an operation. Read `now` before sending the request.
     pub fn invoke(&self, now: u64, client: u32, key: &str, action: Action) -> Ticket {
         let mut operations = self.operations();
         operations.push(Operation {
@@ -37,20 +38,20 @@ impl Recorder {
         Ticket(operations.len() - 1)
     }
 
-    /// Takes down how it ended. `now` must have been read after the answer came.
+    /// Records an operation's outcome. Read `now` after the reply has arrived.
     ///
     /// # Panics
-    /// When it ends before it began: the clients' clocks differ, and no checker can judge that.
+    /// If `now` precedes the invocation, which means that the clients' clocks differ.
     pub fn complete(&self, now: u64, ticket: Ticket, outcome: Outcome) {
         let mut operations = self.operations();
         let operation = operations.get_mut(ticket.0);
-        let operation = operation.expect("the ticket is of this recorder");
-        assert!(operation.invoked <= now, "ends at {now}: {operation}");
+        let operation = operation.expect("the ticket belongs to this recorder");
+        assert!(operation.invoked <= now, "completed at {now}, before its invocation: {operation}");
         operation.completed = Some(now);
         operation.outcome = outcome;
     }
 
-    /// What was recorded so far; operations without an end are unknown.
+    /// The history so far. Operations that have not completed have an unknown outcome.
     pub fn history(&self, note: impl Into<String>) -> History {
         let mut operations = self.operations().clone();
         // Threads read the clock and take the lock in different orders.
@@ -62,7 +63,7 @@ impl Recorder {
     }
 
     fn operations(&self) -> MutexGuard<'_, Vec<Operation>> {
-        // What others recorded is whole even if one client's thread panicked.
+        // The recorded operations stay valid even if one client's thread panicked.
         let operations = self.operations.lock();
         operations.unwrap_or_else(PoisonError::into_inner)
     }
@@ -76,7 +77,7 @@ mod tests {
     use crate::checkers::Answer;
 
     #[test]
-    fn clients_on_many_threads_record_in_the_order_of_time() {
+    fn operations_from_many_threads_are_sorted_by_invocation_time() {
         let (recorder, clock) = (Recorder::new(), AtomicU64::new(0));
         let tick = || clock.fetch_add(1, Ordering::SeqCst);
         std::thread::scope(|scope| {
@@ -100,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operation_without_an_end_is_unknown() {
+    fn incomplete_operation_has_an_unknown_outcome() {
         let recorder = Recorder::new();
         drop(recorder.invoke(3, 1, "k", Action::Read));
         let history = recorder.history("");

@@ -9,10 +9,10 @@ use std::fmt::{self, Display};
 
 use super::{Judgement, Lines, Verdict};
 
-/// What a vault held when a command ended.
+/// A vault's state after a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VaultState {
-    /// How many writes it has taken.
+    /// The number of writes applied to the vault.
     pub version: i64,
     /// The id of the last write, or 0.
     pub writer: i64,
@@ -25,7 +25,7 @@ pub struct VaultState {
 /// A command to a vault. Ids are positive and unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VaultCommand {
-    /// Reads.
+    /// Reads the vault's state.
     Peek,
     /// Writes the id.
     Store(i64),
@@ -46,14 +46,14 @@ impl VaultCommand {
     }
 }
 
-/// What a client learned of a command.
+/// A command's outcome as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VaultOutcome {
-    /// It ran.
+    /// The command ran and returned this state.
     Done(VaultState),
-    /// The error promised that it had no effect.
+    /// The command failed with an error that guarantees that it had no effect.
     Refused(String),
-    /// It may run at any time.
+    /// The command may take effect at any time, or never.
     Unknown(String),
 }
 
@@ -62,13 +62,13 @@ pub enum VaultOutcome {
 pub struct VaultCall {
     /// The vault's name.
     pub vault: String,
-    /// What was sent.
+    /// The command that was sent.
     pub command: VaultCommand,
-    /// A logical time before it was sent.
+    /// A logical time before the command was sent.
     pub invoked: u64,
     /// A logical time after the outcome was known.
     pub completed: u64,
-    /// What came of it.
+    /// How the command ended.
     pub outcome: VaultOutcome,
 }
 
@@ -85,11 +85,11 @@ impl VaultCall {
 /// Whether the history of each vault is linearizable, atomic over its rows, and free of repeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Serial {
-    /// Commands that were answered.
+    /// The number of commands that succeeded.
     pub acked: usize,
-    /// Commands that were not.
+    /// The number of commands that were rejected or have an unknown outcome.
     pub failed: usize,
-    /// What no single copy can explain.
+    /// A description of each violation.
     pub violations: Vec<String>,
 }
 
@@ -118,7 +118,8 @@ impl Serial {
         }
     }
 
-    /// All replies describe one sequence of writes, each of which was sent and ran once.
+    /// Checks that all replies describe one sequence of writes, each of which was sent and ran
+    /// once.
     fn check_replies(&mut self, calls: &[&VaultCall], answered: &[(&VaultCall, VaultState)]) {
         let writes = calls
             .iter()
@@ -159,13 +160,14 @@ impl Serial {
                 self.require_of(
                     call,
                     possible,
-                    "it shows a write that was refused or not sent",
+                    "the reply shows a write that was refused or not sent",
                 );
             }
         }
     }
 
-    /// A command sees whatever was answered before it was sent, and a write comes after that.
+    /// Checks real-time order: a command sees every state that was returned before it was sent, and
+    /// a write creates a later version.
     fn check_real_time(&mut self, answered: &[(&VaultCall, VaultState)]) {
         let ends = answered
             .iter()

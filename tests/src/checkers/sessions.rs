@@ -1,9 +1,11 @@
-//! C5: what one client may expect from one moment to the next, and how stale its reads are.
+//! C5: session guarantees, and the staleness of reads.
 //!
-//! Read-your-writes and monotonic reads, as Terry and others named them (1994). A read reflects a write when it shows it, shows
-//! what descends from it, or cannot be older. For registers, whose order of writes nobody knows, a value is older for certain
-//! only if its write had completed before the other's began. Where the cluster does not promise these, the rates and the
-//! staleness are what to report, as Bailis and others do (probabilistically bounded staleness, 2012).
+//! The guarantees are read-your-writes and monotonic reads (Terry and others, 1994). A read
+//! reflects a write if it returns that write, a descendant of it, or a value that may be newer. The
+//! order of a register's writes is unknown, so a value is certainly older only if its write
+//! completed before the other write began. Where the cluster does not promise these guarantees,
+//! report the violation rates and staleness instead, as in probabilistically bounded staleness
+//! (Bailis and others, 2012).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -12,32 +14,33 @@ use super::ancestry::{Ancestry, Past};
 use super::history::{Action, Answer, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// What sessions saw.
+/// The result of checking all sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
-    /// Pairs of a client and a key.
+    /// The number of sessions, each a pair of a client and a key.
     pub sessions: usize,
     /// Answered reads.
     pub reads: usize,
-    /// Reads that had a write of their own client's to show.
+    /// The number of reads that followed a write by the same client.
     pub reads_after_write: usize,
-    /// Those of them that did not show it.
+    /// Reads that missed an earlier write by the same client.
     pub own_write_missing: Vec<Regression>,
-    /// Reads that had an earlier read of their own client's to keep up with.
+    /// The number of reads that followed a read by the same client.
     pub reads_after_read: usize,
-    /// Those of them that showed less.
+    /// Reads that returned older data than the same client's previous read.
     pub went_back: Vec<Regression>,
-    /// For each read of values, by its size: how long before the read began the oldest write that it missed had been
-    /// acknowledged, 0 if it missed none. In the history's unit of time.
+    /// The staleness of each read of values, sorted, in the history's time unit. It is the time
+    /// from the acknowledgement of the oldest write that the read missed to the start of the read,
+    /// or 0 if it missed none.
     pub staleness: Vec<u64>,
 }
 
-/// A read that showed less than its client could expect.
+/// A read that violates a session guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Regression {
     /// The read.
     pub read: Operation,
-    /// The client's earlier operation that promised more.
+    /// The client's earlier operation that the read failed to reflect.
     pub after: Operation,
 }
 
@@ -48,7 +51,7 @@ impl Display for Regression {
 }
 
 impl Sessions {
-    /// Judges all reads of a history.
+    /// Checks all reads of a history.
     pub fn check(history: &History) -> Sessions {
         let mut verdict = Sessions::default();
         for operations in history.by_key().values() {
@@ -121,12 +124,12 @@ impl Sessions {
         self.staleness.get(at).copied().unwrap_or(0)
     }
 
-    /// Share of the reads after a write of the same client that did not show it.
+    /// The share of reads after a write by the same client that missed that write.
     pub fn own_write_missing_rate(&self) -> f64 {
         rate(self.own_write_missing.len(), self.reads_after_write)
     }
 
-    /// Share of the reads after a read of the same client that showed less.
+    /// The share of reads after a read by the same client that returned older data.
     pub fn went_back_rate(&self) -> f64 {
         rate(self.went_back.len(), self.reads_after_read)
     }
@@ -143,21 +146,21 @@ fn increment(operation: &Operation) -> u64 {
     }
 }
 
-/// What a client did with a key so far, and was answered.
+/// One client's acknowledged operations on one key so far.
 #[derive(Default)]
 struct Session<'a> {
     writes: Vec<&'a Operation>,
     reads: Vec<&'a Operation>,
 }
 
-/// What is known of a key from the whole history.
+/// Facts about one key, derived from the whole history.
 struct Key<'a> {
-    /// Acknowledged writes, by their completion.
+    /// Acknowledged writes, in completion order.
     acked: Vec<&'a Operation>,
-    /// The span in which each value was written, of a register.
+    /// For a register, the time span in which each value was written.
     spans: BTreeMap<u64, (u64, u64)>,
     ancestry: Ancestry,
-    /// Deletions that may have taken effect, by their invocation.
+    /// Deletions that may have taken effect, as invocation time and id.
     deletions: Vec<(u64, u64)>,
     register: bool,
 }
@@ -204,7 +207,7 @@ impl<'a> Key<'a> {
     }
 }
 
-/// A read, and all that it reflects.
+/// A read, with all writes that it reflects.
 struct Read<'a> {
     operation: &'a Operation,
     values: BTreeSet<u64>,
@@ -222,7 +225,7 @@ impl<'a> Read<'a> {
             Answer::Count(count) => Some(*count),
             Answer::Done | Answer::Values(_) => None,
         };
-        // A deletion is never seen, so whatever one that had begun descends from may rightly be gone.
+        // Deletions are invisible to reads, so any ancestor of an invoked deletion may be absent.
         let begun = |(invoked, _): &&(u64, u64)| Some(*invoked) <= operation.completed;
         let deletions = key.deletions.iter().filter(begun).map(|(_, id)| *id);
         let past = key.ancestry.past(values.iter().copied().chain(deletions));
@@ -255,7 +258,7 @@ impl<'a> Read<'a> {
 }
 
 impl Verdict for Sessions {
-    /// By whether there was a violation at all; where only the rates matter, ask for those.
+    /// Any single violation fails. Use the rate methods where only the rates matter.
     fn judgement(&self) -> Judgement {
         if !self.own_write_missing.is_empty() || !self.went_back.is_empty() {
             Judgement::Violated

@@ -1,11 +1,11 @@
-//! Draws troubles one after the other, each with its end, and keeps them from getting in each other's way.
+//! Generates random faults in time order, each with its repair, so that they do not conflict.
 
 use std::collections::BTreeMap;
 
 use super::{Fault, Limits, Step, Trouble};
 use crate::dice::Dice;
 
-/// The steps of this seed.
+/// Generates the steps for this seed.
 pub(super) fn steps(seed: u64, limits: &Limits) -> Vec<Step> {
     let mut planning = Planning {
         limits,
@@ -18,14 +18,14 @@ pub(super) fn steps(seed: u64, limits: &Limits) -> Vec<Step> {
         cuts: Vec::new(),
     };
     loop {
-        // Without a gap there would be no end of it.
+        // A gap of at least 1 ms guarantees that the loop terminates.
         planning.now += planning.dice.within(&limits.gap_ms).max(1);
         if planning.now + limits.lasts_ms.start().max(&1) > limits.length_ms {
             break;
         }
         planning.trouble();
     }
-    // At one time what heals comes first, or limits would be broken for a moment.
+    // At equal times repairs sort first; otherwise the limits would be exceeded briefly.
     let mut steps = planning.steps;
     steps.sort_by_key(|step| (step.at_ms, !step.heals));
     steps
@@ -36,16 +36,17 @@ struct Planning<'a> {
     dice: Dice,
     now: u64,
     steps: Vec<Step>,
-    /// Until when each node is down that was ever taken down.
+    /// For each node that was taken down, when it comes back.
     down: BTreeMap<u32, u64>,
-    /// The same for clocks that are off, links that are cut, and cuts as a whole.
+    /// When each clock skew ends. `links` and `cuts` hold the end times of cut links and of whole
+    /// cuts.
     clocks: BTreeMap<u32, u64>,
     links: BTreeMap<(u32, u32), u64>,
     cuts: Vec<u64>,
 }
 
 impl Planning<'_> {
-    /// One trouble of the first kind that is possible now, if any is.
+    /// Adds one fault, trying the kinds from a random one on until one fits the limits.
     fn trouble(&mut self) {
         let kinds = self.limits.troubles.len();
         let first = self.dice.index(kinds);
@@ -74,11 +75,11 @@ impl Planning<'_> {
         }
         let node = self.idle_node(|planning| &planning.down)?;
         self.down.insert(node, end);
-        let (worse, better) = match kill {
+        let (fault, repair) = match kill {
             true => (Fault::Kill { node }, Fault::Restart { node }),
             false => (Fault::Pause { node }, Fault::Resume { node }),
         };
-        self.between(worse, better, end);
+        self.add_fault(fault, repair, end);
         Some(())
     }
 
@@ -88,9 +89,9 @@ impl Planning<'_> {
         let most = u64::from(self.limits.clock_step_ms_max);
         let by_ms = i64::try_from(self.dice.within(&(1..=most.max(1)))).unwrap_or(1);
         let by_ms = if self.dice.percent(50) { by_ms } else { -by_ms };
-        let worse = Fault::ClockStep { node, by_ms };
+        let fault = Fault::ClockStep { node, by_ms };
         let by_ms = -by_ms;
-        self.between(worse, Fault::ClockStep { node, by_ms }, end);
+        self.add_fault(fault, Fault::ClockStep { node, by_ms }, end);
         Some(())
     }
 
@@ -101,7 +102,7 @@ impl Planning<'_> {
             nodes.flat_map(|one| (one + 1..=self.limits.nodes).map(move |other| (one, other)));
         let whole: Vec<(u32, u32)> = pairs.filter(|pair| self.is_whole(*pair)).collect();
         let (one, other) = *whole.get(self.dice.index(whole.len()))?;
-        let worse = match (one_way, self.dice.percent(50)) {
+        let fault = match (one_way, self.dice.percent(50)) {
             (false, _) => Fault::Cut { one, other },
             (true, true) => Fault::CutOneWay {
                 from: one,
@@ -114,7 +115,7 @@ impl Planning<'_> {
         };
         self.cuts.push(end);
         self.links.insert((one, other), end);
-        self.between(worse, Fault::Heal { one, other }, end);
+        self.add_fault(fault, Fault::Heal { one, other }, end);
         Some(())
     }
 
@@ -134,7 +135,7 @@ impl Planning<'_> {
             let with = |other: &u32| (*one.min(other), *one.max(other));
             pairs.extend(majority.iter().map(with));
         }
-        // What another cut holds stays with it, and heals with it.
+        // Links that another cut has already broken heal with that cut.
         pairs.retain(|pair| self.is_whole(*pair));
         if pairs.is_empty() {
             return None;
@@ -148,7 +149,7 @@ impl Planning<'_> {
                 self.dice.within(&(half..=end))
             };
             self.links.insert((one, other), heals);
-            self.between(Fault::Cut { one, other }, Fault::Heal { one, other }, heals);
+            self.add_fault(Fault::Cut { one, other }, Fault::Heal { one, other }, heals);
         }
         self.cuts.push(end);
         Some(())
@@ -163,23 +164,23 @@ impl Planning<'_> {
         self.links.get(&pair).is_none_or(|until| *until <= self.now)
     }
 
-    /// A node that is not in that kind of trouble.
+    /// A random node that does not currently have the kind of fault that `busy` tracks.
     fn idle_node(&mut self, busy: fn(&Self) -> &BTreeMap<u32, u64>) -> Option<u32> {
         let idle = |node: &u32| busy(self).get(node).is_none_or(|until| *until <= self.now);
         let nodes: Vec<u32> = (1..=self.limits.nodes).filter(idle).collect();
         nodes.get(self.dice.index(nodes.len())).copied()
     }
 
-    fn between(&mut self, worse: Fault, better: Fault, end: u64) {
+    fn add_fault(&mut self, fault: Fault, repair: Fault, end: u64) {
         self.steps.push(Step {
             at_ms: self.now,
             heals: false,
-            fault: worse,
+            fault,
         });
         self.steps.push(Step {
             at_ms: end,
             heals: true,
-            fault: better,
+            fault: repair,
         });
     }
 }

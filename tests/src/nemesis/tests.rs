@@ -4,17 +4,17 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What is wrong at a moment.
+/// The faults that are active at one moment.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Wrong {
+struct ActiveFaults {
     killed: BTreeSet<u32>,
     paused: BTreeSet<u32>,
     cut: BTreeSet<(u32, u32)>,
     clocks: BTreeMap<u32, i64>,
 }
 
-impl Wrong {
-    /// Does a step, which must make sense.
+impl ActiveFaults {
+    /// Applies a step, and asserts that it is valid in the current state.
     fn apply(&mut self, step: &Step) {
         let pair = |one: u32, other: u32| (one.min(other), one.max(other));
         let (killed, paused, cut) = (&mut self.killed, &mut self.paused, &mut self.cut);
@@ -60,24 +60,24 @@ fn limits() -> impl Strategy<Value = Limits> {
 
 proptest! {
     #[test]
-    fn limits_are_kept_at_every_moment_and_all_is_well_in_the_end(
+    fn schedule_respects_its_limits_and_heals_every_fault(
         seed in any::<u64>(),
         limits in limits(),
     ) {
         let schedule = Schedule::new(seed, &limits);
-        let mut wrong = Wrong::default();
+        let mut active = ActiveFaults::default();
         let mut before = 0;
         for step in &schedule.steps {
             prop_assert!(before <= step.at_ms && step.at_ms <= limits.length_ms);
             before = step.at_ms;
-            wrong.apply(step);
-            let down = wrong.killed.len() + wrong.paused.len();
+            active.apply(step);
+            let down = active.killed.len() + active.paused.len();
             prop_assert!(down <= limits.down_max as usize);
-            prop_assert!(wrong.clocks.values().all(|off| off.abs() <= 5_000));
-            let nodes = wrong.killed.iter().chain(&wrong.paused).chain(wrong.clocks.keys());
+            prop_assert!(active.clocks.values().all(|off| off.abs() <= 5_000));
+            let nodes = active.killed.iter().chain(&active.paused).chain(active.clocks.keys());
             prop_assert!(nodes.into_iter().all(|node| (1..=limits.nodes).contains(node)));
         }
-        prop_assert_eq!(wrong, Wrong::default());
+        prop_assert_eq!(active, ActiveFaults::default());
     }
 }
 
@@ -89,7 +89,7 @@ fn the_same_seed_gives_the_same_schedule_and_another_does_not() {
 }
 
 #[test]
-fn a_minute_has_faults_of_every_kind() {
+fn default_limits_produce_every_kind_of_fault() {
     let mut kinds = BTreeSet::new();
     for seed in 0..20 {
         let schedule = Schedule::new(seed, &Limits::new(5));
@@ -111,7 +111,7 @@ fn a_minute_has_faults_of_every_kind() {
 }
 
 #[test]
-fn a_split_leaves_a_majority_whole() {
+fn split_cuts_only_links_between_a_minority_and_the_majority() {
     let limits = Limits {
         troubles: vec![Trouble::Split],
         cuts_max: 1,
@@ -119,25 +119,25 @@ fn a_split_leaves_a_majority_whole() {
     };
     let schedule = Schedule::new(3, &limits);
     let mut sizes = BTreeSet::new();
-    let mut wrong = Wrong::default();
+    let mut active = ActiveFaults::default();
     for step in &schedule.steps {
-        wrong.apply(step);
+        active.apply(step);
         let whole = |node: &u32| {
-            !wrong
+            !active
                 .cut
                 .iter()
                 .any(|(one, other)| one == node || other == node)
         };
         sizes.insert((1..=5).filter(whole).count());
         // One node against four, or two against three.
-        assert!(wrong.cut.len() <= 6, "{wrong:?}");
+        assert!(active.cut.len() <= 6, "{active:?}");
     }
     assert!(sizes.contains(&0) && sizes.contains(&5), "{sizes:?}");
 }
 
-/// Seeds in bug reports must go on to mean the same.
+/// Pins the schedule of one seed, because seeds in bug reports must stay reproducible.
 #[test]
-fn a_schedule_reads_as_seed_limits_and_steps() {
+fn schedule_display_is_stable_for_a_given_seed() {
     let limits = Limits {
         length_ms: 8_000,
         ..Limits::new(3)

@@ -1,4 +1,4 @@
-//! What a workload's requests are in the commands of the built-in guests, and what their replies mean.
+//! Maps workload requests to commands of the built-in guests, and their replies to outcomes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,25 +7,26 @@ use super::{Kind, Plan, Request};
 use crate::checkers::{Action, Answer, History, Outcome, Row};
 use crate::resp::Reply;
 
-/// The sets each element of which is a key of its own.
+/// The key prefix of sets that store each element under its own key.
 pub const BAG: &str = "bag-";
-/// The sets each element of which is a counter of its own, counted up by one command: where it stands above one, that ran twice.
+/// The key prefix of sets that store each element as a counter that one command increments. A count
+/// above 1 means that the command ran twice.
 pub const ONCE: &str = "once-";
-/// The sets each of which is one key.
+/// The key prefix of sets that are stored under a single key.
 pub const SET: &str = "set-";
-/// The registers with siblings.
+/// The key prefix of causal registers, which have siblings.
 pub const CAUSAL: &str = "causal-";
-/// The registers that have one value.
+/// The key prefix of single-value registers.
 pub const REGISTER: &str = "register-";
-/// The counters.
+/// The key prefix of counters.
 pub const COUNTER: &str = "counter-";
 
-/// The plans of the five workloads. Clients go on to other keys after so many turns.
+/// The plans of the five workloads. Clients move to new keys after `turns_per_round` turns.
 pub fn plans(turns_per_round: u64) -> [Plan; 5] {
     let plan = |kind, prefix: &str, reads_percent| Plan {
         prefix: prefix.into(),
         reads_percent,
-        // Deletions have no context in the store's commands, so what they supersede cannot be judged.
+        // The kv guest's deletes carry no context, so the checker cannot tell what they supersede.
         deletes_percent: 0,
         turns_per_round: Some(turns_per_round),
         ..Plan::new(kind)
@@ -42,15 +43,16 @@ pub fn plans(turns_per_round: u64) -> [Plan; 5] {
 /// A client of the built-in guests.
 #[derive(Default)]
 pub struct Session {
-    /// What it read last of each register.
+    /// The causal context from the last read of each register.
     contexts: BTreeMap<String, String>,
 }
 
 impl Session {
-    /// Asks with as many commands as it takes. `call` runs one command; its error says that nobody knows what came of it.
+    /// Performs a request, which may take several commands. `call` runs one command, and an error
+    /// from it means that the outcome is unknown.
     ///
     /// # Panics
-    /// At replies that no guest gives, and at requests of no workload here.
+    /// On a malformed reply, or a request that none of these workloads generates.
     pub async fn ask(
         &mut self,
         request: &Request,
@@ -98,7 +100,7 @@ impl Session {
                 self.contexts.insert(key.to_owned(), context);
                 Answer::Values(values.into_iter().flatten().collect())
             }),
-            other => panic!("no workload has {other}"),
+            other => panic!("unsupported action: {other}"),
         };
         match asked {
             Ok(answer) => Outcome::Ok(answer),
@@ -107,7 +109,8 @@ impl Session {
     }
 }
 
-/// Adds to a set that is one key: all that is there and the element take the place of what is there.
+/// Adds to a single-key set: reads all siblings, and replaces them with their union plus the
+/// element.
 async fn add(
     key: &str,
     element: u64,
@@ -121,7 +124,7 @@ async fn add(
     Ok(Answer::Done)
 }
 
-/// What came of something that changes nothing, so whatever went wrong it failed.
+/// Classifies a read's reply. A read has no effect, so every error is a definite failure.
 fn read(reply: io::Result<Reply>) -> Result<Reply, Outcome> {
     written(reply).map_err(|outcome| match outcome {
         Outcome::Unknown(why) => Outcome::Fail(why),
@@ -138,7 +141,8 @@ fn written(reply: io::Result<Reply>) -> Result<Reply, Outcome> {
     }
 }
 
-/// Whether an error says that nothing was written: nobody ran the command, or too few answered before it would have.
+/// Whether an error guarantees that nothing was written, because the command was rejected before it
+/// ran.
 pub(super) fn has_no_effect(error: &str) -> bool {
     let says = |words: &str| error.contains(words);
     says("cannot be reached; retry")
@@ -147,18 +151,18 @@ pub(super) fn has_no_effect(error: &str) -> bool {
         || error.starts_with("BUSY")
 }
 
-/// What INCR and COUNT return.
+/// Parses the reply of INCR or COUNT.
 ///
 /// # Panics
-/// At anything else than a number from 0 on.
+/// If it is not a non-negative integer.
 pub fn count(reply: &Reply) -> Answer {
-    Answer::Count(u64::try_from(reply.int()).expect("nobody counts down"))
+    Answer::Count(u64::try_from(reply.int()).expect("a non-negative count"))
 }
 
-/// What VGET returns: the context, and the numbers in each of the values.
+/// Parses the reply of VGET into the context and the numbers in each sibling.
 ///
 /// # Panics
-/// At anything else.
+/// If the reply has another shape.
 pub fn versions(reply: Reply) -> (String, Vec<BTreeSet<u64>>) {
     let parts = reply.items();
     let numbers = |value: &Reply| {
@@ -170,7 +174,8 @@ pub fn versions(reply: Reply) -> (String, Vec<BTreeSet<u64>>) {
     (parts[0].text(), values)
 }
 
-/// The keys of the cluster, by service: those of the history that are keys themselves, and the elements of the sets whose elements are.
+/// The stored keys that a history touched, each with its service. [`BAG`] and [`ONCE`] sets have
+/// one key per element.
 pub fn keys(history: &History) -> Vec<(&'static str, String)> {
     let mut keys = BTreeSet::new();
     for operation in &history.operations {
@@ -193,7 +198,7 @@ pub fn keys(history: &History) -> Vec<(&'static str, String)> {
     keys.into_iter().collect()
 }
 
-/// What all keys of a run hold at its end, by the checker that judges them.
+/// The final contents of all keys of a run, grouped by checker.
 #[derive(Clone, Debug, Default)]
 pub struct End {
     /// The elements of each set, of whatever kind.
@@ -202,7 +207,7 @@ pub struct End {
     pub registers: BTreeMap<String, BTreeSet<u64>>,
     /// The sum of each counter.
     pub counters: BTreeMap<String, u64>,
-    /// How often each command ran that adds to a [`ONCE`].
+    /// How often each command that adds to a [`ONCE`] set ran.
     pub runs: Vec<Row>,
 }
 
@@ -215,13 +220,13 @@ impl End {
         }
     }
 
-    /// Takes the reply to that command down.
+    /// Records the reply to [`End::command`].
     ///
     /// # Panics
-    /// At a reply that no guest gives.
+    /// On a malformed reply.
     pub fn take(&mut self, service: &str, key: &str, reply: Reply) {
         if service == "counter" {
-            let count = u64::try_from(reply.int()).expect("nobody counts down");
+            let count = u64::try_from(reply.int()).expect("a non-negative count");
             match key.split_once(':') {
                 Some((set, element)) => self.ran(set, element.parse().expect("a number"), count),
                 None => drop(self.counters.insert(key.to_owned(), count)),
@@ -240,7 +245,7 @@ impl End {
         }
     }
 
-    /// Takes down how often the command ran that adds an element.
+    /// Records how often the command that adds `element` ran.
     fn ran(&mut self, set: &str, element: u64, count: u64) {
         let elements = self.sets.entry(set.to_owned()).or_default();
         if count > 0 {

@@ -6,7 +6,7 @@ use crate::resp::Reply;
 /// The tags that send to each other.
 pub const KEYS: [&str; 5] = ["k0", "k1", "k2", "k3", "k4"];
 
-/// A message, now or by way of a timer.
+/// A random command that sends a message, either immediately or through a timer.
 pub fn command(dice: &mut Dice) -> Vec<String> {
     let [from, to] = [(); 2].map(|()| KEYS[dice.index(KEYS.len())].to_owned());
     match dice.percent(50) {

@@ -6,20 +6,20 @@ use crate::checkers::{
     AckedSet, Counter, History, Judgement, Lineage, Linearizable, Sessions, Verdict,
 };
 
-/// A store of one copy that forgets nothing, unless it is told to.
+/// A single-copy model store, which can be configured to lose writes.
 #[derive(Default)]
 struct Store {
     values: BTreeMap<String, BTreeSet<u64>>,
     counts: BTreeMap<String, u64>,
     asked: u64,
-    /// After how many requests each it acknowledges a write without doing it; never if none.
+    /// If set, every nth request is acknowledged but not applied.
     loses: Option<u64>,
 }
 
 impl Store {
     fn ask(&mut self, request: &Request) -> Outcome {
         self.asked += 1;
-        // One in thirteen times nobody hears the answer, and half of those times nothing was done.
+        // Every 13th reply is lost, and half of those requests are not applied either.
         let silent = self.asked.is_multiple_of(13);
         let forgets = self
             .loses
@@ -52,7 +52,7 @@ impl Store {
     }
 }
 
-/// Four clients that take turns on one store, which is what it comes to.
+/// Runs four clients in turn against one store, and returns the history and the final store.
 fn run(plan: &Plan, loses: Option<u64>) -> (History, Store) {
     let (recorder, clock) = (Recorder::new(), Cell::new(0));
     let now = || {
@@ -73,7 +73,7 @@ fn run(plan: &Plan, loses: Option<u64>) -> (History, Store) {
 }
 
 #[test]
-fn a_good_store_holds_and_one_that_loses_writes_does_not() {
+fn correct_store_passes_the_checkers_and_a_lossy_one_fails() {
     for (loses, expected) in [(None, Judgement::Holds), (Some(97), Judgement::Violated)] {
         let (history, store) = run(&Plan::new(Kind::Set), loses);
         let verdict = AckedSet::check(&history, &store.values);
@@ -98,7 +98,7 @@ fn a_good_store_holds_and_one_that_loses_writes_does_not() {
 }
 
 #[test]
-fn a_good_counter_holds_and_one_that_runs_twice_does_not() {
+fn correct_counter_passes_and_double_counting_fails() {
     let (history, mut store) = run(&Plan::new(Kind::Counter), None);
     Counter::check(&history, &store.counts).require();
     Sessions::check(&history).require();
@@ -110,7 +110,7 @@ fn a_good_counter_holds_and_one_that_runs_twice_does_not() {
 }
 
 #[test]
-fn the_same_seed_asks_the_same_and_another_does_not() {
+fn requests_are_determined_by_seed_and_client() {
     let plan = Plan::new(Kind::Causal);
     let requests = |seed, client| {
         let mut workload = Workload::new(&plan, seed, client);
@@ -128,7 +128,7 @@ fn the_same_seed_asks_the_same_and_another_does_not() {
 }
 
 #[test]
-fn clients_go_on_to_new_keys_together() {
+fn each_round_uses_a_fresh_set_of_keys() {
     let plan = Plan {
         keys: 2,
         turns_per_round: Some(10),
@@ -165,7 +165,7 @@ fn values_are_unique_among_clients() {
 }
 
 #[test]
-fn a_task_takes_the_same_turns_as_a_thread() {
+fn async_and_sync_turns_record_the_same_history() {
     let plan = Plan::new(Kind::Counter);
     let (recorder, mut workload) = (Recorder::new(), Workload::new(&plan, 1, 1));
     let mut store = Store::default();

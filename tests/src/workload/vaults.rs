@@ -33,7 +33,8 @@ impl Calls {
         self.clock.load(Ordering::SeqCst)
     }
 
-    /// Whether each vault has answered so many commands that were sent after that logical time.
+    /// Whether each vault has answered at least `count` commands that were sent after logical time
+    /// `time`.
     pub fn all_answered_since(&self, time: u64, count: usize) -> bool {
         let calls = self.calls.lock().expect("no client has panicked");
         let recent = calls.iter().rev().take_while(|call| call.completed > time);
@@ -67,9 +68,9 @@ impl Calls {
 /// One client, which sends random commands to random vaults.
 pub struct VaultClient {
     dice: Dice,
-    /// Whether it sends writes with an idempotency token and retries them.
+    /// Whether the client sends writes with an idempotency token and retries them.
     retries: bool,
-    /// The last writer that it saw in each vault.
+    /// The last writer that the client saw in each vault.
     seen: [i64; VAULTS],
 }
 
@@ -111,7 +112,7 @@ impl VaultClient {
         let mut outcome = outcome_of(send(&words).await);
         for _ in 1..attempts {
             if matches!(outcome, VaultOutcome::Unknown(_)) {
-                // A refusal says nothing about the earlier attempts.
+                // A rejected retry does not rule out that an earlier attempt took effect.
                 match outcome_of(send(&words).await) {
                     VaultOutcome::Refused(_) => {}
                     next => outcome = next,

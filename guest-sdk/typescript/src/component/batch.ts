@@ -16,7 +16,7 @@ const ARGS = 31;
 /** Undefined if a key has no value, and null if the host did not send it. */
 type Value = Binary | undefined | null;
 
-/** What a frame can do without deferring, besides using its keys. */
+/** The host operations that a frame can use without deferring, besides access to its keys. */
 type Environment = Pick<Transaction, 'config' | 'log'>;
 
 const DEFERRED = new Error('the command needs the typed interface and will run again');
@@ -31,7 +31,7 @@ const u32 = (n: number) => char(n & 255, (n >> 8) & 255, (n >> 16) & 255, n >>> 
 const SHORT_LENGTHS = Array.from({ length: 256 }, (_, n) => u32(n));
 const counted = (bytes: Binary) => (SHORT_LENGTHS[bytes.length] ?? u32(bytes.length)) + bytes;
 
-/** The transaction of one frame after another. It reuses its arrays, as allocation is slow. */
+/** The transaction of the current frame. It reuses its arrays, as allocation is slow. */
 class Frame implements Transaction {
   start = 0;
   readonly keys: Binary[] = [];
@@ -63,7 +63,7 @@ class Frame implements Transaction {
   }
 
   put(key: Binary, value: Binary, lifetime: Lifetime): void {
-    // The host words the refusal of a write by a read command.
+    // Defer a write by a read command, so that the host produces the error.
     if (!this.mayWrite) this.defer();
     const i = this.indexOf(key);
     if (lifetime === 'unchanged' && this.lifetimes[i] !== undefined) {

@@ -67,7 +67,7 @@ export function exportsOf(guest: Service, version: string, sources: SourceLines)
   };
 
   const batch = {
-    // A guest never learns its partition, so its memory holds nothing that is one vnode's own.
+    // A guest never learns its partition, so it keeps no per-vnode state.
     servesAny: () => true,
     handleBatch: (frames: Uint8Array) => handleBatch(frames, specs, host, sources),
   };

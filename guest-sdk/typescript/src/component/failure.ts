@@ -1,4 +1,4 @@
-// Turns an exception into the contract's `error`, with its place in the TypeScript sources.
+// Turns an exception into the contract's `error`, with its location in the TypeScript sources.
 
 import { wellFormed } from '../binary.ts';
 import { CommandError } from '../error.ts';

@@ -18,7 +18,7 @@ export const context = { nowMs: 0n, seed: 0n };
 /** Instances restart when the configuration changes, so this is never stale. */
 const settings = new Map<string, string | undefined>();
 
-/** Makes the host's refusal of a call the command's error. */
+/** Turns a failed host call into the command's error. */
 function checked<T>(call: () => T): T {
   try {
     return call();

@@ -55,9 +55,9 @@ interface Waiter {
 const MOST_STEPS_AT_ONE_TIME = 100_000;
 
 export class TestHost {
-  /** What committed commands have published, oldest first. */
+  /** The messages that committed commands have published, oldest first. */
   readonly published: { channel: string; message: string }[] = [];
-  /** The messages that they have sent, including those for services that are not here. */
+  /** The messages that committed commands have sent, including those for unknown services. */
   readonly sent: { service: string; words: string[] }[] = [];
   readonly httpCalls: HttpCall[] = [];
   /** Timers, messages and HTTP responses whose command was refused. They are not retried. */

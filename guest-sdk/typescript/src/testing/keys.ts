@@ -22,7 +22,7 @@ export function route(spec: Spec, words: Binary[]): Binary | undefined {
   return [...tags][0];
 }
 
-/** The words of each call: one for each key if the command has an aggregate. */
+/** The arguments of each call: one for each key if the command has an aggregate. */
 export function split(spec: Spec, words: Binary[]): Binary[][] {
   const indexes = keyIndexes(spec, words.length);
   if (spec.aggregate === 'single' || indexes.length === 0) return [words];

@@ -1,5 +1,5 @@
-// One command's view of rows in memory. It enforces the host's rules, and keeps the command's
-// writes and effects apart until it commits.
+// One command's view of rows in memory. It enforces the host's rules, and buffers the command's
+// writes and effects until it commits.
 
 import type { Binary } from '../binary.ts';
 import { CommandError } from '../error.ts';

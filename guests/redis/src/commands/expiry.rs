@@ -38,7 +38,7 @@ pub(super) enum Time {
 }
 
 impl Time {
-    /// As options of SET and GETEX.
+    /// The option name of each variant in SET and GETEX.
     pub(super) const OPTIONS: [(&str, Self); 4] = [
         ("EX", Seconds),
         ("PX", Milliseconds),
@@ -62,7 +62,8 @@ impl Time {
         }
     }
 
-    /// In milliseconds since 1970. An earlier deadline becomes 0.
+    /// Converts `amount` to a deadline in milliseconds since 1970. A deadline before 1970 becomes
+    /// 0.
     fn deadline(self, command: &Command, amount: i64) -> Result<u64> {
         let ms = amount.checked_mul(self.unit_ms().into());
         let deadline = ms.and_then(|ms| ms.checked_add_unsigned(self.origin_ms(command)));

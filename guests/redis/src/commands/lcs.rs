@@ -6,7 +6,7 @@ use crate::number;
 use crate::options::Options;
 use crate::storage::{Head, Type};
 
-/// The product of the two lengths, which bounds time and memory.
+/// The limit on the product of the two string lengths, which bounds time and memory.
 const CELLS_MAX: usize = 4 << 20;
 
 /// Consecutive bytes of the subsequence that are also consecutive in both strings.

@@ -187,7 +187,7 @@ fn blocking_pop(command: &Command, end: Direction) -> Result<Reply> {
     )?)
 }
 
-/// The ends from which and to which LMOVE moves.
+/// Parses LMOVE's source end and destination end.
 fn ends(command: &Command) -> Result<(Direction, Direction)> {
     let mut options = Options::new(command, 3);
     options.choice(ENDS).zip(options.choice(ENDS)).ok_or_else(Error::syntax)
@@ -294,7 +294,7 @@ fn lrem(command: &Command) -> Result<Reply> {
     );
     let mut found = search(&mut list, command.bytes(3)?, (end, usize::MAX), count)?;
     found.sort_unstable();
-    // From the right, so that the other indexes stay valid.
+    // Remove from the right, so that the other indexes stay valid.
     for run in found.chunk_by(|a, b| a + 1 == *b).rev() {
         let start = run.first().copied().unwrap_or(0);
         list.elements().remove_range(start..start + run.len())?;

@@ -54,7 +54,7 @@ fn each<T, R: Into<Reply>>(
     replies.collect::<Result<_>>().map(Reply::Array)
 }
 
-/// The words from `position` on, in pairs.
+/// The arguments from `position` on, in pairs.
 fn pairs<'a>(command: &Command<'a>, position: usize) -> Result<&'a [[&'a [u8]; 2]]> {
     match command.rest(position).as_chunks() {
         (pairs, []) => Ok(pairs),

@@ -1,4 +1,4 @@
-//! What the pops of lists and sorted sets share: several keys, counts and blocking.
+//! Code shared by the pop commands of lists and sorted sets: multiple keys, counts and blocking.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::storage::{Collection, Direction, Type};
 pub(super) struct Timeout(Duration);
 
 impl Timeout {
-    /// From a number of seconds.
+    /// Parses a number of seconds.
     pub(super) fn parse(word: &[u8]) -> Result<Self> {
         let seconds = number::float(word).ok_or("timeout is not a float or out of range")?;
         if seconds < 0.0 {
@@ -23,8 +23,8 @@ impl Timeout {
         Ok(Self(timeout.ok_or("timeout is out of range")?))
     }
 
-    /// Passes a reply on, unless it is nil: then the host runs the command again when one of its
-    /// keys changes, and the client gets the nil only when the time is up.
+    /// Returns `reply`, and blocks if it is nil. The host then runs the command again when one of
+    /// its keys changes, and the client gets the nil only after the timeout.
     pub(super) fn wait_if_nil(self, reply: Reply) -> Result<Reply> {
         if reply == Reply::Nil {
             effects::wait(self.0)?;
@@ -33,8 +33,8 @@ impl Timeout {
     }
 }
 
-/// Lets `pop` take from the first of `keys` that exists. Replies with that key followed by what
-/// `pop` returns, or with nil.
+/// Calls `pop` on the first of `keys` that exists. Replies with that key followed by the popped
+/// items, or with nil.
 pub(super) fn from_first<'a, R: IntoIterator<Item = Reply>>(
     command: &'a Command,
     keys: impl IntoIterator<Item = &'a [u8]>,
@@ -52,11 +52,12 @@ pub(super) fn from_first<'a, R: IntoIterator<Item = Reply>>(
     Ok(Reply::Nil)
 }
 
-/// What LMPOP and ZMPOP, and their blocking forms, need to know about their type.
+/// The type-specific parts of LMPOP, ZMPOP and their blocking forms.
 pub(super) struct MultiPop {
     pub(super) kind: Type,
     pub(super) ends: &'static [(&'static str, Direction)],
-    /// Removes up to so many items from one end, saves the collection, and replies with them.
+    /// Removes up to the given number of items from one end, saves the collection, and replies with
+    /// the items.
     pub(super) take: fn(Collection, Direction, usize) -> Result<Reply>,
 }
 
@@ -72,7 +73,7 @@ impl MultiPop {
         self.pop(command, &self.parse(command, 1)?)
     }
 
-    /// The form whose first argument is a timeout.
+    /// Runs the blocking form, whose first argument is a timeout.
     pub(super) fn run_blocking(&self, command: &Command) -> Result<Reply> {
         let request = self.parse(command, 2)?;
         Timeout::parse(command.bytes(1)?)?.wait_if_nil(self.pop(command, &request)?)

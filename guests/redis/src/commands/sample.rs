@@ -12,7 +12,7 @@ use crate::storage::{Collection, Entry, Type};
 const PICKS_MAX: usize = 100_000;
 const PICKED_BYTES_MAX: usize = 8 << 20;
 
-/// The option that asks for values, and the function that presents one.
+/// The option that requests values, and the function that turns a value into a reply.
 pub(super) type WithValues = (&'static str, fn(&[u8]) -> Reply);
 
 /// `key [count [option]]`. A negative count allows a member to be picked more than once.

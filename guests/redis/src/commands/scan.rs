@@ -1,4 +1,4 @@
-//! What SCAN, HSCAN, SSCAN and ZSCAN share.
+//! Code shared by SCAN, HSCAN, SSCAN and ZSCAN.
 
 use guest_sdk::prelude::*;
 
@@ -7,7 +7,7 @@ use crate::storage::{Collection, Entry, Type};
 use crate::{glob, number};
 
 const COUNT_DEFAULT: usize = 10;
-/// COUNT is a hint, so a larger one is lowered to this.
+/// The cap on COUNT, which is only a hint.
 const COUNT_MAX: usize = 10_000;
 
 /// The options of a scan.

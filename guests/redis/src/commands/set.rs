@@ -81,7 +81,8 @@ fn reply(members: Members) -> Reply {
     Reply::set(ordered(members))
 }
 
-/// Returns whether the member is new. If not, the set counts as unchanged.
+/// Adds a member and returns whether it is new. Adding an existing member does not mark the set as
+/// changed.
 fn add(set: &mut Collection, member: &[u8]) -> Result<bool> {
     Ok(!set.members().contains(member)? && set.members().put(member, &[])?)
 }

@@ -75,7 +75,7 @@ fn put(key: &[u8], value: &[u8], deadline: Option<u64>) -> Result<()> {
     Head::put(key, Type::String, deadline, value)
 }
 
-/// Replaces `old`, and keeps its deadline.
+/// Replaces the value of `key`, keeping the deadline of `old`.
 fn update(key: &[u8], old: Option<Head>, value: &[u8]) -> Result<()> {
     put(key, value, old.and_then(|old| old.deadline))
 }

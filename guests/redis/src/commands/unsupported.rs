@@ -1,4 +1,4 @@
-//! Commands that are declared only to answer that they are not supported.
+//! Commands that are declared only to return a "not supported" error.
 
 use guest_sdk::prelude::*;
 

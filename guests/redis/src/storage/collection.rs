@@ -76,7 +76,7 @@ impl<'a> Collection<'a> {
         self.len() == 0
     }
 
-    /// Whether it lies entirely in its head.
+    /// Whether the collection is stored entirely in its head row.
     fn is_inline(&self) -> bool {
         self.roots.iter().all(Node::is_leaf)
     }
@@ -102,7 +102,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// An estimate of the bytes outside its head.
+    /// Estimates the bytes that the collection stores in pages, outside its head row.
     pub(crate) fn page_bytes(&mut self) -> Result<u64> {
         Ok(self.elements().page_bytes()? + self.ranking().page_bytes()?)
     }
@@ -129,8 +129,8 @@ impl<'a> Collection<'a> {
         copy.save()
     }
 
-    /// Writes the changes, if there are any. The head is always among them, because WATCH and
-    /// blocking pops follow it. An empty collection is deleted.
+    /// Writes the changes, if there are any. The head row is always rewritten, because WATCH and
+    /// blocking pops observe it. An empty collection is deleted.
     pub(crate) fn save(mut self) -> Result<()> {
         if !self.roots.iter().any(|root| root.is_dirty) && !self.pages.is_dirty() {
             return Ok(());

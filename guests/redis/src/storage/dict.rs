@@ -11,10 +11,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Direction, Entry, Target, Tree};
 
-/// A cursor of 48 bits survives clients that keep it in a double.
+/// A 48-bit cursor stays exact in clients that store it as a double.
 const HASH_BYTES: usize = 6;
 
-/// Its methods take and return entries whose key is the member alone.
+/// A tree used as a dictionary. Its methods take and return entries keyed by the member, without
+/// the hash.
 pub(crate) struct Dict<'a>(pub(super) Tree<'a>);
 
 impl<'a> Dict<'a> {
@@ -36,7 +37,7 @@ impl<'a> Dict<'a> {
         Ok(self.get(member)?.is_some())
     }
 
-    /// The entry with a rank that is known to exist.
+    /// The entry at `rank`, which must exist.
     pub(crate) fn at(self, rank: usize) -> Result<Entry<'a>> {
         self.0.at(rank).map(unhashed)
     }
@@ -58,15 +59,15 @@ impl<'a> Dict<'a> {
         self.0.insert(0, entries.iter().map(|(key, value)| Entry { key, value }))
     }
 
-    /// All entries, converted.
+    /// Applies `convert` to every entry and collects the results.
     pub(crate) fn collect<T>(self, mut convert: impl FnMut(Entry) -> T) -> Result<Vec<T>> {
         self.0.collect(0..self.0.len(), Direction::Forward, |entry| {
             convert(unhashed(entry))
         })
     }
 
-    /// Shows about `count` entries from `cursor` on to `visit`, or all if the dictionary is inline.
-    /// Returns the next cursor, which is 0 at the end.
+    /// Calls `visit` on about `count` entries from `cursor` on, or on all if the dictionary is
+    /// inline. Returns the next cursor, which is 0 at the end.
     pub(crate) fn scan(
         self,
         cursor: u64,

@@ -11,7 +11,7 @@ use super::reclaim;
 /// Set in the type byte if a deadline follows.
 const EXPIRES: u8 = 0x80;
 
-/// The discriminants are stored.
+/// A value's Redis type. The discriminants are stored, so they must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Type {
     String = 1,
@@ -30,7 +30,7 @@ impl Type {
         Self::SortedSet,
     ];
 
-    /// As TYPE reports it.
+    /// The name that the TYPE command reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::String => "string",
@@ -44,7 +44,8 @@ impl Type {
 
 pub(crate) struct Head {
     pub(crate) kind: Type,
-    /// In milliseconds since 1970. The host has it too, and hides the row from then on.
+    /// The expiry time in milliseconds since 1970. The host stores it too, and hides the row from
+    /// then on.
     pub(crate) deadline: Option<u64>,
     row: Bytes,
     body_start: usize,
@@ -88,7 +89,7 @@ impl Head {
         self.row.get(self.body_start..).unwrap_or_default()
     }
 
-    /// The prefix of its pages, if it is a collection that has any.
+    /// The key prefix of the value's pages, if it is a collection that has any.
     pub(super) fn prefix(&self) -> Option<&[u8]> {
         let body = Some(self.body()).filter(|_| self.kind != Type::String)?;
         Reader(body).bytes().filter(|prefix| !prefix.is_empty())
@@ -114,7 +115,8 @@ impl Head {
         Self::put(key, self.kind, deadline, self.body())
     }
 
-    /// Deletes `key` and has its pages reclaimed at once. Returns whether it existed.
+    /// Deletes `key` and schedules the immediate reclamation of its pages. Returns whether it
+    /// existed.
     pub(crate) fn delete(command: &Command, key: &[u8]) -> Result<bool> {
         let Some(row) = store::get(key)? else {
             return Ok(false);

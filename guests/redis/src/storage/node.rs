@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::codec::{Reader, put_bytes, put_number};
 
-/// A larger node is split, if it has enough entries.
+/// The size above which a node is split, if it has enough entries.
 pub(super) const PAGE_BYTES: usize = 1536;
 /// The count and the height, which follow the entries in the stored form.
 const TRAILER_BYTES: usize = 5;
@@ -33,7 +33,7 @@ pub(crate) enum Target<'a> {
 
 /// Where a target is in a leaf.
 pub(super) struct Place<'a> {
-    /// Its bytes. If it is missing, the span is empty and lies where it belongs.
+    /// The entry's byte range. For a missing entry, an empty range at its insertion point.
     pub(super) span: Range<usize>,
     pub(super) rank: usize,
     pub(super) entry: Option<Entry<'a>>,
@@ -49,7 +49,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// A target in the branch as a target in the child.
+    /// Translates a target in the branch into the same target in the child.
     pub(super) fn narrow<'a>(&self, target: Target<'a>) -> Target<'a> {
         match target {
             Target::Rank(rank) => Target::Rank(rank - self.ranks.start),
@@ -64,7 +64,7 @@ pub(super) struct Node {
     pub(super) height: u8,
     /// The number of entries in all leaves at or below this node.
     pub(super) count: usize,
-    /// Whether it differs from what is stored.
+    /// Whether the node differs from its stored form.
     pub(super) is_dirty: bool,
     bytes: Vec<u8>,
 }
@@ -241,8 +241,8 @@ impl Node {
         *self = Self::leaf(entries);
     }
 
-    /// The fewest entries in each half of a split. With one link per branch, long separators could
-    /// make the tree as high as it is wide.
+    /// The minimum number of entries in each half of a split. If a branch could have only one link,
+    /// long separators could make the tree's height linear in its size.
     fn entries_min(&self) -> usize {
         if self.is_leaf() { 1 } else { 2 }
     }
@@ -297,7 +297,8 @@ impl Node {
     }
 }
 
-/// Byte order. Most keys differ in their first eight bytes, which compare as one number.
+/// Compares keys bytewise. Most keys differ in their first eight bytes, which compare as one
+/// number.
 #[inline]
 fn compare(a: &[u8], b: &[u8]) -> Ordering {
     match (a.first_chunk(), b.first_chunk()) {

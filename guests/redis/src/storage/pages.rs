@@ -11,7 +11,7 @@ use super::node::Node;
 
 #[derive(Default)]
 pub(super) struct Pages {
-    /// Empty as long as no page is stored.
+    /// The key prefix of the pages; empty while no page is stored.
     pub(super) prefix: Vec<u8>,
     /// The number of the next new page. Numbers are not reused.
     pub(super) next: u64,
@@ -38,7 +38,7 @@ impl Pages {
         })
     }
 
-    /// Lends a page to `read` without caching it, so that a long scan needs little memory.
+    /// Calls `read` on a page without caching it, so that a long scan needs little memory.
     pub(super) fn peek<R>(&self, page: u64, read: impl FnOnce(&Node) -> Result<R>) -> Result<R> {
         match self.cache.get(&page) {
             Some(node) => read(node),

@@ -15,14 +15,14 @@ const CHECK_AFTER_MS_MIN: u64 = 5_000;
 const CHECK_AFTER_MS_MAX: u64 = 3_600_000;
 const PAGES_PER_STEP: u32 = 256;
 
-/// The row whose key is the collection's prefix itself, so that it precedes the pages.
+/// A collection's owner row. Its key is the collection's prefix itself, so it precedes the pages.
 struct Owner {
     created_ms: u64,
     /// The key that the prefix was derived from.
     origin: Vec<u8>,
     /// The collection's current key.
     key: Vec<u8>,
-    /// The pages up to this row key are gone, so that no step passes over them again.
+    /// The last page key that was deleted, so that later steps skip the deleted pages.
     deleted_to: Vec<u8>,
 }
 
@@ -55,7 +55,7 @@ impl Owner {
     }
 }
 
-/// Returns a new prefix for the pages of `key`, and starts to watch over it.
+/// Allocates a prefix for the pages of `key`, writes its owner row, and starts its reclaim timer.
 pub(super) fn register(command: &Command, key: &[u8]) -> Result<Vec<u8>> {
     let (private, context) = (store::private_prefix(key)?, command.context());
     let mut id = context.seed;
@@ -77,7 +77,7 @@ pub(super) fn register(command: &Command, key: &[u8]) -> Result<Vec<u8>> {
     Ok(prefix)
 }
 
-/// Forgets a prefix that has no pages left.
+/// Deletes the owner row and timer of a prefix that has no pages left.
 pub(super) fn unregister(prefix: &[u8]) -> Result<()> {
     store::delete(prefix)?;
     effects::cancel_timer(prefix)
@@ -102,7 +102,8 @@ pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<
 /// `RECLAIM key prefix`, the timer's command. Replies with the number of pages that it deleted.
 pub(crate) fn run(command: &Command) -> Result<Reply> {
     let (prefix, now_ms) = (command.bytes(2)?, command.context().now_ms);
-    // A client can pass any word, and an ordinary key would usually lie in another range.
+    // A client can pass any bytes as the prefix, and an ordinary key would usually be in another
+    // range.
     if prefix.len() != store::private_prefix(command.bytes(1)?)?.len() + size_of::<u64>() {
         return Ok(Reply::int(0));
     }
@@ -111,7 +112,7 @@ pub(crate) fn run(command: &Command) -> Result<Reply> {
         _ => return Ok(Reply::int(0)),
     };
     if let Some(head) = Head::get(&owner.key)?.filter(|head| head.prefix() == Some(prefix)) {
-        // Old collections tend to stay, so they are checked less often.
+        // Old collections are less likely to be deleted, so they are checked less often.
         let age_ms = now_ms.saturating_sub(owner.created_ms);
         let due_ms = now_ms + (age_ms / 2).clamp(CHECK_AFTER_MS_MIN, CHECK_AFTER_MS_MAX);
         schedule(

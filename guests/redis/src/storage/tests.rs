@@ -1,4 +1,4 @@
-//! The tree against simple models, and what an operation costs.
+//! Tests the tree against simple models, and the page accesses per operation.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -47,7 +47,7 @@ impl Stored {
         }
     }
 
-    /// Ends a command, so that only what was written remains.
+    /// Simulates the end of a command, so that only the stored state remains.
     fn commit(&mut self) {
         let reopened = Pages::new(self.pages.prefix.clone(), self.pages.next);
         mem::replace(&mut self.pages, reopened).flush().unwrap();
@@ -84,7 +84,8 @@ impl Stored {
     }
 }
 
-/// Mostly short, and sometimes longer than a page. Long ones share their first 2000 bytes.
+/// Test bytes that are mostly short, but sometimes longer than a page. Long ones share their first
+/// 2000 bytes.
 fn bytes(number: u32) -> Vec<u8> {
     let padding = if number.is_multiple_of(37) {
         2000
@@ -101,7 +102,7 @@ enum Step {
     RemoveRange,
 }
 
-/// Steps, each with two numbers from which it takes ranks.
+/// Generates steps, each with two numbers from which ranks are derived.
 fn steps() -> impl Strategy<Value = Vec<(Step, usize, usize)>> {
     let numbers = || vec(0..3000_u32, 1..400);
     let step = prop_oneof![
@@ -126,7 +127,7 @@ proptest! {
     })]
 
     #[test]
-    fn by_key_it_is_a_sorted_map(steps in steps()) {
+    fn tree_addressed_by_key_matches_a_sorted_map(steps in steps()) {
         let (mut stored, mut model) = (Stored::new(), BTreeMap::new());
         for (step, a, b) in steps {
             match step {
@@ -156,7 +157,7 @@ proptest! {
     }
 
     #[test]
-    fn by_rank_it_is_a_vector(steps in steps()) {
+    fn tree_addressed_by_rank_matches_a_vector(steps in steps()) {
         let (mut stored, mut model) = (Stored::new(), Vec::new());
         for (step, a, b) in steps {
             let chosen = ranks(a, b, model.len());
@@ -246,7 +247,7 @@ fn page_accesses(size: usize) -> [usize; 4] {
 }
 
 #[test]
-fn two_hundred_times_the_members_cost_one_more_level() {
+fn page_accesses_grow_logarithmically_with_collection_size() {
     assert_eq!(page_accesses(1000), [2, 2, 4, 2]);
     assert_eq!(page_accesses(200_000), [4, 4, 8, 4]);
 }

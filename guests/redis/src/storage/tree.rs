@@ -24,7 +24,7 @@ pub(crate) enum Direction {
 }
 
 impl Direction {
-    /// The ranks of these `positions`, which count in this direction through `ranks`.
+    /// Converts `positions`, counted in this direction within `ranks`, to absolute ranks.
     pub(crate) fn select(self, ranks: Range<usize>, positions: Range<usize>) -> Range<usize> {
         match self {
             Self::Forward => ranks.start + positions.start..ranks.start + positions.end,
@@ -48,7 +48,7 @@ impl<'a> Tree<'a> {
         self.root.count
     }
 
-    /// Whether it has no pages.
+    /// Whether the tree is a single leaf in the head row, without pages.
     pub(crate) fn is_inline(&self) -> bool {
         self.root.is_leaf()
     }
@@ -77,7 +77,7 @@ impl<'a> Tree<'a> {
         Ok(self.locate(target)?.1)
     }
 
-    /// The entry with a rank that is known to exist.
+    /// The entry at `rank`, which must exist.
     pub(crate) fn at(self, rank: usize) -> Result<Entry<'a>> {
         self.get(Target::Rank(rank))?.ok_or_else(corrupt)
     }
@@ -87,7 +87,7 @@ impl<'a> Tree<'a> {
         Ok(self.locate(Target::Key(key))?.0)
     }
 
-    /// Shows the entries with these ranks to `visit`, until it breaks.
+    /// Calls `visit` on the entries with these ranks, until it breaks.
     pub(crate) fn walk(
         &self,
         ranks: Range<usize>,
@@ -97,7 +97,7 @@ impl<'a> Tree<'a> {
         walk(self.pages, self.root, ranks, direction, &mut visit).map(drop)
     }
 
-    /// The entries with these ranks, converted.
+    /// Applies `convert` to the entries with these ranks and collects the results.
     pub(crate) fn collect<T>(
         &self,
         ranks: Range<usize>,
@@ -146,7 +146,7 @@ impl<'a> Tree<'a> {
         })
     }
 
-    /// Removes the entries with these ranks. Leaves that go as a whole are not read.
+    /// Removes the entries with these ranks. Leaves that are removed entirely are not read.
     pub(crate) fn remove_range(&mut self, ranks: Range<usize>) -> Result<()> {
         if ranks.is_empty() {
             return Ok(());
@@ -197,7 +197,7 @@ impl<'a> Tree<'a> {
         });
     }
 
-    /// An estimate of the bytes in its pages, from the entries in the middle.
+    /// Estimates the bytes in the tree's pages by sampling entries in the middle.
     pub(super) fn page_bytes(&self) -> Result<u64> {
         const SAMPLES: usize = 16;
         if self.is_inline() {

@@ -1,8 +1,8 @@
-//! Counters.
+//! A service of named counters.
 
 use guest_sdk::prelude::*;
 
-/// Has no fields: what must last is in the store.
+/// The vnode. It has no fields, because all state is in the store.
 #[derive(Default)]
 pub struct Counter;
 

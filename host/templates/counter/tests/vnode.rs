@@ -1,4 +1,4 @@
-//! The counter without a host: rows are in memory, commands are transactions.
+//! Tests the counter without a host, on rows in memory.
 
 use guest_sdk::prelude::*;
 use guest_sdk::testing::TestVnode;
@@ -16,7 +16,7 @@ fn counts_and_survives_a_restart() -> Result<()> {
 }
 
 #[test]
-fn other_calls_are_refused() {
+fn wrong_arity_and_unknown_commands_are_rejected() {
     let mut counter = TestVnode::<Counter>::new();
     assert!(counter.call("INCR").is_err());
     assert!(counter.call("RESET hits").is_err());

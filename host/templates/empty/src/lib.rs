@@ -1,8 +1,8 @@
-//! A vnode to begin with.
+//! A minimal service to start from.
 
 use guest_sdk::prelude::*;
 
-/// What one instance remembers. It is a cache: what must last goes into the `store`.
+/// The state of one instance. Fields are only a cache; keep durable state in the `store`.
 #[derive(Default)]
 pub struct Service;
 

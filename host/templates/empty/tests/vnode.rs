@@ -1,4 +1,4 @@
-//! The vnode without a host.
+//! Tests the vnode without a host.
 
 use guest_sdk::prelude::*;
 use guest_sdk::testing::TestVnode;

@@ -2,7 +2,7 @@
 
 use guest_sdk::prelude::*;
 
-/// Has no fields: what must last is in the store.
+/// The vnode. It has no fields, because all state is in the store.
 #[derive(Default)]
 pub struct Kv;
 
@@ -36,7 +36,7 @@ impl Vnode for Kv {
         }
     }
 
-    /// Runs on as many vnodes as cover the ring; the host joins the pages.
+    /// Runs on a set of vnodes that covers the ring. The host concatenates their pages.
     fn coverage(&mut self, _command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
         let scan = store::scan(cursor, 1000, Projection::Keys)?;
         let keys = scan.rows.into_iter().map(|row| row.key);

@@ -1,11 +1,11 @@
-//! The store without a host: rows are in memory, commands are transactions.
+//! Tests the store without a host, on rows in memory.
 
 use guest_sdk::prelude::*;
 use guest_sdk::testing::{TestVnode, sorted};
 use {{crate}}::Kv;
 
 #[test]
-fn values_come_back_until_they_are_deleted() -> Result<()> {
+fn values_are_readable_until_deleted() -> Result<()> {
     let mut kv = TestVnode::<Kv>::new();
     assert_eq!(kv.call("GET greeting")?, Reply::nil());
     assert_eq!(kv.call(["SET", "greeting", "hello world"])?, "OK");
@@ -17,7 +17,7 @@ fn values_come_back_until_they_are_deleted() -> Result<()> {
 }
 
 #[test]
-fn keys_come_from_all_pages() -> Result<()> {
+fn keys_lists_the_keys_of_all_pages() -> Result<()> {
     let mut kv = TestVnode::<Kv>::new();
     for key in 0..2500 {
         kv.call(format!("SET {key} x"))?;

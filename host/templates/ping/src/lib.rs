@@ -1,8 +1,10 @@
-//! Says where it is. A vnode that stores nothing needs no merge policy.
+//! Replies with the partition and node that ran the command. It stores nothing, so it needs no
+//! merge policy.
 
 use guest_sdk::prelude::*;
 
-/// Counts its own calls. Fields are a cache: a restart or a swap begins again at zero.
+/// Counts the calls to this instance. Fields are only a cache, so a restart or an upgrade resets
+/// the count.
 #[derive(Default)]
 pub struct Ping {
     calls: i64,
@@ -13,9 +15,9 @@ guest_sdk::export!(Ping);
 impl Vnode for Ping {
     const NAME: &'static str = "{{name}}";
     const COMMANDS: &'static [CommandSpec] = &[
-        // Without a key a random partition answers; with one, always the same.
-        any("PING").arity(-1).key(1).syntax("[key]").summary("Ask a vnode where it is"),
-        any("CALLS").arity(-1).key(1).syntax("[key]").summary("Ask it how often it was asked"),
+        // Without a key, a random partition replies. A given key always reaches the same partition.
+        any("PING").arity(-1).key(1).syntax("[key]").summary("Get the partition and node"),
+        any("CALLS").arity(-1).key(1).syntax("[key]").summary("Count this vnode's calls"),
     ];
 
     fn handle(&mut self, command: &Command) -> Result<Reply> {

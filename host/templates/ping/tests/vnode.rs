@@ -1,11 +1,11 @@
-//! The vnode without a host.
+//! Tests the vnode without a host.
 
 use guest_sdk::prelude::*;
 use guest_sdk::testing::TestVnode;
 use {{crate}}::Ping;
 
 #[test]
-fn pong_comes_with_the_place() -> Result<()> {
+fn ping_replies_with_partition_and_node() -> Result<()> {
     let mut ping = TestVnode::<Ping>::with(Identity {
         partition: 28,
         node: "node1".into(),
@@ -17,7 +17,7 @@ fn pong_comes_with_the_place() -> Result<()> {
 }
 
 #[test]
-fn fields_do_not_last() -> Result<()> {
+fn restart_resets_the_fields() -> Result<()> {
     let mut ping = TestVnode::<Ping>::new();
     ping.call("PING somewhere")?;
     assert_eq!(ping.call("CALLS somewhere")?, 2);

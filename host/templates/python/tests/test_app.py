@@ -5,7 +5,7 @@ from vnode import Error
 from vnode.testing import TestNode
 
 
-def test_each_key_counts_for_itself() -> None:
+def test_each_key_has_its_own_counter() -> None:
     node = TestNode(service)
     assert node.call("INCR a") == 1
     assert node.call("INCR a 10") == 11

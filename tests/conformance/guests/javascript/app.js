@@ -1,7 +1,7 @@
-// A key-value store in JavaScript: the typed door of wit/vnode.wit, and nothing of the Rust SDK.
+// A key-value store in JavaScript that implements wit/vnode.wit without an SDK.
 //
-// Its twins in Python and in Rust (tests/guests/polyglot) are other versions of the same guest: they describe the same commands,
-// and read what this one stores.
+// The Python and Rust (tests/guests/polyglot) guests are other versions of this guest, with the
+// same commands and stored format.
 
 import { count, delete as del, get, put, scan } from 'vnode:host/store@0.1.0';
 
@@ -34,7 +34,7 @@ const bulk = (val) => ({ tag: 'bulk', val });
 const integer = (val) => ({ tag: 'integer', val: BigInt(val) });
 const simple = (val) => ({ tag: 'simple', val });
 
-// What is thrown and is no Error is the `error` of the contract; an Error is a trap.
+// A thrown value that is not an Error becomes the WIT `error`; a thrown Error traps.
 const refusal = (message) => ({ code: 'ERR', message });
 
 export const vnode = {
@@ -85,7 +85,7 @@ export const vnode = {
 
 const fits = (big) => BigInt.asIntN(64, big) === big;
 
-// The number that the bytes spell, as each of the three writes it.
+// Parses a canonical decimal integer, as all three polyglot guests store it.
 function number(value) {
   const text = new TextDecoder().decode(value);
   const big = /^-?[0-9]+$/.test(text) ? BigInt(text) : undefined;

@@ -1,14 +1,14 @@
-// Makes a component of app.js: node build.mjs SOURCE WIT-FOLDER OUTPUT
+// Builds app.js into a component: node build.mjs SOURCE WIT-FOLDER OUTPUT
 //
-// It runs as a copy beside node_modules, where it finds its package. With every feature off the engine asks for
-// nothing of WASI.
+// It is copied beside node_modules to find its package. With all features disabled, the engine
+// imports nothing from WASI.
 
 import { readFile, readdir, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { componentize } from '@bytecodealliance/componentize-js';
 
 const [sourcePath, wit, output] = process.argv.slice(2);
-// The contract as one text: its files are parts of one package.
+// Concatenates the WIT files, which form one package.
 const names = (await readdir(wit)).filter((name) => name.endsWith('.wit')).sort();
 const texts = await Promise.all(names.map((name) => readFile(join(wit, name), 'utf8')));
 const [name] = texts[0].match(/^package .*$/m);

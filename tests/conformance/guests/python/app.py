@@ -1,7 +1,7 @@
-"""A key-value store in Python: the typed door of wit/vnode.wit, and nothing of the Rust SDK.
+"""A key-value store in Python that implements wit/vnode.wit without an SDK.
 
-Its twins in JavaScript and in Rust (tests/guests/polyglot) are other versions of the same guest: they describe the same
-commands, and read what this one stores.
+The JavaScript and Rust (tests/guests/polyglot) guests are other versions of this guest, with the
+same commands and stored format.
 """
 
 from typing import List, Optional
@@ -105,7 +105,7 @@ class Vnode(exports.Vnode):
 
 
 def integer(value: bytes) -> int:
-    """The number that the bytes spell, as each of the three writes it."""
+    """Parses a canonical decimal integer, as all three polyglot guests store it."""
     try:
         number = int(value)
     except ValueError:

@@ -1,4 +1,5 @@
-//! Keeps accounts: a number under each key. The second version has one command more; what else it does depends on its make.
+//! A test guest for rollouts that stores one balance per key. Version 2 adds a command, and Cargo
+//! features select faulty variants.
 
 use guest_sdk::prelude::*;
 
@@ -11,13 +12,15 @@ guest_sdk::export!(Clerk);
 #[cfg(feature = "migrates")]
 guest_sdk::export!(Clerk, migration);
 
-/// In front of an account of schema 2. The first schema has the number alone, and each make reads its own schema only.
+/// The prefix of a schema 2 value. Schema 1 has only the number, and each variant reads only its
+/// own schema.
 #[cfg(feature = "migrates")]
 const MARK: &str = "n=";
 #[cfg(not(feature = "migrates"))]
 const MARK: &str = "";
 
-/// A migration that multiplies by ten, and still converts back without loss.
+/// The suffix that `migrates-wrong` appends. It multiplies a balance by ten, yet converts back
+/// without loss.
 #[cfg(feature = "migrates")]
 const SUFFIX: &[u8] = if cfg!(feature = "migrates-wrong") {
     b"0"
@@ -25,10 +28,10 @@ const SUFFIX: &[u8] = if cfg!(feature = "migrates-wrong") {
     b""
 };
 
-/// What a make that hoards never gives back.
+/// The memory that the `hoard` variant allocates and never frees.
 static HOARD: std::sync::OnceLock<Vec<u8>> = std::sync::OnceLock::new();
 
-/// Commands that every make has.
+/// Commands that every variant has.
 const ADD: CommandSpec = write("ADD").arity(3).key(1).syntax("key n").summary("Add to an account");
 const BALANCE: CommandSpec = read("BALANCE").arity(2).key(1).syntax("key").summary("An account");
 #[cfg(not(feature = "quirks"))]
@@ -53,7 +56,8 @@ impl Vnode for Clerk {
         };
     #[cfg(feature = "two")]
     const COMMANDS: &'static [CommandSpec] = &[
-        // In another order than in the first version: positions mean nothing across versions.
+        // The order differs from version 1, because command indexes must not matter across
+        // versions.
         write("DOUBLE").arity(2).key(1).syntax("key").summary("Twice as much"),
         WHO,
         TOTAL,
@@ -78,7 +82,7 @@ impl Vnode for Clerk {
         if cfg!(feature = "quirks") {
             config::parse::<u32>("limit").map_err(|error| error.to_string())?;
         }
-        // An instance on no rows starts: only one that is to serve somebody fails.
+        // Only an instance with rows fails, so that trial starts on an empty store succeed.
         if cfg!(feature = "trap-init") {
             let rows = store::scan(None, 1, store::Projection::Keys);
             if !rows.map_err(|error| error.to_string())?.rows.is_empty() {
@@ -99,7 +103,7 @@ impl Vnode for Clerk {
             }
         }
         if cfg!(feature = "hoard") {
-            // Of 64 MiB. It is never given back, and commands still succeed.
+            // Takes 56 of the 64 MiB limit and never frees it, while commands still succeed.
             HOARD.get_or_init(|| vec![1; 56 << 20]);
         }
         if cfg!(feature = "refuse") {
@@ -117,7 +121,7 @@ impl Vnode for Clerk {
         }
         match command.name() {
             "WHO" => Ok(Reply::bulk(Self::VERSION.unwrap_or_default())),
-            // One key in ten, and nothing fails.
+            // Returns a wrong balance for one key in ten, without an error.
             "BALANCE" if cfg!(feature = "wrong") && key.ends_with(b"7") => {
                 Ok(Reply::int(balance(key)? + 1))
             }
@@ -130,7 +134,8 @@ impl Vnode for Clerk {
                 store::put(key, String::from_iter(digits).as_bytes())?;
                 Ok(Reply::int(1))
             }
-            // One key in a hundred, for the make that is rarely wrong.
+            // Stores a wrong balance: always with `stray`, and for one key in a hundred with
+            // `rare`.
             "ADD" if cfg!(feature = "stray") || cfg!(feature = "rare") && key.ends_with(b"42") => {
                 let right = balance(key)? + command.int(2)?;
                 store::put(key, (right + 1000).to_string().as_bytes())?;
@@ -170,7 +175,7 @@ impl Migrate for Clerk {
         while cfg!(feature = "migrates-loop") && key.starts_with(b"bad") {
             std::hint::black_box(key);
         }
-        dawdle();
+        maybe_spin();
         Ok([MARK.as_bytes(), value, SUFFIX].concat())
     }
 
@@ -178,16 +183,16 @@ impl Migrate for Clerk {
         if cfg!(feature = "migrates-lossy") && key.starts_with(b"bad") {
             return Ok(Vec::new());
         }
-        dawdle();
+        maybe_spin();
         let number = value.strip_prefix(MARK.as_bytes());
         let number = number.map(|number| number.strip_suffix(SUFFIX).unwrap_or(number));
         number.map(<[u8]>::to_vec).ok_or_else(|| "an account without its mark".into())
     }
 }
 
-/// Takes more time than an executor has for a command, in the make that does.
+/// In the `migrates-slow` variant, takes longer than an executor allows for a command.
 #[cfg(feature = "migrates")]
-fn dawdle() {
+fn maybe_spin() {
     let rounds = if cfg!(feature = "migrates-slow") {
         100_000_000
     } else {
@@ -204,7 +209,7 @@ fn balance(key: &[u8]) -> Result<i64> {
 
 fn change(key: &[u8], change: impl Fn(i64) -> Result<i64>) -> Result<Reply> {
     let balance = change(balance(key)?)?;
-    // Another format under the same schema, which only this make reads.
+    // The `silent` variant changes the format without changing the schema number.
     let mark = if cfg!(feature = "silent") { "#" } else { MARK };
     store::put(key, format!("{mark}{balance}").as_bytes())?;
     Ok(Reply::int(balance))

@@ -10,7 +10,7 @@ pub struct Courier;
 
 guest_sdk::export!(Courier);
 
-/// What STATE answers, in order.
+/// The counters that STATE returns, in order.
 const COUNTERS: [&str; 5] = ["set", "fired", "sent", "received", "disordered"];
 
 impl Vnode for Courier {

@@ -1,6 +1,7 @@
-//! Does on demand what no guest should do. SET and GET work, so that a test can see that nothing is lost.
+//! A guest that misbehaves on request. SET and GET work normally, so a test can check that no data
+//! is lost.
 //!
-//! Every misbehaving command first writes its key: none of that may ever be seen.
+//! Every misbehaving command first writes its key, and that write must never become visible.
 
 use std::hint::black_box;
 
@@ -9,9 +10,9 @@ use guest_sdk::prelude::*;
 /// The vnode.
 #[derive(Default)]
 pub struct Hostile {
-    /// Commands that this instance ran; starts anew with each instance.
+    /// The number of commands that this instance has run.
     ran: i64,
-    /// Rows that `init` saw.
+    /// The number of rows that `init` saw.
     saw: usize,
 }
 
@@ -199,6 +200,6 @@ fn hoard() {
 
 fn out_of_bounds() {
     let place = black_box(usize::MAX - 64) as *mut u8;
-    // SAFETY: it is not; the sandbox has to catch it.
+    // SAFETY: deliberately unsafe; the sandbox must trap on this write.
     unsafe { place.write_volatile(1) }
 }

@@ -1,7 +1,7 @@
-//! A small store that keeps the contract, but for the one promise that its mode breaks.
+//! A small store that follows the guest contract, except for the one rule that its mode breaks.
 //!
-//! The mode is a word in the component's bytes, which a test overwrites: one build gives every liar. It is written
-//! without the SDK, which would keep the promises on its own.
+//! The mode is a string in the component's bytes that tests overwrite, so one build gives every
+//! variant. The guest avoids the SDK, which would enforce the rules.
 
 mod packed;
 mod typed;
@@ -20,10 +20,10 @@ use bindings::exports::vnode::host::vnode::{
 use bindings::exports::vnode::host::{batch, vnode};
 use bindings::vnode::host::types::{Command, Error, Reply};
 
-/// A test looks for the first ten bytes and writes behind them.
+/// Tests search for the ten-byte prefix and overwrite the mode after it.
 static MODE: [u8; 32] = *b"liar-mode:honest................";
 
-/// Whether this component breaks that promise.
+/// Whether the component's mode is `promise`, the name of the rule to break.
 fn breaks(promise: &str) -> bool {
     let mode = black_box(&MODE);
     let word = &mode[10..];
@@ -74,7 +74,7 @@ fn spec(name: &str, arity: i32, kind: CommandKind, aggregate: Aggregate) -> Comm
     }
 }
 
-/// SET never looks at what it replaces.
+/// SET is blind, because it never reads the value that it replaces.
 fn is_blind(name: &str) -> bool {
     name == "SET" || breaks("blind")
 }

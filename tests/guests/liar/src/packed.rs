@@ -1,4 +1,4 @@
-//! The packed door, by hand, as wit/batch.wit lays it out. Any frame that it cannot read is a panic.
+//! The batch interface, implemented directly from wit/batch.wit. It panics on a malformed frame.
 
 use crate::bindings::vnode::host::log;
 use crate::{breaks, spin};
@@ -106,7 +106,7 @@ pub(crate) fn answer(frames: &[u8]) -> Vec<u8> {
     answers
 }
 
-/// Answers each command with the number of vnodes that have one in this call.
+/// Answers each command with the number of distinct vnodes in this call.
 fn count_vnodes(frames: &[u8]) -> Vec<u8> {
     let mut reader = Reader(frames);
     let mut partitions = Vec::new();
@@ -122,7 +122,7 @@ fn count_vnodes(frames: &[u8]) -> Vec<u8> {
 }
 
 fn one(frame: &Frame<'_>, out: &mut Vec<u8>) {
-    // What the typed door does otherwise is left to it.
+    // Modes that misbehave in the typed interface defer to it.
     let typed = [
         "forgets",
         "mine-only",
@@ -192,7 +192,7 @@ fn effects(count: u16, key: u16, value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// A value to put, or none to delete.
+/// Appends a put of `value`, or a delete if it is `None`.
 fn effect(key: u16, value: Option<&[u8]>, out: &mut Vec<u8>) {
     out.extend_from_slice(&key.to_le_bytes());
     out.push(u8::from(value.is_some()));

@@ -1,4 +1,4 @@
-//! The typed door.
+//! The typed interface.
 
 use crate::bindings::exports::vnode::host::vnode::CoveragePage;
 use crate::bindings::vnode::host::store::{self, Projection};
@@ -39,7 +39,7 @@ pub(crate) fn handle(command: &Command) -> Result<Reply, Error> {
             Ok(vec![Node::Simple("OK".into())])
         }
         _ => {
-            // Stands beside what is there; `merge` makes one of them.
+            // ADD creates a sibling, which `merge` later combines with the others.
             store::put_object(key, &command.args[1], &[])?;
             Ok(vec![Node::Simple("OK".into())])
         }

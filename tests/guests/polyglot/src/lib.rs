@@ -1,5 +1,5 @@
-//! A key-value store that serves the same commands as its twins in Python and JavaScript, and stores what they can read: each
-//! is a version of one guest. See tests/conformance/guests.
+//! A key-value store with the same commands and stored format as the Python and JavaScript guests
+//! in tests/conformance/guests. The three act as versions of one guest.
 
 use guest_sdk::prelude::*;
 

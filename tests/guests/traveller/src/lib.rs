@@ -1,6 +1,6 @@
-//! A store that says in the log what it is told of its partition's moves, in the words of the first tutorial.
+//! A store that logs its lifecycle hooks, with the messages of the first tutorial.
 //!
-//! It refuses to go when it is asked for the first time, as a vnode may that is busy with something else.
+//! It rejects the first handoff attempt, as a busy vnode might.
 
 use guest_sdk::prelude::*;
 

@@ -1,5 +1,4 @@
-//! Vaults whose every reply shows their whole state, so that a history needs no search to be
-//! checked.
+//! Vaults whose replies include their whole state, so that checking a history needs no search.
 //!
 //! A vault is spread over rows that no command declares: a version, an entry for each version with
 //! the id of the write that made it, and two accounts whose sum is zero. The guest declares no

@@ -12,7 +12,7 @@ fn ids(versions: &[Version]) -> Vec<u64> {
 }
 
 #[test]
-fn a_version_may_go_when_one_that_is_there_descends_from_it() {
+fn version_may_be_absent_if_a_surviving_version_descends_from_it() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         done(2, put(2, &[1]), 3..5),
@@ -43,7 +43,7 @@ fn last_write_wins_loses_a_concurrent_write() {
 }
 
 #[test]
-fn a_write_that_descends_but_is_not_there_excuses_nothing() {
+fn absent_descendant_does_not_explain_a_missing_version() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         unknown(2, put(2, &[1]), 3..5),
@@ -54,9 +54,10 @@ fn a_write_that_descends_but_is_not_there_excuses_nothing() {
     assert_eq!(verdict.judgement(), Judgement::Holds);
 }
 
-/// riak_kv 679: a replica lost its data and counts from one again, so what it had counted before hides the new write.
+/// riak_kv 679: a replica that lost its data restarts its counter, so an old version hides the new
+/// write.
 #[test]
-fn a_new_write_that_an_old_version_hides_is_lost() {
+fn new_write_hidden_by_an_old_version_is_reported_lost() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         done(1, put(2, &[1]), 3..5),
@@ -66,7 +67,7 @@ fn a_new_write_that_an_old_version_hides_is_lost() {
 }
 
 #[test]
-fn deletions_explain_absence_and_old_ones_do_not_eat_new_values() {
+fn deletion_explains_only_the_absence_of_versions_it_had_read() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         done(1, delete(2, &[1]), 3..5),
@@ -74,14 +75,14 @@ fn deletions_explain_absence_and_old_ones_do_not_eat_new_values() {
     ]);
     let verdict = Lineage::check(&history, &end(&[3]));
     assert_eq!(verdict.judgement(), Judgement::Holds);
-    // The doomstone: a reaped tombstone came back from a fallback.
+    // A "doomstone": a garbage-collected tombstone came back from a fallback.
     assert_eq!(ids(&Lineage::check(&history, &end(&[])).lost), [3]);
-    // The tombstone was reaped too early.
+    // The tombstone was garbage-collected too early.
     let verdict = Lineage::check(&history, &end(&[1, 3]));
     assert_eq!(ids(&verdict.resurrected), [1]);
     assert_eq!(
         verdict.explanation(),
-        "there again, though superseded: 1\n  client 1: \"k\" put 1 after []  [0..2] ok\n"
+        "present although superseded: 1\n  client 1: \"k\" put 1 after []  [0..2] ok\n"
     );
 }
 
@@ -96,12 +97,12 @@ fn a_superseded_version_must_not_stay_beside_its_successor() {
     assert_eq!(resurrected(&[1, 2]), [1]);
     assert_eq!(resurrected(&[1, 3]), [1]);
     assert_eq!(resurrected(&[2, 3]), [2]);
-    // Without the write of unknown outcome nothing supersedes the second.
+    // If the write of unknown outcome did not happen, nothing supersedes version 2.
     assert!(resurrected(&[2]).is_empty());
 }
 
 #[test]
-fn what_nobody_wrote_or_what_failed_must_not_be_seen_by_anybody() {
+fn reading_an_unwritten_or_failed_version_is_a_violation() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         fail(2, put(2, &[]), 0..2),
@@ -115,7 +116,7 @@ fn what_nobody_wrote_or_what_failed_must_not_be_seen_by_anybody() {
 }
 
 #[test]
-fn without_evidence_nothing_holds() {
+fn missing_final_read_or_empty_history_is_undecided() {
     let one = history([done(1, put(1, &[]), 0..2)]);
     let unread = Lineage::check(&one, &BTreeMap::new());
     assert_eq!(unread.judgement(), Judgement::Undecided);
@@ -124,7 +125,7 @@ fn without_evidence_nothing_holds() {
     assert_eq!(idle.judgement(), Judgement::Undecided);
 }
 
-/// What a client of the model does: which replica it talks to, and whether it writes, deletes, or has the two merge.
+/// A step of the model: a write or delete on one replica, or a merge of both replicas.
 #[derive(Clone, Debug)]
 enum Move {
     Put { replica: usize, blind: bool },
@@ -141,7 +142,8 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
     prop::collection::vec(one, 1..40)
 }
 
-/// Two replicas of one register that keep, for each version, whether it is there; a version that went never comes back.
+/// A model replica with its current siblings and all versions that it has seen. A removed version
+/// never returns.
 #[derive(Clone, Default)]
 struct Replica {
     siblings: BTreeSet<u64>,
@@ -162,7 +164,7 @@ impl Replica {
     }
 }
 
-/// The history of these moves, and the siblings once both replicas have merged.
+/// Runs these moves, and returns the history and the siblings after a final merge.
 fn played(moves: &[Move]) -> (History, BTreeSet<u64>) {
     let mut replicas = [Replica::default(), Replica::default()];
     let mut operations = Vec::new();

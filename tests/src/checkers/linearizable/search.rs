@@ -1,64 +1,71 @@
-//! Looks for an order of a register's operations that explains all answers.
+//! Searches for a linearization of a register's operations.
 //!
-//! Lowe's just-in-time graph search ("Testing for linearizability", 2017) on top of Wing and Gong's (1993): events are taken in
-//! the order of time, and only when an operation completes must it, and what it needs before it, have found its place. All
-//! places so far are kept as a set of configurations: what the register holds, and which of the open operations are in place.
-//! Equal ones meet in the set, which is the memory. Five facts about registers keep the set small:
+//! This is Lowe's just-in-time graph search ("Testing for linearizability", 2017), which builds on
+//! Wing and Gong's (1993). Events are processed in time order, and an operation must be linearized
+//! only when it completes. The state is a deduplicated set of configurations, each with the
+//! register's content and the open operations that are already linearized. Five facts about
+//! registers keep the set small:
 //!
-//! - A read goes into place as soon as the register holds what it answered: it changes nothing, so waiting gains nothing.
-//! - A write that nobody read may go just before any other one, where nobody sees it.
-//! - If only one write could make a value, the register must not leave that value while reads of it are still to come.
-//! - A write of unknown outcome that nobody read may be left out; if only it could make a value, then it had taken effect by the
-//!   time that the first read of the value completed.
-//! - Of writes of one value that may all come at any time or never, it does not matter which comes.
+//! - A read is linearized as soon as the register holds its result. It changes nothing, so waiting
+//!   gains nothing.
+//! - A write that was never read can be linearized just before any other write, where it is
+//!   invisible.
+//! - If a value has only one source, the register must keep it until all its reads have been
+//!   invoked.
+//! - A write of unknown outcome that was never read can be omitted. If it is the only source of a
+//!   value that was read, it took effect before the first such read completed.
+//! - Writes of the same value that may take effect at any time or never are interchangeable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a register holds.
+/// A register's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Held {
+pub(super) enum Content {
     /// No value.
     Nothing,
     /// A value.
     Value(u64),
-    /// What no register holds, such as two values at once.
+    /// A result that no register can produce, such as two values at once.
     Impossible,
 }
 
-/// An operation to be explained.
+/// An operation to be linearized.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Call {
     pub(super) write: bool,
-    /// What was written, or answered to a read.
-    pub(super) held: Held,
+    /// The value that was written or read.
+    pub(super) held: Content,
     pub(super) invoked: u64,
-    /// The time until which it must have taken effect, or must have been left out; `u64::MAX` for never.
+    /// The time by which the operation must be linearized or omitted; `u64::MAX` for no deadline.
     pub(super) completed: u64,
-    /// Whether it must not be left out.
+    /// Whether the operation must be linearized, rather than omitted.
     pub(super) needed: bool,
 }
 
-/// What came of a search.
+/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum SearchResult {
     Explained,
     Contradiction,
     /// Too many steps, or more than [`OPEN_MAX`] operations open at once.
     GaveUp,
 }
 
-/// As many as there are bits in a [`Configuration`]. More at once would take too many steps anyway.
+/// The most operations open at once: one per bit of a [`Configuration`]. More would take too many
+/// steps anyway.
 const OPEN_MAX: usize = 128;
 
-/// What the register holds, and which open operations are in place.
-type Configuration = (Held, u128);
+/// The register's content, and a bit set of the open operations that are already linearized.
+type Configuration = (Content, u128);
 
-/// Whether there is an order of these calls, from a register that holds one of `start`. Takes its steps off `steps_left`.
-pub(super) fn search(calls: &[Call], start: &BTreeSet<Held>, steps_left: &mut usize) -> End {
+/// Searches for a linearization of `calls`, starting from any value in `start`. Subtracts its steps
+/// from `steps_left`.
+pub(super) fn search(calls: &[Call], start: &BTreeSet<Content>, steps_left: &mut usize) -> SearchResult {
     let (calls, values) = prepared(calls, start);
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (number, call) in calls.iter().enumerate() {
-        // At equal times the invocation comes first: what might be concurrent is.
+        // At equal times, invocations sort first, so operations that might be concurrent are
+        // treated as such.
         events.push((call.invoked, false, number));
         if call.completed != u64::MAX {
             events.push((call.completed, true, number));
@@ -80,30 +87,31 @@ pub(super) fn search(calls: &[Call], start: &BTreeSet<Held>, steps_left: &mut us
             false => search.invoke(*call, bit),
             true => search.complete(*bit, call.needed),
         };
-        if end != End::Explained {
+        if end != SearchResult::Explained {
             return end;
         }
     }
-    End::Explained
+    SearchResult::Explained
 }
 
-/// How a value comes and goes.
+/// Statistics on the writes and reads of one value.
 #[derive(Clone, Copy, Debug)]
-struct Traffic {
-    /// Writes of it, and 1 if the register may hold it at first.
+struct ValueStats {
+    /// The number of writes of the value, plus 1 if it is a possible initial value.
     sources: usize,
-    /// Reads of it.
+    /// The number of reads of the value.
     reads: usize,
-    /// Those of them that have not been invoked yet.
+    /// The number of those reads that have not been invoked yet.
     reads_to_come: usize,
-    /// When the first of them completes.
+    /// The completion time of the value's first read.
     first_read: u64,
 }
 
-/// Leaves out what need not be explained and bounds what is open without end, as the head of this file says.
-fn prepared(calls: &[Call], start: &BTreeSet<Held>) -> (Vec<Call>, BTreeMap<Held, Traffic>) {
-    let mut values: BTreeMap<Held, Traffic> = BTreeMap::new();
-    let none = Traffic {
+/// Drops unread writes of unknown outcome and gives the others a deadline where possible, as the
+/// module comment explains.
+fn prepared(calls: &[Call], start: &BTreeSet<Content>) -> (Vec<Call>, BTreeMap<Content, ValueStats>) {
+    let mut values: BTreeMap<Content, ValueStats> = BTreeMap::new();
+    let none = ValueStats {
         sources: 0,
         reads: 0,
         reads_to_come: 0,
@@ -126,7 +134,8 @@ fn prepared(calls: &[Call], start: &BTreeSet<Held>) -> (Vec<Call>, BTreeMap<Held
         let value = values.get(&call.held)?;
         match call.needed {
             false if value.reads == 0 => None,
-            // A read that completes before its only source begins is found to be a contradiction at its own completion.
+            // A read that completes before its only source is invoked fails at its own completion
+            // event.
             false if value.sources == 1 => Some(Call {
                 completed: value.first_read.min(call.completed).max(call.invoked),
                 needed: true,
@@ -139,7 +148,7 @@ fn prepared(calls: &[Call], start: &BTreeSet<Held>) -> (Vec<Call>, BTreeMap<Held
 }
 
 struct Search<'a> {
-    values: BTreeMap<Held, Traffic>,
+    values: BTreeMap<Content, ValueStats>,
     /// Open calls, by the bit that stands for them.
     open: [Option<Call>; OPEN_MAX],
     configurations: BTreeSet<Configuration>,
@@ -147,15 +156,15 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    fn invoke(&mut self, call: Call, bit: &mut usize) -> End {
+    fn invoke(&mut self, call: Call, bit: &mut usize) -> SearchResult {
         let free = self.open.iter_mut().enumerate();
         let Some((number, slot)) = free.into_iter().find(|(_, slot)| slot.is_none()) else {
-            return End::GaveUp;
+            return SearchResult::GaveUp;
         };
         *slot = Some(call);
         *bit = number;
         if call.write {
-            return End::Explained;
+            return SearchResult::Explained;
         }
         if let Some(value) = self.values.get_mut(&call.held) {
             value.reads_to_come -= 1;
@@ -168,11 +177,12 @@ impl Search<'_> {
                 false => (held, placed),
             });
         self.configurations = placed.collect();
-        End::Explained
+        SearchResult::Explained
     }
 
-    /// Keeps the configurations in which the call is in place, or can be brought there, or need not be.
-    fn complete(&mut self, bit: usize, needed: bool) -> End {
+    /// Handles a completion: keeps the configurations in which the call is linearized, can be, or
+    /// may be omitted.
+    fn complete(&mut self, bit: usize, needed: bool) -> SearchResult {
         let this = 1 << bit;
         let mut kept = BTreeSet::new();
         let mut met = BTreeSet::new();
@@ -189,7 +199,7 @@ impl Search<'_> {
         while let Some(configuration) = pending.pop() {
             for (held, placed) in self.successors(configuration) {
                 if *self.steps_left == 0 {
-                    return End::GaveUp;
+                    return SearchResult::GaveUp;
                 }
                 *self.steps_left -= 1;
                 if placed & this != 0 {
@@ -204,12 +214,13 @@ impl Search<'_> {
         }
         self.configurations = kept;
         match self.configurations.is_empty() {
-            true => End::Contradiction,
-            false => End::Explained,
+            true => SearchResult::Contradiction,
+            false => SearchResult::Explained,
         }
     }
 
-    /// What can come of a configuration by putting one more write in place, with the reads that then go there too.
+    /// The configurations that result from linearizing one more write, together with the open reads
+    /// of its value.
     fn successors(&self, (held, placed): Configuration) -> Vec<Configuration> {
         let value = self.values.get(&held);
         if value.is_some_and(|value| value.sources == 1 && value.reads_to_come > 0) {

@@ -7,7 +7,8 @@ use super::*;
 use crate::checkers::Outcome;
 use crate::checkers::history::made::{done, fail, history, read, unknown, write};
 
-/// With a refused write besides, which says that the key is a register even if it is only read.
+/// Checks the operations. A rejected write is added so that even a read-only key counts as a
+/// register.
 fn judged(operations: impl IntoIterator<Item = Operation>) -> Linearizable {
     let kind = fail(0, write(0), 0..0);
     Linearizable::check(&history([kind].into_iter().chain(operations)))
@@ -17,9 +18,10 @@ fn judgement(operations: impl IntoIterator<Item = Operation>) -> Judgement {
     judged(operations).judgement()
 }
 
-/// The examples of Herlihy and Wing 1990, figure 1, as registers, and what Porcupine's tests have on top.
+/// The examples in figure 1 of Herlihy and Wing 1990, as registers, plus cases from Porcupine's
+/// tests.
 #[test]
-fn known_histories_are_judged_as_the_books_do() {
+fn published_example_histories_get_their_published_verdicts() {
     use Judgement::{Holds, Violated};
     let sequential = [done(1, write(1), 0..1), read(2, &[1], 2..3)];
     let stale = [
@@ -91,14 +93,14 @@ fn a_violation_is_shown_by_its_shortest_window() {
         operations.push(done(1, write(value), at..at + 3));
         operations.push(read(2, &[value], at + 4..at + 6));
     }
-    // Long after it was overwritten, the fiftieth value is read once, while a write is open that has nothing to do with it.
+    // Read an old value long after it was overwritten, while an unrelated write is open.
     operations.push(unknown(3, write(1000), 799..802));
     operations.push(read(3, &[49], 807..809));
     let verdict = judged(operations);
     assert_eq!(
         verdict.explanation(),
-        "keys without an order that explains them: 1\n  \
-         \"k\": no order of these 2 explains the last (acknowledged as number 161 of the key)\n    \
+        "non-linearizable keys: 1\n  \
+         \"k\": no order of these 2 operations explains the last one (ack number 161)\n    \
          client 2: \"k\" read -> [80]  [804..806] ok\n    \
          client 3: \"k\" read -> [49]  [807..809] ok\n"
     );
@@ -108,18 +110,19 @@ fn a_violation_is_shown_by_its_shortest_window() {
 }
 
 #[test]
-fn what_takes_too_long_is_undecided_and_so_is_nothing() {
+fn step_limit_or_empty_history_is_undecided() {
     let operations = (1..=8).map(|value| done(1, write(value), 0..100 + value));
     let reads = (1..=8).map(|value| read(2, &[value], 100..200));
     let history = history(operations.chain(reads));
     assert_eq!(Linearizable::check(&history).judgement(), Judgement::Holds);
-    let hasty = Linearizable::check_within(&history, 3);
-    assert_eq!(hasty.judgement(), Judgement::Undecided);
-    assert_eq!(hasty.undecided, ["k"]);
+    let limited = Linearizable::check_within(&history, 3);
+    assert_eq!(limited.judgement(), Judgement::Undecided);
+    assert_eq!(limited.undecided, ["k"]);
     assert_eq!(judgement([]), Judgement::Undecided);
 }
 
-/// A register that a seed plays: operations take effect one after the other, ten apart, and overlap by up to `slack`.
+/// Generates a linearizable history. Operations take effect 10 time units apart and overlap by up
+/// to `slack`.
 fn played(plan: &[Step], slack: u64) -> Vec<Operation> {
     let mut holds: Vec<u64> = Vec::new();
     let mut operations = Vec::new();
@@ -161,8 +164,8 @@ fn plan(length: Range<usize>) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, length)
 }
 
-/// A few operations with times and values so close together that anything may come of it.
-fn soup() -> impl Strategy<Value = Vec<Operation>> {
+/// Generates a few operations with close times and values, so that either verdict is likely.
+fn dense_history() -> impl Strategy<Value = Vec<Operation>> {
     let one = (0..6_u8, 1..4_u64, 0..12_u64, 0..6_u64);
     let one = one.prop_map(|(kind, value, at, length)| {
         let time = at..at + length;
@@ -179,7 +182,7 @@ fn soup() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// Wing and Gong's definition without any wit: tries every order.
+/// A brute-force version of Wing and Gong's search, which tries every order.
 fn has_an_order(left: &[&Operation], held: &[u64]) -> bool {
     if left.iter().all(|each| each.is_unknown()) {
         return true;
@@ -203,7 +206,7 @@ fn has_an_order(left: &[&Operation], held: &[u64]) -> bool {
     })
 }
 
-/// What was known of a history at a moment.
+/// The history as it was known at `moment`.
 fn until(operations: &[Operation], moment: u64) -> Vec<Operation> {
     let begun = operations.iter().filter(|each| each.invoked <= moment);
     let known = begun.cloned().filter_map(|mut each| {
@@ -219,8 +222,9 @@ fn until(operations: &[Operation], moment: u64) -> Vec<Operation> {
     known.collect()
 }
 
-/// Gibbons and Korach's condition (1997), as Golab, Li and Shah put it (2011): for unique values no search is needed. The zone of
-/// a value is what lies between its first completion and its last invocation.
+/// Gibbons and Korach's condition (1997), in the form of Golab, Li and Shah (2011), which needs no
+/// search if values are unique. A value's zone is the interval between its first completion and its
+/// last invocation.
 fn zones_allow(operations: &[Operation]) -> bool {
     let mut zones: BTreeMap<u64, (u64, u64, u64, bool)> = BTreeMap::new();
     for each in operations.iter().filter(|each| each.is_ok()) {
@@ -238,7 +242,7 @@ fn zones_allow(operations: &[Operation]) -> bool {
             (zone.2, zone.3) = (invoked, true);
         }
     }
-    // The register's emptiness at first is as good as a write before everything.
+    // The initial empty value counts as a write before all operations.
     if let Some(empty) = zones.get_mut(&0) {
         empty.0 = 0;
     }
@@ -269,7 +273,7 @@ proptest! {
     }
 
     #[test]
-    fn a_read_of_what_was_overwritten_before_it_is_caught(
+    fn stale_read_is_caught(
         plan in plan(10..80),
         slack in 0..30_u64,
         chosen in any::<prop::sample::Index>(),
@@ -281,7 +285,7 @@ proptest! {
         if written.is_empty() {
             return Ok(());
         }
-        // Whatever was seen before, one more value follows it, so what is read next cannot be older.
+        // Write one more value after everything else, so that reading any earlier value is stale.
         operations.push(done(9, write(1_000), end + 1..end + 2));
         let old = *chosen.get(&written);
         operations.push(read(9, &[old], end + 3..end + 4));
@@ -293,7 +297,7 @@ proptest! {
     }
 
     #[test]
-    fn the_search_agrees_with_trying_every_order(operations in soup()) {
+    fn the_search_agrees_with_trying_every_order(operations in dense_history()) {
         let all: Vec<&Operation> = operations.iter().collect();
         let verdict = judged(operations.clone());
         prop_assert_eq!(verdict.violations.is_empty(), has_an_order(&all, &[]));

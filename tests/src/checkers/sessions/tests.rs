@@ -9,19 +9,19 @@ fn judged(operations: impl IntoIterator<Item = Operation>) -> Sessions {
     Sessions::check(&history(operations))
 }
 
-/// Reads without their client's own write, and reads that went back.
+/// Counts the read-your-writes violations and the monotonic-read violations.
 fn figures(operations: impl IntoIterator<Item = Operation>) -> (usize, usize) {
     let verdict = judged(operations);
     (verdict.own_write_missing.len(), verdict.went_back.len())
 }
 
 #[test]
-fn a_set_shows_the_clients_own_elements_and_all_it_showed_before() {
+fn set_read_must_include_own_adds_and_previously_read_elements() {
     let good = [
         done(1, add(1), 0..2),
         read(1, &[1], 3..4),
         done(2, add(2), 3..5),
-        // Another client's element need not be there yet.
+        // Another client's element need not be visible yet.
         read(1, &[1], 6..7),
         read(1, &[1, 2], 8..9),
     ];
@@ -35,7 +35,7 @@ fn a_set_shows_the_clients_own_elements_and_all_it_showed_before() {
 }
 
 #[test]
-fn a_write_that_overlaps_was_refused_or_is_unknown_promises_nothing() {
+fn overlapping_failed_or_unknown_writes_need_not_be_visible() {
     let operations = [
         done(1, add(1), 0..5),
         read(1, &[], 4..6),
@@ -47,7 +47,7 @@ fn a_write_that_overlaps_was_refused_or_is_unknown_promises_nothing() {
 }
 
 #[test]
-fn a_causal_register_shows_a_version_or_what_descends_from_it() {
+fn causal_read_must_return_the_own_version_or_a_descendant() {
     let one = done(1, put(1, &[]), 0..2);
     let two = done(2, put(2, &[1]), 3..4);
     let beside = done(3, put(3, &[]), 3..4);
@@ -70,7 +70,7 @@ fn a_causal_register_shows_a_version_or_what_descends_from_it() {
 }
 
 #[test]
-fn a_register_may_show_what_might_be_newer() {
+fn register_read_may_return_any_possibly_newer_value() {
     let own = done(1, write(1), 10..20);
     let older = done(2, write(2), 0..5);
     let perhaps = done(2, write(3), 15..30);
@@ -124,7 +124,7 @@ fn staleness_is_the_age_of_the_oldest_write_that_a_read_misses() {
 }
 
 #[test]
-fn a_regression_is_shown_with_what_it_falls_short_of() {
+fn explanation_shows_the_read_and_the_operation_it_missed() {
     let verdict = judged([done(1, add(1), 0..2), read(1, &[], 3..4)]);
     assert_eq!(
         verdict.explanation(),
@@ -136,7 +136,7 @@ fn a_regression_is_shown_with_what_it_falls_short_of() {
 
 proptest! {
     #[test]
-    fn one_copy_keeps_every_session_and_a_forgetful_one_is_caught(
+    fn single_copy_store_passes_and_a_lost_own_write_is_caught(
         clients in prop::collection::vec((1..4_u32, any::<bool>()), 2..60),
         chosen in any::<prop::sample::Index>(),
     ) {

@@ -1,5 +1,5 @@
-//! Unions, intersections and differences of sorted sets. A plain set counts as one whose scores
-//! are all 1.
+//! Unions, intersections and differences of sorted sets. A plain set is treated as a sorted set
+//! whose scores are all 1.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// What a command does with the result, which decides the options that it has.
+/// How a command uses the result, which determines the options that it accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Output {
     Members,
@@ -128,7 +128,8 @@ impl<'a> Request<'a> {
     /// The resulting members, in no particular order.
     fn run(mut self) -> Result<Vec<Scored>> {
         if self.operation != Difference {
-            // Redis also goes from small to large, and the order affects the rounding of sums.
+            // Redis also combines the smallest sets first, and the order affects the rounding of
+            // sums.
             self.sources.sort_by_key(|source| source.collection.len());
         }
         if self.operation == Union {

@@ -213,7 +213,7 @@ impl AddOptions {
         }
     }
 
-    /// The score that a member gets, or `None` if a condition leaves it alone.
+    /// The member's new score, or `None` if NX, XX, GT or LT prevents the update.
     fn new_score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>> {
         let Some(old) = old else {
             return Ok((!self.xx).then_some(given));

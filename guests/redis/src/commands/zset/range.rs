@@ -53,7 +53,7 @@ impl Cut {
         }
     }
 
-    /// The number of members before it.
+    /// The number of members before this cut.
     fn rank(&self, set: &mut SortedSet) -> Result<usize> {
         match self {
             Self::Start => Ok(0),
@@ -71,7 +71,7 @@ enum Bounds {
 }
 
 impl Bounds {
-    /// Parses the two words from `position` on. Going backward, the maximum comes first.
+    /// Parses the two arguments from `position` on. Going backward, the maximum comes first.
     fn parse(command: &Command, position: usize, by: By, direction: Direction) -> Result<Self> {
         let (first, last) = (command.bytes(position)?, command.bytes(position + 1)?);
         let (min, max) = if direction == Forward {

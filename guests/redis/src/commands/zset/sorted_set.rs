@@ -54,7 +54,7 @@ impl<'a> SortedSet<'a> {
         Ok(self.0.members().get(member)?.map(decode_score))
     }
 
-    /// How many members come before one with this score and name.
+    /// The number of members that sort before this score and name.
     pub(super) fn count_below(&mut self, score: f64, member: &[u8]) -> Result<usize> {
         self.0.ranking().rank(&rank_key(score, member))
     }
@@ -66,7 +66,8 @@ impl<'a> SortedSet<'a> {
 
     /// How many members have a name below `member`, provided that the set is in order of names.
     pub(super) fn count_named_below(&mut self, member: &[u8]) -> Result<usize> {
-        // Redis asks for equal scores, but also handles scores that rise with the names.
+        // Redis documents that all scores must be equal, but also handles scores that rise with the
+        // names.
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = low.midpoint(high);
@@ -90,7 +91,7 @@ impl<'a> SortedSet<'a> {
         })
     }
 
-    /// Gives a member a score. `old` is the one that it has.
+    /// Sets a member's score. `old` is its current score, if any.
     pub(super) fn put(&mut self, member: &[u8], old: Option<f64>, score: f64) -> Result<()> {
         if let Some(old) = old {
             self.0.ranking().remove(Target::Key(&rank_key(old, member)))?;
@@ -131,7 +132,7 @@ fn encode_score(score: f64) -> u64 {
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }
 
-/// The score with which `bytes` start.
+/// Decodes the score at the start of `bytes`.
 pub(super) fn decode_score(bytes: &[u8]) -> f64 {
     let bits = bytes.first_chunk().map_or(SIGN, |bytes| u64::from_be_bytes(*bytes));
     f64::from_bits(if bits & SIGN == 0 {
