@@ -232,8 +232,8 @@ async fn lacking(
     let objects: Vec<_> = objects.collect();
     let digest_results = fetched(&answer, objects.len()).ok_or_else(|| Failure::of_answer(&answer))?;
     let mut lacking = Batch::new();
-    for (change, digest_results) in objects.iter().zip(digest_results) {
-        if let (Some(object), false) = (change.object, digest_results == Fetched::Same) {
+    for (change, result) in objects.iter().zip(digest_results) {
+        if let (Some(object), false) = (change.object, result == Fetched::Same) {
             lacking.pass_on(change.row, object);
         }
     }

@@ -186,11 +186,11 @@ impl<'a> TransferReport<'a> {
             all: self.transfers_here(),
             silent: Vec::new(),
         };
-        for (node, replies) in others.into_iter().zip(replies) {
-            match replies {
-                Some(replies) => {
+        for (node, reply) in others.into_iter().zip(replies) {
+            match reply {
+                Some(transfers) => {
                     reported.insert(node);
-                    found.all.extend(replies);
+                    found.all.extend(transfers);
                 }
                 None => found.silent.push(node.clone()),
             }
