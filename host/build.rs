@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// Each list of `cli/templates.rs`, with folders of the repository and where they go in a project.
+/// The file lists that `cli/templates.rs` includes, each with its source folders and their
+/// destinations in a project.
 const LISTS: [(&str, &[(&str, &str)]); 5] = [
     ("sdk", &[("guest-sdk", "guest-sdk"), ("wit", "wit")]),
     ("python", &[("host/templates/python", "")]),
@@ -18,7 +19,7 @@ const LISTS: [(&str, &[(&str, &str)]); 5] = [
         &[("guest-sdk/typescript", "sdk"), ("wit", "sdk/wit")],
     ),
 ];
-/// The SDKs inside the Rust SDK's folder, and what tools leave behind.
+/// Names to skip: the other SDKs inside the Rust SDK's folder, and build artifacts.
 const SKIPPED: [&str; 6] = [
     "python",
     "typescript",
@@ -32,7 +33,8 @@ fn main() -> Result<()> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("..");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let workspace = read(&root.join("Cargo.toml"))?;
-    // Watching a folder covers all below it, so those in which tools write are watched by file.
+    // Cargo watches folders recursively, so folders with build artifacts are watched file by file
+    // instead.
     for folder in ["wit", "guest-sdk/src", "guest-sdk/tests", "host/templates"] {
         println!("cargo::rerun-if-changed={}", root.join(folder).display());
     }
@@ -44,7 +46,7 @@ fn main() -> Result<()> {
         let mut list = String::new();
         for (path, mut text) in files {
             if path.ends_with("Cargo.toml") {
-                text = alone(&text, &workspace);
+                text = standalone_manifest(&text, &workspace);
             }
             writeln!(list, "File {{ path: {path:?}, text: {text:?} }},")?;
         }
@@ -65,11 +67,11 @@ fn collect(from: &Path, to: &Path, files: &mut BTreeMap<PathBuf, String>) -> Res
         let name = entry.file_name();
         let path = match &*name.to_string_lossy() {
             name if name.starts_with('.') || SKIPPED.contains(&name) => continue,
-            // It has no dot in the repository, where it would hide what is beside it.
+            // Stored without the dot, so that it does not apply to this repository.
             "gitignore" => to.join(".gitignore"),
             name => to.join(name),
         };
-        // This follows links: guest-sdk/wit is one.
+        // `is_dir` follows symbolic links, such as guest-sdk/wit.
         if entry.path().is_dir() {
             collect(&entry.path(), &path, files)?;
         } else {
@@ -79,8 +81,8 @@ fn collect(from: &Path, to: &Path, files: &mut BTreeMap<PathBuf, String>) -> Res
     Ok(())
 }
 
-/// A manifest with what it takes from the workspace written out, as Cargo does for what it publishes. Lints stay behind.
-fn alone(manifest: &str, workspace: &str) -> String {
+/// Inlines a manifest's workspace-inherited values, as `cargo publish` does, and drops its lints.
+fn standalone_manifest(manifest: &str, workspace: &str) -> String {
     let taken = |line: &str| {
         let name = line.strip_suffix(".workspace = true")?;
         let given = |line: &&str| {

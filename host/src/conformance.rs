@@ -1,13 +1,13 @@
-//! The conformance kit: whether a guest keeps the contract.
+//! The conformance checks behind `host check`, which test a guest against the contract.
 //!
-//! It runs a guest in this process, on vnodes in memory, as a node would: a ring of eight partitions with a vnode each.
-//! - [`rig`] is such a node, on [`rows`] that outlive its instances.
-//! - [`script`] makes calls of everything that a descriptor declares.
-//! - [`checks`] and [`merge`] play them and compare.
-//! - [`hazards`] warns about what is allowed but unsafe in a cluster.
+//! The guest runs in this process on in-memory vnodes, one for each of eight partitions.
+//! - [`rig`] is that in-memory node, whose [`rows`] outlive the guest instances.
+//! - [`script`] generates calls for every command that the descriptor declares.
+//! - [`checks`] and [`merge`] run the calls and compare the results.
+//! - [`hazards`] warns about patterns that are allowed but unsafe in a cluster.
 //!
-//! Nothing is known here about what a command means. So every check compares a guest with itself: another door, another
-//! instance, another node, another order.
+//! The checks do not know what a command means, so each compares the guest with itself: through
+//! another interface, in another instance, on another node or in another order.
 
 mod checks;
 mod hazards;
@@ -25,30 +25,30 @@ use vnode_wasm::Guest;
 
 pub use self::hazards::warnings;
 
-/// One check of the conformance run.
+/// The result of one conformance check.
 #[derive(Clone, Debug, Serialize)]
 pub struct Finding {
-    /// What was checked.
+    /// The name of the check.
     pub name: String,
-    /// How it went.
+    /// Whether the check passed, failed or was skipped.
     pub outcome: Outcome,
-    /// Numbers when it passed, the reason when not.
+    /// Statistics if the check passed, or else the reason.
     pub detail: String,
 }
 
-/// How a check went.
+/// The outcome of a conformance check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// As it should be.
+    /// The guest passed the check.
     Passed,
-    /// Against the contract.
+    /// The guest violated the contract.
     Failed,
-    /// Does not apply to this guest.
+    /// The check does not apply to this guest.
     Skipped,
 }
 
-/// How a check went, before it has its name.
+/// A check's outcome and detail, without its name.
 enum Verdict {
     Passed(String),
     Failed(String),
@@ -81,17 +81,17 @@ pub fn check(guest: &Arc<Guest>) -> Vec<Finding> {
         run.arguments().named("arguments"),
         run.aggregates().named("aggregates"),
     ];
-    if run.is_useless() {
+    if run.all_commands_broken() {
         return findings;
     }
     findings.extend([
-        run.doors().named("both doors"),
+        run.interfaces().named("both doors"),
         run.determinism().named("determinism"),
         run.restart().named("restart"),
         run.handoff().named("handoff"),
         run.reads().named("reads do not write"),
         run.many_rows().named("many and large rows"),
-        merge::laws(guest, run.commands()).named("merge laws"),
+        merge::laws(guest, run.broken_commands()).named("merge laws"),
     ]);
     findings
 }

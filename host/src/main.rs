@@ -1,4 +1,4 @@
-//! The `host` binary: reads the command line, starts logging, hands over, and turns the outcome into an exit code.
+//! The `host` binary: parses the command line, runs a node or a command, and sets the exit code.
 
 use std::io::{self, IsTerminal, Stdout, Write};
 use std::process::ExitCode;
@@ -13,7 +13,8 @@ use vnode_host::text;
 use vnode_host::text::log::{JsonLog, TextFields};
 use vnode_server::node::LogLevel;
 
-/// Buffers are freed on other threads than they were made on, which the system's allocator is slow at.
+/// Buffers are often freed on a different thread than allocated them, which is slow with the system
+/// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -28,7 +29,7 @@ pub(crate) fn main() -> ExitCode {
     let invocation = match cli::parse(words.iter().cloned()) {
         Ok(invocation) => invocation,
         Err(error) => {
-            // Help and version are an "error" for standard output, with exit code 0.
+            // Clap returns help and version as errors that go to stdout with exit code 0.
             if error.use_stderr() && cli::asks_for_json(&words) {
                 let _ = writeln!(output, "{}", JsonError::from(&error));
             }
@@ -75,13 +76,14 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Only here, and only for a node: tests run many nodes in one process and choose their own subscriber.
+/// Installs the global subscriber for a node. It is here and not in the library, because tests run
+/// many nodes in one process with their own subscriber.
 fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<LogLevel> {
-    let filter = log_filter(&config.log).context("log: not a filter of log lines")?;
+    let filter = log_filter(&config.log).context("log: invalid log filter")?;
     let (filter, handle) = reload::Layer::new(filter);
-    // Standard output carries the banner; lines of the log go beside it.
+    // Logs go to stderr, because stdout carries the startup banner.
     let lines = tracing_subscriber::fmt::layer()
-        // That would be said on standard error as well, and the node would end when its disk is full.
+        // Reporting a failed log write would use stderr too, and panic when the log's disk is full.
         .log_internal_errors(false);
     let json = match config.log_format {
         LogFormat::Json => true,
@@ -109,11 +111,11 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<Log
     }))
 }
 
-/// The filter for a value of the `log` setting, which comes last and so wins.
+/// Builds the filter for a value of the `log` setting, which overrides the defaults before it.
 ///
-/// A setting that only names modules must not hide the warnings of all others, and no level hides
-/// the audit log. Raft warns of what is normal when nodes come and go, and other modules report the
-/// peers that it cannot reach.
+/// The defaults keep warnings when the setting names only some modules, and keep the audit log at
+/// any level. They mute Raft, which warns about routine membership changes; other modules report
+/// unreachable peers.
 fn log_filter(setting: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!(
         "warn,audit=info,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
@@ -121,8 +123,8 @@ fn log_filter(setting: &str) -> Result<EnvFilter, ParseError> {
     ))
 }
 
-/// Standard output, which remembers when its reader went away, as in `host ring | head -1`. An error alone does not tell: a node that
-/// ends a connection leaves the same one.
+/// Stdout, recording whether its reader has closed the pipe, as in `host ring | head -1`. The error
+/// alone is ambiguous, because a node that closes a connection also causes `BrokenPipe`.
 struct Output {
     out: Stdout,
     /// Whether anything has been written.

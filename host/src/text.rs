@@ -39,8 +39,8 @@ pub fn one_line(text: &str) -> String {
     escape(text).replace('\n', "\\n").replace('\t', "\\t")
 }
 
-/// [`escape`] for one entry of a list. Its further lines are indented, so that none can pass for
-/// the next entry.
+/// [`escape`] for one entry of a list. Continuation lines are indented, so that they cannot pass
+/// for the next entry.
 pub fn entry(text: &str) -> String {
     let mut entry = String::with_capacity(text.len());
     for (number, line) in escape(text).split('\n').enumerate() {

@@ -1,4 +1,4 @@
-//! What is asked of nodes before the measuring begins, one answer after the other: who they are, and to take the keys.
+//! Blocking requests before a run: identifying the nodes and preloading the keys.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -13,38 +13,38 @@ use super::reply::{self, Reply};
 use super::stream::Stream;
 use super::worker::Shared;
 
-/// Longest wait for a connection.
-const CONNECT: Duration = Duration::from_secs(2);
-/// Keys that are filled in one go, and about how many bytes of values.
+/// Timeout for establishing a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum keys, and approximate value bytes, per preload pipeline.
 const BATCH: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
-/// How often a key is to be filled before the run is given up, and the pause in between.
+/// Attempts to preload a key before the run fails, and the pause between attempts.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A node as it was before the run.
+/// A node's identity, read from INFO before the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeFacts {
-    /// Where it takes Redis clients.
+    /// The node's RESP address.
     pub(crate) address: SocketAddr,
-    /// Its name, if it is one of ours.
+    /// The node's name, if it is a vnode host.
     pub(crate) name: Option<String>,
-    /// Its version: ours, or Redis'.
+    /// The host version, or else the Redis version.
     pub(crate) version: Option<String>,
-    /// Its process, where it says so and runs on this machine.
+    /// The node's process id, if it reports one and has a loopback address.
     pub(crate) process_id: Option<u32>,
 }
 
 /// How connections to nodes are made.
 #[derive(Clone, Default)]
 pub struct Dialer {
-    /// `None` is no TLS.
+    /// The TLS configuration; `None` disables TLS.
     pub tls: Option<Arc<ClientConfig>>,
     /// An encoded `AUTH` command, which every connection sends first.
     pub login: Option<Vec<u8>>,
 }
 
-/// Leaves the password out.
+/// Omits the password.
 impl std::fmt::Debug for Dialer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Dialer").finish_non_exhaustive()
@@ -52,16 +52,16 @@ impl std::fmt::Debug for Dialer {
 }
 
 impl Dialer {
-    /// A connection, ready for small requests, whose reads and writes wait for `timeout`.
+    /// Opens a connection with `TCP_NODELAY` and the given read and write timeout.
     ///
     /// # Errors
-    /// Nobody takes it in time, or the handshake fails.
+    /// Fails if the connection is refused or times out, or the handshake fails.
     pub(super) fn connect(
         &self,
         node: SocketAddr,
         timeout: Duration,
     ) -> Result<Stream<TcpStream>, BenchError> {
-        let stream = TcpStream::connect_timeout(&node, CONNECT).and_then(|socket| {
+        let stream = TcpStream::connect_timeout(&node, CONNECT_TIMEOUT).and_then(|socket| {
             socket.set_nodelay(true)?;
             socket.set_read_timeout(Some(timeout))?;
             socket.set_write_timeout(Some(timeout))?;
@@ -85,17 +85,17 @@ fn not_connected(node: SocketAddr, source: std::io::Error) -> BenchError {
     }
 }
 
-/// Asks a node who it is.
+/// Reads a node's identity with INFO.
 ///
 /// # Errors
-/// It does not answer, or with an error.
+/// Fails if the node does not reply, or replies with an error.
 pub(super) fn facts(
     dialer: &Dialer,
     node: SocketAddr,
     timeout: Duration,
 ) -> Result<NodeFacts, BenchError> {
-    let mut line = Line::new(dialer, node, timeout)?;
-    let text = line.ask(
+    let mut line = BlockingConnection::new(dialer, node, timeout)?;
+    let text = line.query(
         b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n",
         |reply| match reply {
             Reply::Bulk(text) => Ok(String::from_utf8_lossy(text).into_owned()),
@@ -125,10 +125,10 @@ fn read_facts(node: SocketAddr, info: &str) -> NodeFacts {
     }
 }
 
-/// Fills these keys through one node. Returns those that it took only when they were sent again.
+/// Preloads `keys` through one node. Returns the keys that needed a retry.
 ///
 /// # Errors
-/// The node does not take them all, or `stop` is set.
+/// Fails if a key is still refused after the last attempt, or if `stop` is set.
 pub(super) fn fill(
     dialer: &Dialer,
     node: SocketAddr,
@@ -137,7 +137,7 @@ pub(super) fn fill(
     timeout: Duration,
     stop: &AtomicBool,
 ) -> Result<Vec<u64>, BenchError> {
-    let mut line = Line::new(dialer, node, timeout)?;
+    let mut line = BlockingConnection::new(dialer, node, timeout)?;
     let batch = batch(shared.values.size());
     let mut refilled = Vec::new();
     loop {
@@ -163,42 +163,42 @@ pub(super) fn fill(
     }
 }
 
-/// How many keys with values of that size are filled in one go.
+/// The number of keys per preload pipeline, for values of this size.
 fn batch(value_bytes: usize) -> usize {
     (BATCH_BYTES / value_bytes.max(1)).clamp(1, BATCH)
 }
 
-/// A connection that waits for each answer.
-struct Line {
+/// A blocking RESP connection.
+struct BlockingConnection {
     node: SocketAddr,
     stream: Stream<TcpStream>,
-    heard: Vec<u8>,
-    /// Bytes of `heard` that have been taken.
+    input: Vec<u8>,
+    /// Bytes of `input` that have been parsed.
     taken: usize,
 }
 
-impl Line {
+impl BlockingConnection {
     fn new(dialer: &Dialer, node: SocketAddr, timeout: Duration) -> Result<Self, BenchError> {
         let stream = dialer.connect(node, timeout)?;
         Ok(Self {
             node,
             stream,
-            heard: Vec::new(),
+            input: Vec::new(),
             taken: 0,
         })
     }
 
-    /// Fills keys. Returns those that were refused, and why the last of them was.
+    /// Writes the preload value of each key. Returns the refused keys and the last error.
     fn put(&mut self, shared: &Shared, keys: &[u64]) -> Result<(Vec<u64>, String), BenchError> {
         let mut requests = Vec::new();
         keys.iter().for_each(|key| shared.load(*key, &mut requests));
         self.send(&requests)?;
         let (mut refused, mut why) = (Vec::new(), String::new());
         for key in keys {
-            let answer = self.hear(|reply| match reply {
+            let answer = self.receive(|reply| match reply {
                 Reply::Simple(b"OK") => Ok(None),
                 Reply::Error(words) => Ok(Some(String::from_utf8_lossy(words).into_owned())),
-                _ => Err("the reply to a put is not OK".into()),
+                _ => Err("a preload write got a reply other than OK".into()),
             })?;
             if let Some(words) = answer {
                 refused.push(*key);
@@ -208,13 +208,13 @@ impl Line {
         Ok((refused, why))
     }
 
-    fn ask<T>(
+    fn query<T>(
         &mut self,
         request: &[u8],
         read: impl Fn(Reply<'_>) -> Result<T, String>,
     ) -> Result<T, BenchError> {
         self.send(request)?;
-        self.hear(read)
+        self.receive(read)
     }
 
     fn send(&mut self, requests: &[u8]) -> Result<(), BenchError> {
@@ -223,10 +223,10 @@ impl Line {
             .map_err(|error| self.broken(&error))
     }
 
-    fn hear<T>(&mut self, read: impl Fn(Reply<'_>) -> Result<T, String>) -> Result<T, BenchError> {
+    fn receive<T>(&mut self, read: impl Fn(Reply<'_>) -> Result<T, String>) -> Result<T, BenchError> {
         let mut chunk = [0; 16 << 10];
         loop {
-            let waiting = self.heard.get(self.taken..).unwrap_or_default();
+            let waiting = self.input.get(self.taken..).unwrap_or_default();
             match reply::parse(waiting) {
                 Ok(Some((reply, length))) => {
                     let answer = read(reply).map_err(|words| BenchError::Refused {
@@ -244,12 +244,12 @@ impl Line {
                     });
                 }
             }
-            self.heard.drain(..self.taken);
+            self.input.drain(..self.taken);
             self.taken = 0;
             match self.stream.read(&mut chunk) {
                 Ok(0) => return Err(self.broken(&ErrorKind::UnexpectedEof.into())),
                 Ok(count) => self
-                    .heard
+                    .input
                     .extend_from_slice(chunk.get(..count).unwrap_or_default()),
                 Err(error) => return Err(self.broken(&error)),
             }
@@ -258,7 +258,7 @@ impl Line {
 
     fn broken(&self, error: &std::io::Error) -> BenchError {
         let words = match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => "no answer in time".into(),
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => "the request timed out".into(),
             _ => error.to_string(),
         };
         BenchError::Refused {
@@ -272,21 +272,22 @@ impl Line {
 mod tests {
     use std::net::TcpListener;
 
-    use super::super::draw::Keys;
+    use super::super::random::Keys;
     use super::super::worker::tests::shared;
     use super::super::workload::Workload;
     use super::*;
 
-    /// A node that refuses the SETs of these places, counted from 0, and takes all others of one client.
+    /// Starts a fake node for one client. It refuses each SET whose zero-based index satisfies
+    /// `refused`.
     fn node(refused: impl Fn(usize) -> bool + Send + 'static) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let (mut heard, mut chunk, mut answered) = (Vec::new(), [0; 4096], 0);
+            let (mut input, mut chunk, mut answered) = (Vec::new(), [0; 4096], 0);
             while let Ok(read @ 1..) = stream.read(&mut chunk) {
-                heard.extend_from_slice(&chunk[..read]);
-                let sets = heard.windows(7).filter(|part| part == b"\r\nSET\r\n");
+                input.extend_from_slice(&chunk[..read]);
+                let sets = input.windows(7).filter(|part| part == b"\r\nSET\r\n");
                 let asked = sets.count();
                 for place in answered..asked {
                     let answer: &[u8] = match refused(place) {
@@ -318,14 +319,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_refused_is_sent_again_and_not_for_ever() {
+    fn refused_key_is_retried_a_limited_number_of_times() {
         assert_eq!(filled(node(|place| place == 2), false).unwrap(), [12]);
         let error = filled(node(|place| place >= 2), false).unwrap_err();
         assert!(error.to_string().contains("BUSY try again"), "{error}");
     }
 
     #[test]
-    fn who_wants_an_end_does_not_wait_for_all_keys() {
+    fn stop_flag_aborts_the_preload() {
         let ended = filled(node(|_| false), true);
         assert!(matches!(ended, Err(BenchError::Stopped)), "{ended:?}");
     }
@@ -336,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_without_descriptors_is_told_so() {
+    fn open_file_limit_error_suggests_ulimit() {
         let node = "127.0.0.1:1".parse().unwrap();
         let words = |code| not_connected(node, std::io::Error::from_raw_os_error(code)).to_string();
         assert!(words(libc::EMFILE).contains("ulimit -n"));
@@ -344,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn info_says_who_a_node_is_and_only_a_neighbours_process_counts() {
+    fn info_gives_name_and_version_and_a_pid_only_for_local_nodes() {
         let text = "# Server\r\nredis_version:7.0.0\r\nvnode_host_version:0.1.0\r\nnode:a@x\r\nprocess_id:42\r\n";
         let facts = read_facts("127.0.0.1:1".parse().unwrap(), text);
         assert_eq!(facts.name.as_deref(), Some("a@x"));

@@ -1,4 +1,4 @@
-//! Two reports side by side.
+//! Compares two benchmark reports.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,20 @@ use serde::Serialize;
 
 use super::report::{Operation, Report};
 
-/// What two runs have to do with each other.
+/// The comparison of two runs.
 #[derive(Debug, Serialize)]
 pub struct Comparison {
-    /// What was not the same, besides the figures: a ratio means little where the machine differs.
+    /// The settings and machine properties that differ, which can make the ratios misleading.
     pub differences: Vec<Difference>,
-    /// Of the operations that both have, and `all` of them together.
+    /// The metrics of each operation in both reports, and of `all` operations together.
     pub operations: Vec<Pair>,
-    /// Operations that only one has.
+    /// Operations that only the first report has.
     pub only_in_a: Vec<String>,
-    /// Operations that only one has.
+    /// Operations that only the second report has.
     pub only_in_b: Vec<String>,
 }
 
-/// Something that was not the same.
+/// A setting or property that differs between the reports.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     /// Name of the setting or property.
@@ -30,7 +30,7 @@ pub struct Difference {
     pub b: String,
 }
 
-/// One operation in both.
+/// The metrics of one operation in both reports.
 #[derive(Debug, Serialize)]
 pub struct Pair {
     /// Name of the operation, or `all`.
@@ -39,7 +39,7 @@ pub struct Pair {
     pub figures: Vec<Figure>,
 }
 
-/// One figure in both.
+/// One metric in both reports.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Figure {
     /// Name with its unit, such as `p99_microseconds`.
@@ -48,12 +48,12 @@ pub struct Figure {
     pub a: f64,
     /// Its value in the second report.
     pub b: f64,
-    /// b to a; none where a is 0.
+    /// `b / a`, or `None` if `a` is 0.
     pub ratio: Option<f64>,
 }
 
 impl Comparison {
-    /// Of `b` with `a`, which is what there was before.
+    /// Compares report `b` with the baseline `a`.
     pub fn new(a: &Report, b: &Report) -> Self {
         let names = |report: &Report| {
             report
@@ -111,7 +111,7 @@ fn figures(a: &Operation, b: &Operation) -> Vec<Figure> {
         Figure::new("rate_per_second", a.rate_per_second, b.rate_per_second),
         Figure::new("failed", a.failed as f64, b.failed as f64),
     ];
-    // What never succeeded has no latency.
+    // An operation that never succeeded has no latency.
     if a.successful == 0 || b.successful == 0 {
         return figures;
     }
@@ -127,7 +127,7 @@ fn figures(a: &Operation, b: &Operation) -> Vec<Figure> {
 }
 
 fn differences(a: &Report, b: &Report) -> Vec<Difference> {
-    let (of_a, mut of_b) = (circumstances(a), circumstances(b));
+    let (of_a, mut of_b) = (conditions(a), conditions(b));
     let mut found = Vec::new();
     for (what, a) in of_a {
         let b = of_b.remove(&what).unwrap_or_default();
@@ -143,15 +143,15 @@ fn differences(a: &Report, b: &Report) -> Vec<Difference> {
     found
 }
 
-/// Everything that ought to be the same, by name.
-fn circumstances(report: &Report) -> BTreeMap<String, String> {
+/// The settings and properties that should be equal for a fair comparison, by name.
+fn conditions(report: &Report) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut put = |name: String, value: String| drop(all.insert(name, value));
     for (part, value) in [
         ("machine", serde_json::to_value(&report.machine)),
         ("settings", serde_json::to_value(&report.settings)),
     ] {
-        // Plain data: it has always become JSON before.
+        // Serializing these plain structs cannot fail.
         for (name, value) in value
             .iter()
             .filter_map(serde_json::Value::as_object)
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_stand_beside_each_other_with_their_ratio_and_what_was_different() {
+    fn comparison_has_metric_ratios_and_differing_settings() {
         let (a, mut b) = (sample(2), sample(4));
         b.operations[0].rate_per_second = 150.0;
         b.operations[2].name = "got".into();
@@ -221,7 +221,7 @@ mod tests {
             ratio: Some(1.5),
         };
         assert_eq!(comparison.operations[1].figures[0], rate);
-        // Nothing can be compared with nothing.
+        // There is no ratio if the baseline is 0.
         assert_eq!(comparison.operations[1].figures[1].ratio, None);
         let names = |pair: &Pair| pair.figures.iter().map(|figure| figure.name).collect();
         let (put, own): (Vec<_>, Vec<_>) = (

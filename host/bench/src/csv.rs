@@ -1,11 +1,11 @@
-//! A run as tables: one for each operation, second by second, and one for all of them. Seconds and microseconds.
+//! A report as CSV: one file per operation and one summary, each with a row per window.
 
 use super::report::{Latency, Operation, Report, Row};
 
 /// Columns of an operation's file. The first two are seconds, the last seven microseconds.
 const COLUMNS: &str = "elapsed,window,successful,failed,min,mean,median,p95,p99,p99.9,max";
 
-/// The file of an operation.
+/// Formats the CSV file of one operation.
 pub fn operation(operation: &Operation) -> String {
     let mut text = format!("{COLUMNS}\n");
     for row in &operation.windows {
@@ -26,7 +26,7 @@ pub fn operation(operation: &Operation) -> String {
     text
 }
 
-/// The file of all operations together.
+/// Formats the summary CSV file, with the totals of all operations.
 pub fn summary(report: &Report) -> String {
     let mut text = String::from("elapsed,window,total,successful,failed\n");
     let windows = report
@@ -54,10 +54,10 @@ pub fn summary(report: &Report) -> String {
     text
 }
 
-/// Reads the file of an operation.
+/// Parses the CSV file of one operation.
 ///
 /// # Errors
-/// Which line is none of it.
+/// Names the first invalid line.
 pub fn parse_operation(text: &str) -> Result<Vec<Row>, String> {
     let mut lines = text.lines();
     if lines.next().map(str::trim) != Some(COLUMNS) {
@@ -67,7 +67,7 @@ pub fn parse_operation(text: &str) -> Result<Vec<Row>, String> {
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty());
     let rows = rows.map(|(at, line)| {
-        row(line).ok_or_else(|| format!("line {} has not eleven numbers: {line}", at + 2))
+        row(line).ok_or_else(|| format!("line {} does not have eleven valid numbers: {line}", at + 2))
     });
     rows.collect()
 }
@@ -161,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_again(windows in prop::collection::vec(row(), 0..9)) {
+        fn operation_csv_round_trips(windows in prop::collection::vec(row(), 0..9)) {
             let operation = Operation {
                 name: "put".into(), command: "PUT {key} {value}".into(), weight: 1, successful: 0, failed: 0,
                 rate_per_second: 0.0, latency_microseconds: Latency::default(), percentiles: vec![], windows,
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_such_file_is_refused_by_line() {
+    fn invalid_csv_error_names_the_line() {
         assert!(parse_operation("").is_err_and(|error| error.contains("first line")));
         assert!(parse_operation("a,b\n1,2\n").is_err_and(|error| error.contains(COLUMNS)));
         for bad in [

@@ -1,4 +1,4 @@
-//! What goes wrong on purpose while a run lasts: `10s:kill node2`.
+//! Faults injected during a run, such as `10s:kill node2`.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -7,42 +7,43 @@ use std::time::Duration;
 
 use super::client::{self, Dialer, NodeFacts};
 
-/// Longest wait for a node to say which process it is: it may be stopped.
-const ANSWER: Duration = Duration::from_millis(200);
+/// Timeout for asking a node for its process id. Short, because the node may be stopped.
+const INFO_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// One thing that is done at one time.
+/// A fault scheduled for a point in the run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// From the start of the run.
+    /// When to inject the fault, measured from the start of the run.
     pub at: Duration,
-    /// What is done.
+    /// The action that injects the fault.
     pub action: Action,
 }
 
-/// What is done.
+/// The action of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A signal to a node of this machine: `KILL`, `STOP` or `CONT`.
+    /// Sends `KILL`, `STOP` or `CONT` to a node on this machine.
     Signal(&'static str, String),
-    /// A line for the shell, which the run does not wait for.
+    /// Starts a shell command without waiting for it.
     Run(String),
 }
 
-/// What was done, and when.
+/// The record of an injected fault.
 #[derive(Debug)]
 pub struct Mark {
-    /// From the start of the run.
+    /// When the fault was injected, measured from the start of the run.
     pub at: Duration,
-    /// As on the graphs.
+    /// The label shown on the graphs.
     pub label: String,
-    /// Why it did not work.
+    /// The error, if the injection failed.
     pub error: Option<String>,
     /// The command that was started.
     pub(crate) command: Option<Child>,
 }
 
 impl Mark {
-    /// Whether its command has failed by now; `error` says how then.
+    /// Checks whether the fault's shell command has exited with a failure, and records that in
+    /// `error`.
     pub(super) fn has_failed(&mut self) -> bool {
         let ended = self
             .command
@@ -56,7 +57,7 @@ impl Mark {
     }
 }
 
-/// The grammar, for errors.
+/// The syntax hint for parse errors.
 const FORM: &str = "write it as TIME:kill NODE, TIME:stop NODE, TIME:cont NODE or TIME:run COMMAND, such as \"10s:kill node2\"";
 
 impl FromStr for Fault {
@@ -89,7 +90,7 @@ impl FromStr for Fault {
 }
 
 impl Fault {
-    /// In a few words.
+    /// A short label, such as `kill node2`.
     pub fn label(&self) -> String {
         match &self.action {
             Action::Signal(signal, node) => format!("{} {node}", signal.to_lowercase()),
@@ -97,15 +98,15 @@ impl Fault {
         }
     }
 
-    /// Whether it has a node go on that was stopped.
+    /// Whether this fault resumes a stopped node.
     pub(super) fn resumes(&self) -> bool {
         matches!(self.action, Action::Signal("CONT", _))
     }
 
-    /// Whether it can be done to these nodes.
+    /// Checks that the fault can be injected into these nodes.
     ///
     /// # Errors
-    /// Why not.
+    /// Fails if the target is unknown, ambiguous or not a local process.
     pub(super) fn check(&self, nodes: &mut [NodeFacts]) -> Result<(), String> {
         match &self.action {
             Action::Signal(_, node) => process(find(nodes, node)?).map(drop),
@@ -113,7 +114,7 @@ impl Fault {
         }
     }
 
-    /// Does it, `at` that time of the run.
+    /// Injects the fault, and records it at time `at`.
     pub(super) fn act(&self, at: Duration, nodes: &mut [NodeFacts], dialer: &Dialer) -> Mark {
         let done = match &self.action {
             Action::Signal(signal, node) => {
@@ -134,7 +135,7 @@ impl Fault {
     }
 }
 
-/// The node that is meant: by its name, by what stands before its `@`, or by its address.
+/// Finds a node by its name, the part of its name before `@`, or its address.
 fn find<'a>(nodes: &'a mut [NodeFacts], wanted: &str) -> Result<&'a mut NodeFacts, String> {
     let name = |node: &NodeFacts| {
         node.name
@@ -155,13 +156,13 @@ fn find<'a>(nodes: &'a mut [NodeFacts], wanted: &str) -> Result<&'a mut NodeFact
             names.join(", ")
         )),
         _ => Err(format!(
-            "{wanted:?} may be any of several nodes; write the whole name"
+            "{wanted:?} matches several nodes; use the full name"
         )),
     }
 }
 
-/// The process of a node, which has to be the one that takes its clients: the number that the node gives may be one of another
-/// machine behind a forwarded port, or of a process that has ended.
+/// Returns a node's process id, after checking that this process listens on the node's port. The
+/// reported id may be stale, or from another machine behind a forwarded port.
 fn process(node: &NodeFacts) -> Result<u32, String> {
     let address = node.address;
     let process = node.process_id.ok_or_else(|| {
@@ -175,7 +176,7 @@ fn process(node: &NodeFacts) -> Result<u32, String> {
     }
 }
 
-/// Whether the process has a socket that takes connections at the port. Where the system does not say, it is believed.
+/// Whether the process has a listening socket on `port`. Always true on systems other than Linux.
 fn listens(process: u32, port: u16) -> bool {
     if !cfg!(target_os = "linux") {
         return true;
@@ -185,7 +186,7 @@ fn listens(process: u32, port: u16) -> bool {
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
         for line in std::fs::read_to_string(table).unwrap_or_default().lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
-            // 0A is a socket that listens; its number is the tenth word.
+            // State 0A is LISTEN, and the tenth field is the socket's inode.
             if let [_, local, _, "0A", _, _, _, _, _, socket, ..] = words.as_slice()
                 && local.ends_with(&end)
             {
@@ -203,9 +204,10 @@ fn listens(process: u32, port: u16) -> bool {
 }
 
 fn send(signal: &str, node: &mut NodeFacts, dialer: &Dialer) -> Result<(), String> {
-    // Since the start it may have become another process. One that is stopped does not answer, and is still the same.
+    // Refresh the process id, since the node may have restarted. A stopped node cannot reply, and
+    // its id is unchanged.
     if signal != "CONT"
-        && let Ok(now) = client::facts(dialer, node.address, ANSWER)
+        && let Ok(now) = client::facts(dialer, node.address, INFO_TIMEOUT)
     {
         node.process_id = now.process_id;
     }
@@ -213,14 +215,14 @@ fn send(signal: &str, node: &mut NodeFacts, dialer: &Dialer) -> Result<(), Strin
         .args([&format!("-{signal}"), &process(node)?.to_string()])
         .stdin(Stdio::null())
         .output();
-    let output = output.map_err(|error| format!("kill does not run: {error}"))?;
+    let output = output.map_err(|error| format!("cannot run kill: {error}"))?;
     match output.status.success() {
         true => Ok(()),
         false => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
     }
 }
 
-/// In a group of its own: Ctrl-C ends the run and not what was started.
+/// Starts a shell command in its own process group, so that Ctrl-C stops only the benchmark.
 fn start(line: &str) -> Result<Child, String> {
     let mut command = Command::new("sh");
     command
@@ -232,7 +234,7 @@ fn start(line: &str) -> Result<Child, String> {
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     command
         .spawn()
-        .map_err(|error| format!("sh does not run: {error}"))
+        .map_err(|error| format!("cannot run sh: {error}"))
 }
 
 #[cfg(test)]
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_a_time_and_what_is_done() {
+    fn fault_parses_into_a_time_and_an_action() {
         let signal = |signal, node: &str| Action::Signal(signal, node.into());
         for (text, seconds, action, label) in [
             ("10s:kill node2", 10, signal("KILL", "node2"), "kill node2"),
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_fault_is_refused_with_the_form() {
+    fn invalid_fault_error_shows_the_syntax() {
         for (text, why) in [
             ("kill node2", "the time is missing"),
             ("soon:kill a", "\"soon\" is not a valid time"),
@@ -314,12 +316,12 @@ mod tests {
         );
         let mut twins = [node("a", at(1), None), node("a", at(2), None)];
         let error = find(&mut twins, "a").unwrap_err();
-        assert!(error.contains("any of several nodes"), "{error}");
+        assert!(error.contains("matches several nodes"), "{error}");
     }
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn only_the_process_that_takes_the_clients_gets_a_signal() {
+    fn only_the_process_listening_on_the_nodes_port_is_signalled() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_eq!(
@@ -328,7 +330,7 @@ mod tests {
         );
         let far = process(&node("a", address, None)).unwrap_err();
         assert!(far.contains("does not run on this machine"), "{far}");
-        // It ends with its input.
+        // `cat` stays alive until its stdin is closed.
         let mut other = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let mut nodes = [node("a", address, Some(other.id()))];
         for line in ["0s:kill a", "0s:stop a", "0s:cont a"] {
@@ -343,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_fails_is_told() {
+    fn failed_shell_command_is_reported() {
         for (line, error) in [
             ("0s:run exit 7", Some("exit status: 7")),
             ("0s:run true", None),

@@ -1,6 +1,6 @@
-//! Numbers as people read them.
+//! Formats numbers for display.
 
-/// `1 234 567`: groups of three, so that a million is seen at once.
+/// Formats a number in groups of three digits: `1 234 567`.
 pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
@@ -13,7 +13,7 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// A rate without what nobody reads: `18 932`, below a hundred `12.5`.
+/// Formats a rate as a whole number (`18 932`), or with one decimal below 100 (`12.5`).
 pub fn rate(per_second: f64) -> String {
     if per_second < 100.0 {
         return short(per_second, 1);
@@ -21,7 +21,8 @@ pub fn rate(per_second: f64) -> String {
     grouped(whole(per_second))
 }
 
-/// Microseconds with three digits: `94 µs`, `1.32 ms`, `2.05 s`; `-` for 0, which is that of nothing.
+/// Formats microseconds to three significant digits: `94 µs`, `1.32 ms`, `2.05 s`. 0 means no data
+/// and gives `-`.
 pub fn latency(micros: f64) -> String {
     if micros == 0.0 {
         return "-".into();
@@ -42,7 +43,7 @@ pub fn latency(micros: f64) -> String {
     format!("{number:.decimals$} {unit}")
 }
 
-/// `12`, `1.5k`, `20k`, `3M`: the ends of axes.
+/// Formats an axis label: `12`, `1.5k`, `20k`, `3M`.
 pub(super) fn compact(number: f64) -> String {
     for (size, unit) in [(1e9, "G"), (1e6, "M"), (1e3, "k")] {
         if number >= size {
@@ -52,7 +53,7 @@ pub(super) fn compact(number: f64) -> String {
     short(number, 3)
 }
 
-/// With at most so many decimals, and none that are zeros.
+/// Formats a number with at most `decimals` decimals and no trailing zeros.
 pub(super) fn short(number: f64, decimals: usize) -> String {
     let text = format!("{number:.decimals$}");
     match text.contains('.') {

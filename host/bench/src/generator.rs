@@ -1,7 +1,8 @@
-//! A thread that makes load: many connections, one loop.
+//! A load generator thread, which drives many connections from one event loop.
 //!
-//! It reads what has arrived, judges it, asks for more and writes once, connection by connection, with buffers that stay. It does
-//! nothing else while it measures: windows that are over go to whoever collects them.
+//! For each ready connection, it reads and verifies the replies, queues new requests and writes
+//! once, reusing its buffers. It does nothing else while measuring: finished windows are sent to
+//! the collecting thread.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -14,88 +15,88 @@ use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
 use super::client::Dialer;
-use super::pace::Pace;
+use super::schedule::Schedule;
 use super::stream::Stream;
 use super::ticker::Ticker;
 use super::windows::{Failures, Window};
 use super::worker::{Shared, Tally, Worker};
 
-/// Longest sleep: how late an end from outside or a timeout is noticed.
-const NAP: Duration = Duration::from_millis(50);
-/// How long a worker waits after a round of all nodes that did not take it.
+/// Maximum poll timeout, which bounds how late a stop request or a timeout is noticed.
+const POLL_TIMEOUT_MAX: Duration = Duration::from_millis(50);
+/// How long a worker waits after failing to connect to every node.
 const RETRY: Duration = Duration::from_millis(100);
-/// How long a connection may take to be made.
-const OPENING: Duration = Duration::from_secs(1);
-/// How often it is looked for answers that take too long.
-const LOOK: Duration = Duration::from_millis(20);
-/// Room for answers at the start, which grows with the largest.
-const INPUT: usize = 16 << 10;
-/// Ready connections that are looked at in one go.
+/// Timeout for establishing a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often replies and connection attempts are checked for timeouts.
+const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Initial size of a connection's input buffer, which grows to fit the largest reply.
+const INPUT_BYTES: usize = 16 << 10;
+/// Maximum events per poll.
 const EVENTS: usize = 1024;
 
-/// What a thread needs besides its workers.
-pub(super) struct Orders<'a> {
+/// The configuration of a generator thread.
+pub(super) struct GeneratorConfig<'a> {
     pub(super) shared: &'a Shared,
-    /// Operations that each worker has in flight at most.
+    /// Maximum operations in flight per worker.
     pub(super) pipeline: usize,
-    /// Open loop; closed without it.
-    pub(super) pace: Option<Pace>,
+    /// The send schedule of an open loop; `None` for a closed loop.
+    pub(super) schedule: Option<Schedule>,
     pub(super) duration: Duration,
-    /// Longest wait for an answer.
+    /// Timeout for a reply.
     pub(super) timeout: Duration,
-    /// All nodes: who loses its connection goes to the next one.
+    /// All nodes. A worker that loses its connection moves to the next one.
     pub(super) nodes: &'a [SocketAddr],
     pub(super) dialer: &'a Dialer,
-    /// Set from outside to end early.
+    /// Set by another thread to stop the run early.
     pub(super) stop: &'a AtomicBool,
 }
 
-/// What a thread tells while it runs.
-pub(super) enum Told {
-    /// A window is over.
+/// A message from a generator thread to the collector.
+pub(super) enum ThreadMessage {
+    /// A window has finished.
     Window(Window),
     /// The thread is done.
     End(End),
 }
 
-/// What a thread tells at its end.
+/// The final results of a generator thread.
 pub(super) struct End {
     pub(super) last: Window,
     pub(super) failures: Failures,
-    /// Operations of an open loop that were meant to be sent and could not be.
+    /// Open-loop operations that were due but could not be sent.
     pub(super) not_sent: u64,
     /// Connections that were lost or could not be made.
     pub(super) connections_lost: u64,
 }
 
 /// A worker and its connection.
-struct Seat {
+struct Slot {
     worker: Worker,
     link: Link,
-    /// Position of the node among all.
+    /// The index of the worker's node in `GeneratorConfig::nodes`.
     node: usize,
     input: Vec<u8>,
-    /// Bytes of `input` that hold answers which are not whole yet.
+    /// Bytes at the start of `input` that hold an incomplete reply.
     filled: usize,
-    /// Attempts to connect that failed in a row.
+    /// Consecutive failed connection attempts.
     failed: usize,
 }
 
 enum Link {
     Open(Stream<TcpStream>),
-    /// Since then.
+    /// Connecting since the given time.
     Opening(Stream<TcpStream>, Duration),
-    /// None; to be made then.
+    /// Disconnected; reconnects at the given time.
     Gone(Duration),
 }
 
-impl Seat {
-    /// The connection is made.
+impl Slot {
+    /// Marks the connection as established and logs in.
     fn opened(&mut self, dialer: &Dialer) -> std::io::Result<()> {
         if let Link::Opening(mut stream, _) =
             std::mem::replace(&mut self.link, Link::Gone(Duration::ZERO))
         {
-            // Small requests are to leave at once; it only costs time where that is refused.
+            // Send small requests at once. A failure here only adds latency.
             let _ = stream.socket.set_nodelay(true);
             stream.log_in(dialer.login.as_deref())?;
             self.link = Link::Open(stream);
@@ -105,107 +106,107 @@ impl Seat {
     }
 }
 
-/// One thread.
+/// The state of one generator thread.
 pub(super) struct Generator<'a> {
-    orders: Orders<'a>,
-    /// Times count from here.
+    config: GeneratorConfig<'a>,
+    /// The start of the run, from which all times are measured.
     start: Instant,
     poll: Poll,
     ticker: Option<Ticker>,
     /// When the ticker wakes the thread.
     wakes: Duration,
-    seats: Vec<Seat>,
+    slots: Vec<Slot>,
     tally: Tally,
-    /// The seat that an open loop looks at first: everybody's turn comes.
-    turn: usize,
-    looked: Duration,
+    /// The slot that gets the next open-loop operation, in round-robin order.
+    next_slot: usize,
+    last_timeout_check: Duration,
     lost: u64,
 }
 
 impl<'a> Generator<'a> {
-    /// A thread with these workers, each with its connection to the node of that position.
+    /// Creates a generator from workers, each with its connection and its node's index.
     ///
     /// # Errors
-    /// The system gives no way to wait for connections.
+    /// Fails if the poller or the timer cannot be set up.
     pub(super) fn new(
-        orders: Orders<'a>,
+        config: GeneratorConfig<'a>,
         tally: Tally,
         workers: Vec<(Worker, Stream<std::net::TcpStream>, usize)>,
     ) -> std::io::Result<Self> {
         let poll = Poll::new()?;
-        let mut seats = Vec::with_capacity(workers.len());
+        let mut slots = Vec::with_capacity(workers.len());
         for (worker, stream, node) in workers {
             stream.socket.set_nonblocking(true)?;
             let mut stream = stream.map(TcpStream::from_std);
             poll.registry().register(
                 &mut stream.socket,
-                Token(seats.len()),
+                Token(slots.len()),
                 Interest::READABLE | Interest::WRITABLE,
             )?;
-            seats.push(Seat {
+            slots.push(Slot {
                 worker,
                 link: Link::Open(stream),
                 node,
-                input: vec![0; INPUT],
+                input: vec![0; INPUT_BYTES],
                 filled: 0,
                 failed: 0,
             });
         }
-        let ticker = match &orders.pace {
-            Some(_) => Ticker::new(poll.registry(), Token(seats.len()))?,
+        let ticker = match &config.schedule {
+            Some(_) => Ticker::new(poll.registry(), Token(slots.len()))?,
             None => None,
         };
         Ok(Self {
-            orders,
+            config,
             start: Instant::now(),
             poll,
             ticker,
             wakes: Duration::MAX,
-            seats,
+            slots,
             tally,
-            turn: 0,
-            looked: Duration::ZERO,
+            next_slot: 0,
+            last_timeout_check: Duration::ZERO,
             lost: 0,
         })
     }
 
-    /// Makes load from `start` until the time is over, then waits for the answers that are under way. They count as if they had come
-    /// in time.
+    /// Generates load from `start` for the run's duration, then waits for the replies in flight,
+    /// which count towards the last window.
     ///
     /// # Errors
-    /// The system fails to wait for connections; what was measured is lost.
-    pub(super) fn run(mut self, start: Instant, tell: &Sender<Told>) -> std::io::Result<()> {
+    /// Fails if polling fails, in which case the measurements are lost.
+    pub(super) fn run(mut self, start: Instant, collector: &Sender<ThreadMessage>) -> std::io::Result<()> {
         self.start = start;
         let mut events = Events::with_capacity(EVENTS);
-        let mut asking = true;
-        let mut ended = self.orders.duration;
+        let mut sending = true;
+        let mut ended = self.config.duration;
         loop {
             let now = self.now();
-            if asking && (now >= self.orders.duration || self.orders.stop.load(Ordering::Relaxed)) {
-                asking = false;
+            if sending && (now >= self.config.duration || self.config.stop.load(Ordering::Relaxed)) {
+                sending = false;
                 ended = now.min(ended);
-                // What came due since the last look is not left out.
+                // Send the operations that became due since the last iteration.
                 self.send_due();
             }
-            // Nobody may listen any more; the run is over then, and the flag says so.
+            // Ignore send errors: the collector is gone only if the run is over.
             while let Some(window) = self.tally.windows.next(now.min(ended)) {
-                let _ = tell.send(Told::Window(window));
+                let _ = collector.send(ThreadMessage::Window(window));
             }
-            if !asking && self.seats.iter().all(|seat| seat.worker.in_flight() == 0) {
+            if !sending && self.slots.iter().all(|slot| slot.worker.in_flight() == 0) {
                 break;
             }
-            self.attend(now, asking);
+            self.run_timers(now, sending);
             self.tick()?;
-            match self.poll.poll(&mut events, Some(self.nap())) {
+            match self.poll.poll(&mut events, Some(self.poll_timeout())) {
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 _ => {}
             }
             for event in &events {
-                self.serve(event, asking);
+                self.serve(event, sending);
             }
         }
-        let left = |pace: &Pace| pace.left(ended);
-        let not_sent = self.orders.pace.as_ref().map_or(0, left);
+        let left = |schedule: &Schedule| schedule.left(ended);
+        let not_sent = self.config.schedule.as_ref().map_or(0, left);
         let Tally { windows, failures } = self.tally;
         let end = End {
             last: windows.end(ended),
@@ -213,7 +214,7 @@ impl<'a> Generator<'a> {
             not_sent,
             connections_lost: self.lost,
         };
-        let _ = tell.send(Told::End(end));
+        let _ = collector.send(ThreadMessage::End(end));
         Ok(())
     }
 
@@ -221,12 +222,13 @@ impl<'a> Generator<'a> {
         self.start.elapsed()
     }
 
-    /// Has the thread woken when the next operation is due. What is overdue waits for answers, not for the clock.
+    /// Arms the timer for the next scheduled operation. Overdue operations wait for replies
+    /// instead.
     fn tick(&mut self) -> std::io::Result<()> {
-        let (Some(pace), Some(ticker)) = (&self.orders.pace, &self.ticker) else {
+        let (Some(schedule), Some(ticker)) = (&self.config.schedule, &self.ticker) else {
             return Ok(());
         };
-        let (next, now) = (pace.next(), self.now());
+        let (next, now) = (schedule.next(), self.now());
         if next > now && next != self.wakes {
             ticker.wake(next - now)?;
             self.wakes = next;
@@ -234,75 +236,76 @@ impl<'a> Generator<'a> {
         Ok(())
     }
 
-    /// How long there is nothing to do but wait for answers.
-    fn nap(&self) -> Duration {
+    /// Returns the timeout for the next poll.
+    fn poll_timeout(&self) -> Duration {
         let now = self.now();
-        let mut until = now + NAP;
-        if let (Some(pace), true) = (&self.orders.pace, self.ticker.is_none()) {
-            until = until.min(pace.next());
+        let mut until = now + POLL_TIMEOUT_MAX;
+        if let (Some(schedule), true) = (&self.config.schedule, self.ticker.is_none()) {
+            until = until.min(schedule.next());
         }
-        let ends = self.tally.windows.ends().unwrap_or(self.orders.duration);
+        let ends = self.tally.windows.ends().unwrap_or(self.config.duration);
         until = until.min(ends.max(now + Duration::from_millis(1)));
         until.saturating_sub(now)
     }
 
-    /// What is to be done without anything having arrived.
-    fn attend(&mut self, now: Duration, asking: bool) {
-        if now.saturating_sub(self.looked) >= LOOK {
-            self.looked = now;
-            self.give_up(now);
+    /// Does the time-driven work: timeouts, reconnects and sending.
+    fn run_timers(&mut self, now: Duration, sending: bool) {
+        if now.saturating_sub(self.last_timeout_check) >= TIMEOUT_CHECK_INTERVAL {
+            self.last_timeout_check = now;
+            self.fail_timed_out(now);
         }
-        if !asking {
+        if !sending {
             return;
         }
-        for number in 0..self.seats.len() {
-            let due = |seat: &Seat| matches!(seat.link, Link::Gone(at) if at <= now);
-            if self.seats.get(number).is_some_and(due) {
+        for number in 0..self.slots.len() {
+            let due = |slot: &Slot| matches!(slot.link, Link::Gone(at) if at <= now);
+            if self.slots.get(number).is_some_and(due) {
                 self.connect(number, now);
             }
         }
-        match self.orders.pace {
+        match self.config.schedule {
             Some(_) => self.send_due(),
-            None => (0..self.seats.len()).for_each(|number| self.refill(number)),
+            None => (0..self.slots.len()).for_each(|number| self.refill(number)),
         }
     }
 
-    /// Gives up answers that take too long, with their connections: what comes later could not be told from the next answers.
-    fn give_up(&mut self, now: Duration) {
-        for number in 0..self.seats.len() {
-            let slow = |seat: &Seat| {
-                seat.worker
+    /// Fails timed-out requests and closes their connections, since a late reply would be matched
+    /// to the wrong request.
+    fn fail_timed_out(&mut self, now: Duration) {
+        for number in 0..self.slots.len() {
+            let slow = |slot: &Slot| {
+                slot.worker
                     .waits_since()
-                    .is_some_and(|since| now.saturating_sub(since) > self.orders.timeout)
+                    .is_some_and(|since| now.saturating_sub(since) > self.config.timeout)
             };
-            if self.seats.get(number).is_some_and(slow) {
-                let words = format!(
+            if self.slots.get(number).is_some_and(slow) {
+                let detail = format!(
                     "no answer within {}",
-                    humantime::format_duration(self.orders.timeout)
+                    humantime::format_duration(self.config.timeout)
                 );
-                self.lose(number, "timeout", &words);
+                self.lose(number, "timeout", &detail);
             }
-            let stuck = |seat: &Seat| matches!(seat.link, Link::Opening(_, since) if now.saturating_sub(since) > OPENING);
-            if self.seats.get(number).is_some_and(stuck) {
+            let stuck = |slot: &Slot| matches!(slot.link, Link::Opening(_, since) if now.saturating_sub(since) > CONNECT_TIMEOUT);
+            if self.slots.get(number).is_some_and(stuck) {
                 self.lose(number, "lost", "cannot connect to the node");
             }
         }
     }
 
-    /// Something happened on a connection.
-    fn serve(&mut self, event: &Event, asking: bool) {
+    /// Handles a readiness event.
+    fn serve(&mut self, event: &Event, sending: bool) {
         let number = event.token().0;
-        let Some(seat) = self.seats.get_mut(number) else {
-            // The ticker: an open loop has something to send, which is looked for in each round anyway.
+        let Some(slot) = self.slots.get_mut(number) else {
+            // The timer fired. The main loop sends the operations that are due.
             self.wakes = Duration::MAX;
             return;
         };
-        if let Link::Opening(Stream { socket: stream, .. }, _) = &seat.link {
+        if let Link::Opening(Stream { socket: stream, .. }, _) = &slot.link {
             let outcome = stream
                 .take_error()
                 .and_then(|error| error.map_or_else(|| stream.peer_addr(), Err));
-            match outcome.and_then(|_| seat.opened(self.orders.dialer)) {
-                // Not yet.
+            match outcome.and_then(|_| slot.opened(self.config.dialer)) {
+                // The connection is not established yet.
                 Err(error) if error.kind() == ErrorKind::NotConnected && !event.is_error() => {
                     return;
                 }
@@ -313,25 +316,25 @@ impl<'a> Generator<'a> {
         if event.is_readable() || event.is_read_closed() {
             self.read(number, event.is_read_closed());
         }
-        if asking && self.orders.pace.is_none() {
+        if sending && self.config.schedule.is_none() {
             self.refill(number);
         }
         self.flush(number);
     }
 
-    /// Reads and judges what has arrived.
+    /// Reads and verifies the replies that have arrived.
     fn read(&mut self, number: usize, closed: bool) {
         loop {
-            let Some(seat) = self.seats.get_mut(number) else {
+            let Some(slot) = self.slots.get_mut(number) else {
                 return;
             };
-            let Link::Open(stream) = &mut seat.link else {
+            let Link::Open(stream) = &mut slot.link else {
                 return;
             };
-            if seat.filled == seat.input.len() {
-                seat.input.resize(seat.input.len() * 2, 0);
+            if slot.filled == slot.input.len() {
+                slot.input.resize(slot.input.len() * 2, 0);
             }
-            let room = seat.input.get_mut(seat.filled..).unwrap_or_default();
+            let room = slot.input.get_mut(slot.filled..).unwrap_or_default();
             let (space, reads_all) = (room.len(), stream.reads_all());
             let read = match stream.read(room) {
                 Ok(0) => return self.lose(number, "lost", "the node closed the connection"),
@@ -340,81 +343,82 @@ impl<'a> Generator<'a> {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return self.lose(number, "lost", &error.to_string()),
             };
-            seat.filled += read;
+            slot.filled += read;
             let now = self.start.elapsed();
-            let arrived = seat.input.get(..seat.filled).unwrap_or_default();
-            match seat
+            let arrived = slot.input.get(..slot.filled).unwrap_or_default();
+            match slot
                 .worker
-                .hear(arrived, now, self.orders.shared, &mut self.tally)
+                .receive(arrived, now, self.config.shared, &mut self.tally)
             {
                 Ok(taken) => {
-                    seat.input.copy_within(taken..seat.filled, 0);
-                    seat.filled -= taken;
+                    slot.input.copy_within(taken..slot.filled, 0);
+                    slot.filled -= taken;
                 }
                 Err(error) => return self.lose(number, "malformed", &error.to_string()),
             }
-            // Less than there was room for is all that there was.
+            // A short read means that the socket is drained.
             if read < space && reads_all && !closed {
                 return;
             }
         }
     }
 
-    /// Closed loop: when all answers are there, the next ones are asked for together.
+    /// Closed loop: sends a full pipeline once all earlier replies have arrived.
     fn refill(&mut self, number: usize) {
         let now = self.now();
-        let Some(seat) = self.seats.get_mut(number) else {
+        let Some(slot) = self.slots.get_mut(number) else {
             return;
         };
-        if matches!(seat.link, Link::Open(_)) && seat.worker.in_flight() == 0 {
-            for _ in 0..self.orders.pipeline {
-                seat.worker.ask(self.orders.shared, now, now);
+        if matches!(slot.link, Link::Open(_)) && slot.worker.in_flight() == 0 {
+            for _ in 0..self.config.pipeline {
+                slot.worker.enqueue(self.config.shared, now, now);
             }
             self.flush(number);
         }
     }
 
-    /// Open loop: what is due goes to whoever has room, and what nobody has room for stays due. Nothing in a closed loop.
+    /// Open loop: sends due operations on connections that have room, and leaves the rest due. Does
+    /// nothing in a closed loop.
     fn send_due(&mut self) {
         let now = self.now();
-        let count = self.seats.len();
-        // Connections that have no room are passed once a round.
+        let count = self.slots.len();
+        // Stop after a full round of connections without room.
         let mut passed = 0;
         while passed < count {
-            let number = self.turn % count.max(1);
-            let Some(seat) = self.seats.get_mut(number) else {
+            let number = self.next_slot % count.max(1);
+            let Some(slot) = self.slots.get_mut(number) else {
                 return;
             };
-            let room = matches!(seat.link, Link::Open(_))
-                && seat.worker.in_flight() < self.orders.pipeline;
+            let room = matches!(slot.link, Link::Open(_))
+                && slot.worker.in_flight() < self.config.pipeline;
             if room {
-                let intended = self.orders.pace.as_mut().and_then(|pace| pace.take(now));
-                let Some(intended) = intended.filter(|intended| *intended < self.orders.duration)
+                let intended = self.config.schedule.as_mut().and_then(|schedule| schedule.take(now));
+                let Some(intended) = intended.filter(|intended| *intended < self.config.duration)
                 else {
                     break;
                 };
-                seat.worker.ask(self.orders.shared, intended, now);
+                slot.worker.enqueue(self.config.shared, intended, now);
                 self.flush(number);
                 passed = 0;
             } else {
                 passed += 1;
             }
-            self.turn = self.turn.wrapping_add(1);
+            self.next_slot = self.next_slot.wrapping_add(1);
         }
     }
 
-    /// Writes as much as the connection takes; the rest goes when it takes more.
+    /// Writes as much as the socket accepts, and leaves the rest for the next writable event.
     fn flush(&mut self, number: usize) {
-        let Some(seat) = self.seats.get_mut(number) else {
+        let Some(slot) = self.slots.get_mut(number) else {
             return;
         };
-        let Link::Open(stream) = &mut seat.link else {
+        let Link::Open(stream) = &mut slot.link else {
             return;
         };
-        while !seat.worker.output.is_empty() {
-            match stream.write(&seat.worker.output) {
-                Ok(written) if written == seat.worker.output.len() => seat.worker.output.clear(),
-                Ok(written) => drop(seat.worker.output.drain(..written)),
+        while !slot.worker.output.is_empty() {
+            match stream.write(&slot.worker.output) {
+                Ok(written) if written == slot.worker.output.len() => slot.worker.output.clear(),
+                Ok(written) => drop(slot.worker.output.drain(..written)),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return self.lose(number, "lost", &error.to_string()),
@@ -425,36 +429,36 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// A connection is of no more use: what had no answer failed, and the worker goes to the next node.
-    fn lose(&mut self, number: usize, kind: &str, words: &str) {
+    /// Drops a connection, fails its requests in flight, and moves the worker to the next node.
+    fn lose(&mut self, number: usize, kind: &str, detail: &str) {
         let now = self.now();
-        let nodes = self.orders.nodes.len().max(1);
-        let Some(seat) = self.seats.get_mut(number) else {
+        let nodes = self.config.nodes.len().max(1);
+        let Some(slot) = self.slots.get_mut(number) else {
             return;
         };
         self.lost += 1;
-        let words = match self.orders.nodes.get(seat.node) {
-            Some(node) => format!("{node}: {words}"),
-            None => words.to_owned(),
+        let detail = match self.config.nodes.get(slot.node) {
+            Some(node) => format!("{node}: {detail}"),
+            None => detail.to_owned(),
         };
-        seat.worker.lose(kind, &words, &mut self.tally);
-        seat.filled = 0;
-        seat.node = (seat.node + 1) % nodes;
-        seat.failed += 1;
-        // Each node is tried once before anybody waits.
-        let wait = if seat.failed % nodes == 0 {
+        slot.worker.lose(kind, &detail, &mut self.tally);
+        slot.filled = 0;
+        slot.node = (slot.node + 1) % nodes;
+        slot.failed += 1;
+        // Try each node once before pausing.
+        let wait = if slot.failed % nodes == 0 {
             RETRY
         } else {
             Duration::ZERO
         };
-        seat.link = Link::Gone(now + wait);
+        slot.link = Link::Gone(now + wait);
     }
 
     fn connect(&mut self, number: usize, now: Duration) {
-        let Some(seat) = self.seats.get_mut(number) else {
+        let Some(slot) = self.slots.get_mut(number) else {
             return;
         };
-        let Some(node) = self.orders.nodes.get(seat.node) else {
+        let Some(node) = self.config.nodes.get(slot.node) else {
             return;
         };
         let made = TcpStream::connect(*node).and_then(|mut stream| {
@@ -462,11 +466,11 @@ impl<'a> Generator<'a> {
             self.poll
                 .registry()
                 .register(&mut stream, Token(number), interest)?;
-            Stream::new(stream, *node, self.orders.dialer.tls.as_ref())
+            Stream::new(stream, *node, self.config.dialer.tls.as_ref())
         });
         match made {
-            Ok(stream) => seat.link = Link::Opening(stream, now),
-            Err(_) => seat.link = Link::Gone(now + RETRY),
+            Ok(stream) => slot.link = Link::Opening(stream, now),
+            Err(_) => slot.link = Link::Gone(now + RETRY),
         }
     }
 }
@@ -478,38 +482,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_after_the_end_counts_and_makes_the_run_no_longer() {
+    fn reply_after_the_end_is_counted_without_extending_the_run() {
         let shared = shared(Workload::named("write").unwrap());
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let node = listener.local_addr().unwrap();
         let mut worker = Worker::new(0, &shared);
-        worker.ask(&shared, Duration::ZERO, Duration::ZERO);
-        let orders = Orders {
+        worker.enqueue(&shared, Duration::ZERO, Duration::ZERO);
+        let config = GeneratorConfig {
             shared: &shared,
             pipeline: 1,
-            pace: None,
-            // It is over as it begins, with one answer under way.
+            schedule: None,
+            // The run ends immediately, with one request in flight.
             duration: Duration::ZERO,
             timeout: Duration::from_secs(60),
             nodes: &[node],
             dialer: &Dialer::default(),
             stop: &AtomicBool::new(false),
         };
-        let stream = orders.dialer.connect(node, orders.timeout).unwrap();
-        let generator = Generator::new(orders, tally(&shared), vec![(worker, stream, 0)]).unwrap();
-        let (sender, heard) = std::sync::mpsc::channel();
+        let stream = config.dialer.connect(node, config.timeout).unwrap();
+        let generator = Generator::new(config, tally(&shared), vec![(worker, stream, 0)]).unwrap();
+        let (sender, receiver) = std::sync::mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 let (mut client, _) = listener.accept().unwrap();
                 client.read_exact(&mut [0; 100]).unwrap();
                 client.write_all(b"+OK\r\n").unwrap();
-                // Until the client has gone.
+                // Wait for the client to disconnect.
                 client.read_to_end(&mut Vec::new()).unwrap();
             });
             generator.run(Instant::now(), &sender).unwrap();
         });
-        let Ok(Told::End(End { last, .. })) = heard.recv() else {
-            panic!("no end");
+        let Ok(ThreadMessage::End(End { last, .. })) = receiver.recv() else {
+            panic!("expected the End message");
         };
         assert_eq!(
             (last.until(), last.length()),

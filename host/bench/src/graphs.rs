@@ -1,4 +1,4 @@
-//! The pictures of a report: throughput and latency over time, and latency by percentile.
+//! The graphs of a report: throughput and latency over time, and latency by percentile.
 
 use plotters::style::RGBColor;
 
@@ -6,7 +6,7 @@ use super::plot::scale::{Axis, log, nines, nines_of};
 use super::plot::{Panel, Series, picture};
 use super::report::{Latency, Operation, Report, Row, per_second};
 
-/// Colours that people with any eyes tell apart (Okabe and Ito 2008), one for each operation in turn.
+/// A colour-blind-safe palette (Okabe and Ito 2008), assigned to operations in order.
 const COLOURS: [RGBColor; 7] = [
     RGBColor(0x00, 0x72, 0xb2),
     RGBColor(0xd5, 0x5e, 0x00),
@@ -18,7 +18,7 @@ const COLOURS: [RGBColor; 7] = [
 ];
 const ALL: RGBColor = RGBColor(0x44, 0x44, 0x44);
 
-/// The latencies that are drawn over time: light for what is usual, dark and then warm for what is rare.
+/// A latency series over time. Colours run from light blue for the median to red for the maximum.
 type Line = (&'static str, RGBColor, fn(&Latency) -> u64);
 const LATENCIES: [Line; 5] = [
     ("p50", RGBColor(0x74, 0xb3, 0xd8), |latency| latency.median),
@@ -28,7 +28,7 @@ const LATENCIES: [Line; 5] = [
     ("max", RGBColor(0xb2, 0x18, 0x2b), |latency| latency.max),
 ];
 
-/// All pictures of a report, with the names of their files.
+/// Returns the file name and SVG of each graph of a report.
 pub fn of_report(report: &Report) -> Vec<(&'static str, String)> {
     let (title, end) = (report.title(), report.elapsed_seconds);
     let marks: Vec<(f64, String)> = report
@@ -59,7 +59,7 @@ pub fn of_report(report: &Report) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// The pictures that the rows of one operation suffice for.
+/// Returns the throughput and latency graphs for the CSV rows of one operation.
 pub fn of_rows(name: &str, rows: &[Row]) -> Vec<(&'static str, String)> {
     let end = rows.last().map_or(0.0, |row| row.elapsed_seconds);
     let all = [(name, rows)];
@@ -75,7 +75,8 @@ pub fn of_rows(name: &str, rows: &[Row]) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Operations a second; and those that failed on a scale of their own, if any did: a few would not be seen among many.
+/// Plots operations per second. Failures get their own panel, since a few would be invisible on the
+/// same scale.
 fn throughput(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<Panel> {
     let panel = |title: &str, label: &str, pick: fn(&Row) -> u64| {
         let mut series: Vec<Series> = Vec::new();
@@ -144,7 +145,7 @@ fn latencies(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<P
         .map(|row| row.latency_microseconds.max)
         .max()
         .unwrap_or(1);
-    // One scale for all of them, so that heights compare.
+    // All panels share one y axis, so that they can be compared.
     let y = Axis::latency(smallest as f64, largest as f64);
     let panel = |(name, rows): &(&str, &[Row])| {
         let line = |(title, colour, pick): &Line| {
@@ -159,7 +160,7 @@ fn latencies(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<P
             }
         };
         let mut series: Vec<Series> = LATENCIES.iter().map(line).collect();
-        // The legend has the order of the lines.
+        // Order the legend like the lines, with the highest first.
         series.reverse();
         Panel {
             title: (*name).into(),

@@ -2,13 +2,13 @@
 //!
 //! This crate is a RESP client. It contains no part of a node, so it can also measure Redis.
 //!
-//! - [`run()`] drives a [`Workload`] as its [`Settings`] say, injects [`Fault`]s and reports
+//! - [`run()`] drives a [`Workload`] according to its [`Settings`], injects [`Fault`]s and reports
 //!   [`Progress`].
 //! - [`report::Report`] holds the results and is the content of report.json.
 //! - [`csv`], [`markdown()`] and [`graphs`] render a report; [`compare`] compares two.
 //!
-//! Only `generator`, `client`, `faults`, `ticker` and `machine` do I/O. What to send, when to send
-//! it and whether a reply is correct is decided without I/O, in `worker` and the modules it uses.
+//! Only `generator`, `client`, `faults`, `ticker` and `machine` do I/O. `worker` and the modules
+//! that it uses decide what to send, when to send it and whether a reply is correct, without I/O.
 #![allow(
     clippy::disallowed_methods,
     clippy::disallowed_types,
@@ -18,15 +18,15 @@
 mod client;
 pub mod compare;
 pub mod csv;
-mod draw;
+mod random;
 mod faults;
 pub mod figures;
 mod generator;
 pub mod graphs;
 mod machine;
 mod markdown;
-mod own;
-mod pace;
+mod verify;
+mod schedule;
 mod plot;
 mod reply;
 pub mod report;
@@ -47,70 +47,70 @@ pub use run::{Progress, Settings, run};
 pub use windows::Window;
 pub use workload::Workload;
 
-/// Why there is no measurement.
+/// Why a benchmark run failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// Nobody takes the connection.
+    /// The connection to a node failed.
     #[error(
         "no node answers Redis clients\n  in: {node}\n  next: is it running? name another with --node ADDR, or the cluster's HTTP address with -e URL"
     )]
     Connect {
-        /// Where it was tried.
+        /// The node's RESP address.
         node: SocketAddr,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The node takes the connection, and the handshake fails.
+    /// The TLS handshake failed.
     #[error(
         "no TLS connection\n  in: {node}\n  next: an https:// endpoint makes all connections use TLS; check --ca-cert and the node's --client-tls-dir"
     )]
     Tls {
-        /// Where it was tried.
+        /// The node's RESP address.
         node: SocketAddr,
-        /// What rustls says.
+        /// The error from rustls.
         source: std::io::Error,
     },
-    /// There are more connections than the system gives to a process.
+    /// The connections exceed the process's open-file limit.
     #[error(
         "the open-file limit is too low for this many connections\n  next: `ulimit -n 65536` raises it in this shell; or use fewer --workers"
     )]
     Files(#[source] std::io::Error),
-    /// Somebody ended it before it began to measure.
+    /// The run was interrupted before measurement began.
     #[error("stopped before all keys were filled, so nothing was measured")]
     Stopped,
-    /// It answers something else than what is needed to begin.
+    /// A node returned an error or an unexpected reply while the run was being prepared.
     #[error(
-        "cannot prepare the run: {words}\n  in: {node}\n  next: `host status` says what is wrong with a node; --timeout waits longer"
+        "cannot prepare the run: {words}\n  in: {node}\n  next: `host status` shows a node's problems; --timeout waits longer"
     )]
     Refused {
-        /// Which node.
+        /// The node's RESP address.
         node: SocketAddr,
-        /// What it says.
+        /// The node's reply, or a description of the failure.
         words: String,
     },
     /// No node to connect to.
     #[error("there is no node to connect to\n  next: name one with --node ADDR")]
     NoNode,
-    /// Keys cannot be drawn like that.
+    /// The key distribution is invalid.
     #[error("{0}\n  next: --zipf takes an exponent such as 0.99")]
     Keys(String),
-    /// A fault that could not be done when its time comes.
+    /// A scheduled fault cannot be injected.
     #[error(
         "cannot {label:?}: {why}\n  next: `host cluster status` has the names of nodes; only nodes on this machine can be signalled"
     )]
     Fault {
-        /// In a few words.
+        /// A short description of the fault.
         label: String,
-        /// What stands against it.
+        /// Why the fault cannot be injected.
         why: String,
     },
-    /// The system does not give what a thread needs.
-    #[error("cannot wait for connections")]
+    /// The system could not provide a thread's polling resources.
+    #[error("cannot poll the connections")]
     System(#[source] std::io::Error),
     /// A thread panicked; its message is on standard error.
-    #[error("a thread of the generator ended early")]
+    #[error("a load generator thread panicked")]
     Thread,
-    /// The library refuses to make a histogram.
+    /// Creating a latency histogram failed.
     #[error("cannot create a latency histogram: {0}")]
     Histogram(String),
 }

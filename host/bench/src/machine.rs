@@ -1,8 +1,8 @@
-//! The machine that a report was made on: figures of another one are figures of something else.
+//! Describes the machine that produced a report, since results depend on it.
 
 use serde::{Deserialize, Serialize};
 
-/// A machine.
+/// The hardware and kernel of a machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Machine {
     /// Model of the processor.
@@ -15,7 +15,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// This one. What the system does not say is `unknown`.
+    /// Describes this machine. An unavailable CPU model is `unknown`, and unavailable memory is 0.
     pub(super) fn this() -> Self {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let release = read("/proc/sys/kernel/osrelease");
@@ -31,7 +31,7 @@ impl Machine {
     }
 }
 
-/// The first `name : value`.
+/// Returns the value of the first `name : value` line.
 fn field(text: &str, name: &str) -> Option<String> {
     let mut lines = text.lines().filter_map(|line| line.split_once(':'));
     let (_, value) = lines.find(|(key, _)| key.trim() == name)?;

@@ -1,11 +1,11 @@
-//! A report for people: report.md.
+//! Renders a report as report.md.
 
 use std::fmt::Write;
 
 use super::figures::{grouped, latency, rate};
 use super::report::Report;
 
-/// The report as Markdown, with the pictures that lie beside it.
+/// Renders the report as Markdown, with links to the graphs in the same directory.
 pub fn markdown(report: &Report) -> String {
     let mut out = String::new();
     // Writing to a string cannot fail.
@@ -31,8 +31,8 @@ fn write(out: &mut String, report: &Report) -> std::fmt::Result {
     if report.not_sent > 0 {
         writeln!(
             out,
-            "**The load could not be made**: {} operations were due but not sent, because every connection was busy. \
-             The latencies of those that would have come last are missing.\n",
+            "**The requested rate was not reached**: {} operations were due but not sent, because every connection was busy. \
+             Their latencies are missing from the results.\n",
             grouped(report.not_sent)
         )?;
     }
@@ -60,7 +60,7 @@ fn write(out: &mut String, report: &Report) -> std::fmt::Result {
         "![Throughput over time](throughput.svg)\n\n![Latency over time](latency.svg)\n"
     )?;
     writeln!(out, "![Latency by percentile](percentiles.svg)\n")?;
-    circumstances(out, report)
+    conditions(out, report)
 }
 
 fn operations(out: &mut String, report: &Report) -> std::fmt::Result {
@@ -97,7 +97,7 @@ fn operations(out: &mut String, report: &Report) -> std::fmt::Result {
     };
     writeln!(
         out,
-        "\nLatency counts from {from}, of successful operations.\n"
+        "\nLatency covers successful operations and is measured from {from}.\n"
     )
 }
 
@@ -107,7 +107,7 @@ fn failures(out: &mut String, report: &Report) -> std::fmt::Result {
     }
     writeln!(
         out,
-        "## Failures\n\n| operation | kind | count | the first |\n|---|---|--:|---|"
+        "## Failures\n\n| operation | kind | count | first error |\n|---|---|--:|---|"
     )?;
     for failure in &report.failures {
         let first = text(&failure.first);
@@ -126,7 +126,7 @@ fn failures(out: &mut String, report: &Report) -> std::fmt::Result {
     )
 }
 
-fn circumstances(out: &mut String, report: &Report) -> std::fmt::Result {
+fn conditions(out: &mut String, report: &Report) -> std::fmt::Result {
     let (machine, settings) = (&report.machine, &report.settings);
     writeln!(out, "## How it was measured\n")?;
     writeln!(
@@ -162,7 +162,7 @@ fn circumstances(out: &mut String, report: &Report) -> std::fmt::Result {
     if let Some(filled) = &report.filled {
         writeln!(
             out,
-            "- {} keys were filled before, in {:.2} s",
+            "- {} keys were filled before the run, in {:.2} s",
             grouped(filled.keys),
             filled.seconds
         )?;

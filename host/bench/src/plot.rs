@@ -36,22 +36,22 @@ type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<Axis, Axis>>;
 type Drawn = Result<(), Box<dyn Error>>;
 
-/// A line.
+/// One line of a chart.
 pub(super) struct Series {
     pub(super) name: String,
     pub(super) colour: RGBColor,
-    /// A place without a value is a gap.
+    /// A point without a y value leaves a gap in the line.
     pub(super) points: Vec<(f64, Option<f64>)>,
 }
 
-/// One system of axes with its lines.
+/// One chart: its axes, lines and marks.
 pub(super) struct Panel {
-    /// Nothing if the picture's title says it.
+    /// Empty if the picture's title is enough.
     pub(super) title: String,
     pub(super) x: Axis,
     pub(super) y: Axis,
     pub(super) series: Vec<Series>,
-    /// Vertical lines with words.
+    /// Labelled vertical lines.
     pub(super) marks: Vec<(f64, String)>,
 }
 
@@ -141,7 +141,7 @@ fn draw_marks(chart: &mut Chart<'_, '_>, panel: &Panel) -> Drawn {
     Ok(())
 }
 
-/// Draws the legend beside the chart; that of plotters would cover the lines.
+/// Draws the legend beside the chart, because plotters' own legend would cover the lines.
 fn draw_legend(area: &Area<'_>, series: &[Series]) -> Drawn {
     let style = font().pos(Pos::new(HPos::Left, VPos::Center));
     for (series, y) in series.iter().zip((PANEL_TITLE_HEIGHT + 10..).step_by(20)) {
@@ -161,7 +161,7 @@ fn bold(size: u32) -> TextStyle<'static> {
     font.style(FontStyle::Bold).color(&TEXT)
 }
 
-/// Cuts text to `most` characters; the report has all of it.
+/// Truncates text to `most` characters. The report has the full text.
 fn shortened(text: &str, most: usize) -> String {
     let text = printable(text);
     if text.chars().count() <= most {
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn words_cannot_break_the_picture() {
+    fn markup_in_labels_is_escaped() {
         let svg = picture("t&t", "e", &[panel(vec![])]);
         assert!(
             svg.contains("a &lt; b &amp; c")
@@ -207,14 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn long_words_are_cut() {
+    fn long_labels_are_truncated() {
         assert_eq!(shortened("kill node2", 10), "kill node2");
         assert_eq!(shortened("host --vnode kv", 6), "host…");
         assert_eq!(shortened("ääää", 3), "ää…");
     }
 
     #[test]
-    fn a_gap_lifts_the_pen_and_all_points_are_inside() {
+    fn missing_sample_splits_the_plotted_line() {
         let svg = picture(
             "t",
             "e",

@@ -1,37 +1,37 @@
-//! Finds replies in what a node has sent, without copying them. RESP2 and RESP3, so that other servers can be measured too.
+//! A zero-copy reply parser for RESP2 and RESP3, so that other servers can be measured too.
 //!
 //! The redis-protocol crate is not used here: it allocates for every array, recurses without a
 //! depth limit, and bounds neither lines nor values.
 
-/// One reply at the front of the bytes.
+/// One parsed reply, borrowed from the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply<'a> {
     /// No value.
     Nil,
     /// An integer.
     Int(i64),
-    /// A short text.
+    /// A simple string.
     Simple(&'a [u8]),
-    /// Bytes.
+    /// A bulk or verbatim string.
     Bulk(&'a [u8]),
-    /// A failure, its first word first.
+    /// An error, starting with its code.
     Error(&'a [u8]),
-    /// Values; the bytes of all of them.
+    /// An array, as the encoded bytes of its elements.
     Array(&'a [u8]),
     /// Anything else that is well-formed.
     Other,
 }
 
-/// Bytes that are no reply; the connection cannot be brought back into step.
+/// The input is not valid RESP, and the connection cannot be resynchronized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer is not RESP")]
+#[error("the reply is not valid RESP")]
 pub(super) struct Malformed;
 
-/// Longest line of a reply without its end, and most bytes of one value: what a node would never send.
+/// Maximum bytes of a line and of a bulk string, far above anything that a node sends.
 const LINE_MAX: usize = 64 << 10;
 const BULK_MAX: usize = 1 << 30;
 
-/// The first reply and how many bytes it takes; `None` if it has not arrived as a whole.
+/// Returns the first reply and its length in bytes, or `None` if it is incomplete.
 pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, Malformed> {
     let Some(head) = head(bytes)? else {
         return Ok(None);
@@ -44,7 +44,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, Malforme
     if members == 0 {
         return Ok(Some((reply, length)));
     }
-    // Members of members are counted as they are met, so nothing here recurses.
+    // Nested elements are added to a counter, which avoids recursion.
     let (mut left, mut at) = (members, length);
     while left > 0 {
         let rest = bytes.get(at..).ok_or(Malformed)?;
@@ -62,7 +62,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, Malforme
     Ok(Some((reply, at)))
 }
 
-/// A value without its members.
+/// A scalar reply, or the header of an aggregate.
 struct Head<'a> {
     reply: Reply<'a>,
     members: usize,
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_found() {
+    fn every_reply_type_is_parsed() {
         assert_eq!(one(b"+OK\r\n"), Reply::Simple(b"OK"));
         assert_eq!(one(b"-ERR no\r\n"), Reply::Error(b"ERR no"));
         assert_eq!(one(b":-7\r\n"), Reply::Int(-7));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn malformed_replies_are_rejected() {
         for bytes in [
             &b"hello\r\n"[..],
             b"+OK\rx",
@@ -219,7 +219,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_reply_ends_where_it_ends_however_much_has_arrived(value in value(), resp3: bool, more in prop::collection::vec(any::<u8>(), 0..9)) {
+        fn reply_length_is_exact_and_every_prefix_is_incomplete(value in value(), resp3: bool, more in prop::collection::vec(any::<u8>(), 0..9)) {
             let mut bytes = Vec::new();
             value.encode(if resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, &mut bytes);
             let length = bytes.len();
@@ -231,7 +231,7 @@ mod tests {
         }
 
         #[test]
-        fn bytes_of_any_kind_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..99)) {
+        fn reply_parser_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..99)) {
             let _ = parse(&bytes);
         }
     }

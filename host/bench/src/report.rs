@@ -1,36 +1,37 @@
-//! What is kept of a run, as it stands in report.json. Times are in seconds from the start, latencies in microseconds.
+//! The results of a run, as stored in report.json. Times are in seconds from the start, and
+//! latencies in microseconds.
 
 use serde::{Deserialize, Serialize};
 
 use super::figures;
 use super::machine::Machine;
-use super::own::Lie;
+use super::verify::Violation;
 use super::run::{Measured, Outcome, Settings};
 use super::windows::{Cell, Window};
 
-/// Grows when a reader of older reports would misread a newer one.
+/// The version of the report format. Increment it when older readers would misread a new report.
 pub(crate) const FORMAT: u32 = 1;
 
-/// A run.
+/// The results and settings of one benchmark run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// [`FORMAT`].
+    /// The format version; see [`FORMAT`].
     pub(crate) format: u32,
-    /// Of the program that made the load.
+    /// The version of the program that generated the load.
     pub(crate) host_version: String,
-    /// RFC 3339.
+    /// The start time, in RFC 3339 format.
     pub(crate) started: String,
     /// Whether the run was stopped before its planned duration.
     pub interrupted: bool,
     /// How long the measurement ran.
     pub elapsed_seconds: f64,
-    /// Where the load was made; nodes elsewhere have machines of their own.
+    /// The machine that generated the load. The nodes may run elsewhere.
     pub(crate) machine: Machine,
     pub(crate) settings: SettingsView,
-    /// What the node at the endpoint says; none if it was not asked.
+    /// The cluster as reported by the endpoint; `None` if the endpoint did not respond.
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) nodes: Vec<NodeView>,
-    /// The keys that were filled before.
+    /// The preload before the run, if the workload has one.
     pub(crate) filled: Option<Filled>,
     /// Number of operations that succeeded.
     pub successful: u64,
@@ -46,7 +47,7 @@ pub struct Report {
     pub(crate) marks: Vec<MarkView>,
 }
 
-/// How it was run.
+/// The settings of the run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SettingsView {
     pub(crate) workload: String,
@@ -56,11 +57,11 @@ pub(crate) struct SettingsView {
     pub(crate) workers: u16,
     pub(crate) threads: u16,
     pub(crate) pipeline: usize,
-    /// Keys are numbers from this one on.
+    /// The number of the first key.
     #[serde(default)]
     pub(crate) first_key: u64,
     pub(crate) keys: u64,
-    /// Exponent of the distribution that keys were drawn from; evenly without it.
+    /// The Zipf exponent of the key distribution; `None` means uniform.
     #[serde(default)]
     pub(crate) zipf: Option<f64>,
     pub(crate) value_bytes: usize,
@@ -87,7 +88,7 @@ pub struct ClusterView {
     pub storage: serde_json::Value,
 }
 
-/// A member.
+/// A cluster member and its status.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Member {
@@ -102,7 +103,7 @@ pub struct Member {
 pub struct Service {
     pub(crate) name: String,
     pub(crate) version: String,
-    /// sha-256 of the component.
+    /// The SHA-256 of the component.
     pub(crate) digest: String,
     pub(crate) n: u32,
     pub(crate) r: u32,
@@ -117,14 +118,14 @@ pub(crate) struct NodeView {
     pub(crate) version: Option<String>,
 }
 
-/// Keys that were filled before the run.
+/// The key count and duration of the preload.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Filled {
     pub(crate) keys: u64,
     pub(crate) seconds: f64,
 }
 
-/// One operation over the whole run, and second by second.
+/// The results of one operation, for the whole run and per window.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Operation {
     /// Its name in the workload, such as `put`.
@@ -138,17 +139,17 @@ pub struct Operation {
     pub rate_per_second: f64,
     /// Latency over the whole run.
     pub latency_microseconds: Latency,
-    /// Percentile and microseconds, from the fastest to the slowest.
+    /// Pairs of percentile and latency in microseconds, in ascending order.
     pub(crate) percentiles: Vec<(f64, u64)>,
     pub(crate) windows: Vec<Row>,
 }
 
-/// One operation in one window.
+/// The results of one operation in one window.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Row {
     /// When the window ended.
     pub(crate) elapsed_seconds: f64,
-    /// How long it was.
+    /// The length of the window.
     pub(crate) window_seconds: f64,
     pub(crate) successful: u64,
     pub(crate) failed: u64,
@@ -188,7 +189,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The kind as shown to people, to whom `lost` would read as lost data.
+    /// The kind for display. `lost` becomes `disconnected`, because it could be read as lost data.
     pub fn label(&self) -> &str {
         match self.kind.as_str() {
             "lost" => "disconnected",
@@ -197,17 +198,17 @@ impl Failure {
     }
 }
 
-/// What was done to the nodes.
+/// A fault that was injected during the run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MarkView {
     pub(crate) at_seconds: f64,
     pub(crate) label: String,
-    /// Why it did not work.
+    /// The error, if the injection failed.
     pub(crate) error: Option<String>,
 }
 
 impl Report {
-    /// The report of a run.
+    /// Builds the report of a finished run.
     pub fn new(
         settings: &Settings,
         outcome: Outcome,
@@ -275,10 +276,10 @@ impl Report {
         }
     }
 
-    /// Reads report.json.
+    /// Parses report.json.
     ///
     /// # Errors
-    /// It is no report, or one of a newer version.
+    /// Fails if the text is not a report, or has a newer format.
     pub fn parse(text: &str) -> Result<Self, String> {
         #[derive(Deserialize)]
         struct Format {
@@ -291,9 +292,10 @@ impl Report {
         serde_json::from_str(text).map_err(|error| error.to_string())
     }
 
-    /// How many answers were not true: what no load and no fault excuses.
+    /// The number of incorrect replies ("lies"): missing, wrong, stale or unexpected. Timeouts and
+    /// error replies do not count.
     pub fn lies(&self) -> u64 {
-        let lies = [Lie::Missing, Lie::Wrong, Lie::Stale, Lie::Unexpected].map(Lie::word);
+        let lies = [Violation::Missing, Violation::Wrong, Violation::Stale, Violation::Unexpected].map(Violation::word);
         let failures = self
             .failures
             .iter()
@@ -301,10 +303,10 @@ impl Report {
         failures.map(|failure| failure.count).sum()
     }
 
-    /// What was run, in one line.
+    /// A one-line description of the run's workload and settings.
     pub fn title(&self) -> String {
         let settings = &self.settings;
-        let pace = match settings.rate_per_second {
+        let loop_kind = match settings.rate_per_second {
             Some(rate) => format!("open loop at {}/s", figures::grouped(rate)),
             None => "closed loop".into(),
         };
@@ -323,7 +325,7 @@ impl Report {
             format!("{} nodes", self.nodes.len())
         };
         format!(
-            "{}: {} workers{pipeline}, {pace}, {} keys{zipf}, {} B values, {nodes}",
+            "{}: {} workers{pipeline}, {loop_kind}, {} keys{zipf}, {} B values, {nodes}",
             settings.workload,
             settings.workers,
             figures::grouped(settings.keys),
@@ -378,7 +380,7 @@ impl Operation {
 }
 
 impl Row {
-    /// What is kept of a cell.
+    /// Summarizes a cell, without its histogram.
     pub(super) fn new(window: &Window, cell: &Cell) -> Self {
         Self {
             elapsed_seconds: rounded(window.until.as_secs_f64()),
@@ -391,7 +393,7 @@ impl Row {
 }
 
 impl Latency {
-    /// The latencies of a cell.
+    /// Computes the latency statistics of a cell.
     pub(super) fn of(cell: &Cell) -> Self {
         let latency = &cell.latency;
         if latency.is_empty() {
@@ -410,12 +412,12 @@ impl Latency {
     }
 }
 
-/// So many of a window as a rate.
+/// Converts a count in a row's window to a rate per second.
 pub(super) fn per_second(count: u64, row: &Row) -> f64 {
     rate(count, row.window_seconds)
 }
 
-/// Operations a second.
+/// A rate per second, rounded to one decimal.
 fn rate(count: u64, seconds: f64) -> f64 {
     if seconds > 0.0 {
         (count as f64 / seconds * 10.0).round() / 10.0
@@ -424,7 +426,7 @@ fn rate(count: u64, seconds: f64) -> f64 {
     }
 }
 
-/// To a millisecond.
+/// Rounds seconds to the nearest millisecond.
 fn rounded(seconds: f64) -> f64 {
     (seconds * 1000.0).round() / 1000.0
 }

@@ -28,7 +28,8 @@ pub(crate) fn settings(workers: u16) -> Settings {
     }
 }
 
-/// Three seconds: puts of 100 µs and 1 ms, one get of 2 s, and own puts that went missing.
+/// A three-second report with puts of 100 µs and 1 ms, one get of 2 s, and reads of own puts that
+/// fail as missing.
 pub(crate) fn sample(workers: u16) -> Report {
     let second = Duration::from_secs(1);
     let mut windows = Windows::new(vec![Cell::empty().unwrap(); 3], second, 3 * second);
@@ -81,7 +82,7 @@ pub(crate) fn sample(workers: u16) -> Report {
 }
 
 #[test]
-fn a_report_adds_its_windows_up() {
+fn report_totals_are_the_sum_of_its_windows() {
     let report = sample(2);
     assert_eq!(
         (report.successful, report.failed, report.lies()),
@@ -120,7 +121,7 @@ fn a_report_adds_its_windows_up() {
             .map(|(percentile, micros)| (*percentile, *micros)),
         Some((100.0, 1000))
     );
-    // A second without an answer has no latency.
+    // A window without a successful reply has no latency.
     assert_eq!(
         report.operations[2].windows[0].latency_microseconds,
         Latency::default()
@@ -133,7 +134,7 @@ fn a_report_adds_its_windows_up() {
 }
 
 #[test]
-fn a_report_is_read_as_it_was_written_and_a_newer_one_refused() {
+fn report_round_trips_and_a_newer_format_is_rejected() {
     let text = serde_json::to_string(&sample(2)).unwrap();
     let again = Report::parse(&text).unwrap();
     assert_eq!(serde_json::to_string(&again).unwrap(), text);
@@ -143,14 +144,14 @@ fn a_report_is_read_as_it_was_written_and_a_newer_one_refused() {
 }
 
 #[test]
-fn the_page_for_people_has_what_failed_what_was_done_and_what_is_missing() {
+fn markdown_lists_failures_faults_and_unsent_operations() {
     let page = markdown(&sample(2));
     for words in [
         "| put | 100 | 0 | 100 µs | 109 µs | 100 µs | 100 µs | 100 µs | 1.00 ms | 1.00 ms |",
         "| get-own-puts | 0 | 3 | - | - | - | - | - | - | - |",
         "| get-own-puts | missing | 3 | key 7: 3 was acknowledged \\| nil |",
         "after 1.0 s: kill b",
-        "**The load could not be made**: 5 operations",
+        "**The requested rate was not reached**: 5 operations",
         "301 in 3.0 s, ended early:",
         "- a@x at 127.0.0.1:7379, version unknown",
         "![Throughput over time](throughput.svg)",
@@ -160,7 +161,7 @@ fn the_page_for_people_has_what_failed_what_was_done_and_what_is_missing() {
 }
 
 #[test]
-fn pictures_name_every_line_and_fault() {
+fn graphs_label_every_series_and_fault() {
     let pictures = graphs::of_report(&sample(2));
     // Each series has an entry in the legend, and a curve if it has values.
     let lines = |svg: &str| svg.matches("stroke-width=\"3\" points").count();
@@ -206,7 +207,7 @@ fn pictures_name_every_line_and_fault() {
 }
 
 #[test]
-fn a_run_without_an_answer_can_be_drawn_too() {
+fn run_without_replies_produces_valid_graphs() {
     let mut report = sample(2);
     report.operations.iter_mut().for_each(|operation| {
         operation.windows.clear();
@@ -220,7 +221,7 @@ fn a_run_without_an_answer_can_be_drawn_too() {
 }
 
 #[test]
-fn markup_from_users_and_servers_stays_text() {
+fn markup_from_users_and_servers_is_escaped() {
     let mut report = sample(2);
     report.marks[0].label = "echo `date` <b>\n# *now*".into();
     report.failures[0].first = "ERR <b> a\\|b".into();
@@ -236,7 +237,7 @@ fn markup_from_users_and_servers_stays_text() {
 }
 
 #[test]
-fn a_closed_connection_does_not_read_as_lost_data() {
+fn lost_connection_is_labelled_disconnected_in_markdown() {
     let mut report = sample(2);
     report.failures[0].kind = "lost".into();
     let page = markdown(&report);

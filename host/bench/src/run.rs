@@ -1,4 +1,5 @@
-//! A run from its beginning to its end: connections, keys, threads, windows, faults.
+//! Runs a benchmark: connects, preloads keys, starts the generator threads, injects faults and
+//! collects the results.
 
 use std::collections::{BTreeMap, HashSet};
 use std::net::{SocketAddr, TcpStream};
@@ -8,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use super::BenchError;
 use super::client::{self, Dialer, NodeFacts};
-use super::draw::Keys;
+use super::random::Keys;
 use super::faults::{Fault, Mark};
-use super::generator::{End, Generator, Orders, Told};
-use super::pace::Pace;
+use super::generator::{End, Generator, GeneratorConfig, ThreadMessage};
+use super::schedule::Schedule;
 use super::report::Row;
 use super::stream::Stream;
 use super::values::Values;
@@ -19,84 +20,84 @@ use super::windows::{Cell, Failures, Window, Windows};
 use super::worker::{Shared, Tally, Worker};
 use super::workload::Workload;
 
-/// How late a fault may come.
-const NAP: Duration = Duration::from_millis(5);
+/// The minimum wait between checks for due faults, and so the most that a fault is delayed.
+const FAULT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What to run.
+/// The settings of a benchmark run.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The operations and their weights.
     pub workload: Workload,
-    /// Where clients connect; workers are spread over them in turn.
+    /// The nodes' RESP addresses. Workers are assigned to them round-robin.
     pub nodes: Vec<SocketAddr>,
-    /// How they connect.
+    /// TLS and login settings for the connections.
     pub dialer: Dialer,
-    /// Connections, each with operations of its own.
+    /// The number of workers, each with its own connection.
     pub workers: u16,
-    /// Threads that they share.
+    /// The number of threads that run the workers.
     pub threads: u16,
     /// Operations that a worker has in flight.
     pub pipeline: usize,
-    /// Keys are numbers from this one on.
+    /// The number of the first key.
     pub first_key: u64,
-    /// How many there are.
+    /// The number of keys.
     pub keys: u64,
-    /// Exponent of the Zipf distribution that keys are drawn from; without it each is as likely as any other.
+    /// The Zipf exponent of the key distribution; `None` means uniform.
     pub zipf: Option<f64>,
-    /// Bytes of a value.
+    /// The size of each value in bytes.
     pub value_bytes: usize,
-    /// Operations a second in an open loop; a closed loop without it.
+    /// Operations per second in an open loop; `None` runs a closed loop.
     pub rate: Option<u64>,
     /// How long to measure.
     pub duration: Duration,
-    /// What is counted together in graphs and CSV.
+    /// The sampling interval of the graphs and CSV files.
     pub window: Duration,
-    /// Longest wait for an answer.
+    /// Timeout for a reply.
     pub timeout: Duration,
-    /// Decides operations and keys.
+    /// The random seed for the choice of operations and keys.
     pub seed: u64,
-    /// What goes wrong meanwhile.
+    /// The faults to inject during the run.
     pub faults: Vec<Fault>,
 }
 
-/// What is told while it runs.
+/// A progress event during a run.
 pub enum Progress<'a> {
-    /// All keys have been filled, which took so long.
+    /// The preload has finished, with its key count and duration.
     Filled(u64, Duration),
-    /// A window is over.
+    /// A window has finished.
     Window(&'a Window),
-    /// Something was done to the nodes.
+    /// A fault was injected, or its shell command failed.
     Mark(&'a Mark),
 }
 
-/// What came of it.
+/// The raw results of a run.
 pub struct Outcome {
-    /// The nodes as they were before.
+    /// The nodes' identities before the run.
     pub(super) nodes: Vec<NodeFacts>,
-    /// How long it took to fill the keys, if they were.
+    /// The duration of the preload, if there was one.
     pub(super) filled: Option<Duration>,
-    /// In the order of the workload.
+    /// The results of each operation, in workload order.
     pub(super) operations: Vec<Measured>,
-    /// For how long something was asked.
+    /// How long requests were sent.
     pub(super) elapsed: Duration,
     pub(super) failures: Failures,
     pub(super) not_sent: u64,
     pub(super) connections_lost: u64,
     pub(super) marks: Vec<Mark>,
-    /// Whether it was ended before its time.
+    /// Whether the run was stopped early.
     pub(super) interrupted: bool,
 }
 
-/// One operation, over the whole run and window by window.
+/// The results of one operation, for the whole run and per window.
 #[derive(Clone)]
 pub(super) struct Measured {
     pub(super) all: Cell,
-    /// In order.
+    /// One row per window, in time order.
     pub(super) rows: Vec<Row>,
 }
 
 impl Measured {
-    /// Nothing yet.
+    /// Starts with no results.
     pub(super) fn new(empty: Cell) -> Self {
         Self {
             all: empty,
@@ -104,23 +105,26 @@ impl Measured {
         }
     }
 
-    /// Takes in its cell of the next window, of which only a row stays: the histograms of a long run would fill the memory.
+    /// Adds the operation's cell for the next window. Keeps only a summary row, because a long
+    /// run's histograms would exhaust memory.
     pub(super) fn add(&mut self, window: &Window, cell: &Cell) {
         self.all.add(cell);
         self.rows.push(Row::new(window, cell));
     }
 }
 
-/// Runs it. `stop` ends it early; `tell` hears of each window, while answers are waited for elsewhere.
+/// Runs a benchmark until its duration is over or `stop` is set. `on_progress` runs on the calling
+/// thread, so it does not delay the load.
 ///
 /// # Errors
-/// A node cannot be reached or does not take the keys, a fault cannot be done, the system refuses; nothing is measured then.
+/// Fails without results if a node is unreachable or refuses the preload, a fault cannot be
+/// injected, or a system call fails.
 pub fn run(
     settings: &Settings,
     stop: &AtomicBool,
-    mut tell: impl FnMut(Progress<'_>),
+    mut on_progress: impl FnMut(Progress<'_>),
 ) -> Result<Outcome, BenchError> {
-    let mut nodes = look(settings)?;
+    let mut nodes = identify_nodes(settings)?;
     let mut shared = Shared {
         workload: settings.workload.clone(),
         values: Values::new(run_number(), settings.value_bytes),
@@ -135,38 +139,38 @@ pub fn run(
         let start = Instant::now();
         shared.refilled = fill(settings, &shared, stop)?;
         let took = start.elapsed();
-        tell(Progress::Filled(settings.keys, took));
+        on_progress(Progress::Filled(settings.keys, took));
         filled = Some(took);
     }
     let empty = Cell::empty().map_err(BenchError::histogram)?;
     let cells = vec![empty; shared.workload.operations.len()];
     let generators = generators(settings, &shared, &cells, stop)?;
     let mut collected = Collected::new(generators.len(), cells);
-    let (sender, heard) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     std::thread::scope(|scope| {
         let start = Instant::now();
         let running: Vec<_> = generators
             .into_iter()
             .map(|generator| {
-                let sender: Sender<Told> = sender.clone();
+                let sender: Sender<ThreadMessage> = sender.clone();
                 scope.spawn(move || generator.run(start, &sender))
             })
             .collect();
         drop(sender);
         let marks = collect(
-            &heard,
+            &receiver,
             settings,
             &mut nodes,
             start,
             stop,
             &mut collected,
-            &mut tell,
+            &mut on_progress,
         );
         for thread in running {
             let ended = thread.join().map_err(|_| BenchError::Thread)?;
             ended.map_err(BenchError::System)?;
         }
-        collected.finish(&mut tell);
+        collected.finish(&mut on_progress);
         Ok(Outcome {
             nodes,
             filled,
@@ -181,8 +185,8 @@ pub fn run(
     })
 }
 
-/// All nodes, which have to answer, and to be within reach of what is to go wrong.
-fn look(settings: &Settings) -> Result<Vec<NodeFacts>, BenchError> {
+/// Identifies all nodes, and checks that every fault can be injected.
+fn identify_nodes(settings: &Settings) -> Result<Vec<NodeFacts>, BenchError> {
     let nodes = settings.nodes.iter();
     let mut nodes: Vec<NodeFacts> = nodes
         .map(|node| client::facts(&settings.dialer, *node, settings.timeout))
@@ -196,7 +200,7 @@ fn look(settings: &Settings) -> Result<Vec<NodeFacts>, BenchError> {
     Ok(nodes)
 }
 
-/// A number that no other run has: values of an earlier one are not to pass for this one's.
+/// Returns a unique run id, so that values from earlier runs are not mistaken for this run's.
 fn run_number() -> u64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     let nanos = since.map_or(0, |since| since.as_nanos());
@@ -204,7 +208,7 @@ fn run_number() -> u64 {
         ^ u64::from(std::process::id()) << 48
 }
 
-/// Fills all keys through all nodes at once. Returns those that were not taken at the first attempt.
+/// Preloads all keys through all nodes in parallel. Returns the keys that needed a retry.
 fn fill(
     settings: &Settings,
     shared: &Shared,
@@ -226,21 +230,21 @@ fn fill(
     })
 }
 
-/// The threads that make the load, each with its workers.
+/// Creates one generator per thread, each with its workers.
 fn generators<'a>(
     settings: &'a Settings,
     shared: &'a Shared,
     cells: &[Cell],
     stop: &'a AtomicBool,
 ) -> Result<Vec<Generator<'a>>, BenchError> {
-    let teams = teams(settings, shared)?;
-    let threads = teams.len() as u64;
-    let generator = |(lane, team)| {
-        let pace = |rate| Pace::new(rate, lane, threads);
-        let orders = Orders {
+    let groups = groups(settings, shared)?;
+    let threads = groups.len() as u64;
+    let generator = |(lane, group)| {
+        let schedule = |rate| Schedule::new(rate, lane, threads);
+        let config = GeneratorConfig {
             shared,
             pipeline: settings.pipeline,
-            pace: settings.rate.map(pace),
+            schedule: settings.rate.map(schedule),
             duration: settings.duration,
             timeout: settings.timeout,
             nodes: &settings.nodes,
@@ -251,18 +255,18 @@ fn generators<'a>(
             windows: Windows::new(cells.to_vec(), settings.window, settings.duration),
             failures: Failures::default(),
         };
-        Generator::new(orders, tally, team).map_err(BenchError::System)
+        Generator::new(config, tally, group).map_err(BenchError::System)
     };
-    (0..).zip(teams).map(generator).collect()
+    (0..).zip(groups).map(generator).collect()
 }
 
-/// The workers of one thread: each with its connection, and the position of its node.
-type Team = Vec<(Worker, Stream<TcpStream>, usize)>;
+/// The workers of one thread, each with its connection and its node's index.
+type WorkerGroup = Vec<(Worker, Stream<TcpStream>, usize)>;
 
 /// The workers with their connections, spread over threads.
-fn teams(settings: &Settings, shared: &Shared) -> Result<Vec<Team>, BenchError> {
+fn groups(settings: &Settings, shared: &Shared) -> Result<Vec<WorkerGroup>, BenchError> {
     let threads = settings.threads.min(settings.workers).max(1);
-    let mut teams: Vec<Team> = (0..threads).map(|_| Vec::new()).collect();
+    let mut groups: Vec<WorkerGroup> = (0..threads).map(|_| Vec::new()).collect();
     for number in 0..settings.workers {
         let position = usize::from(number) % settings.nodes.len().max(1);
         let Some(node) = settings.nodes.get(position) else {
@@ -273,22 +277,22 @@ fn teams(settings: &Settings, shared: &Shared) -> Result<Vec<Team>, BenchError> 
             settings.dialer.connect(*node, settings.timeout)?,
             position,
         );
-        if let Some(team) = teams.get_mut(usize::from(number % threads)) {
-            team.push(member);
+        if let Some(group) = groups.get_mut(usize::from(number % threads)) {
+            group.push(member);
         }
     }
-    Ok(teams)
+    Ok(groups)
 }
 
-/// Collects what threads tell until all are done, and does what is to go wrong meanwhile.
+/// Collects the threads' results until all have finished, and injects faults when they are due.
 fn collect(
-    heard: &Receiver<Told>,
+    receiver: &Receiver<ThreadMessage>,
     settings: &Settings,
     nodes: &mut [NodeFacts],
     start: Instant,
     stop: &AtomicBool,
     collected: &mut Collected,
-    tell: &mut impl FnMut(Progress<'_>),
+    on_progress: &mut impl FnMut(Progress<'_>),
 ) -> Vec<Mark> {
     let mut faults = settings.faults.clone();
     faults.sort_by_key(|fault| fault.at);
@@ -296,42 +300,42 @@ fn collect(
     let mut running = true;
     while running {
         let next = faults.first().map_or(settings.window, |fault| {
-            fault.at.saturating_sub(start.elapsed()).max(NAP)
+            fault.at.saturating_sub(start.elapsed()).max(FAULT_CHECK_INTERVAL)
         });
-        match heard.recv_timeout(next) {
-            Ok(Told::Window(window)) => collected.window(window, tell),
-            Ok(Told::End(end)) => collected.end(end),
+        match receiver.recv_timeout(next) {
+            Ok(ThreadMessage::Window(window)) => collected.window(window, on_progress),
+            Ok(ThreadMessage::End(end)) => collected.end(end),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => running = false,
         }
         let (elapsed, early) = (start.elapsed(), stop.load(Ordering::Relaxed));
-        // Who ends a run early wants no more harm, and no node that stays stopped.
+        // If the run stops early, only resume stopped nodes and skip the other faults.
         let due = |fault: &mut Fault| match early {
             true => fault.resumes(),
             false => fault.at <= elapsed,
         };
         for fault in faults.extract_if(.., due) {
             let mark = fault.act(elapsed, nodes, &settings.dialer);
-            tell(Progress::Mark(&mark));
+            on_progress(Progress::Mark(&mark));
             marks.push(mark);
         }
     }
     for mark in &mut marks {
         if mark.has_failed() {
-            tell(Progress::Mark(mark));
+            on_progress(Progress::Mark(mark));
         }
     }
     marks
 }
 
-/// What all threads have told so far.
+/// The results received from all threads so far.
 struct Collected {
     threads: usize,
-    /// What the windows that are whole add up to.
+    /// The totals of the completed windows.
     operations: Vec<Measured>,
-    /// The end of the last of them.
+    /// The end of the last completed window.
     elapsed: Duration,
-    /// Windows that not all threads have closed, and how many have.
+    /// Windows that some threads have yet to report, each with the number of threads that have.
     open: BTreeMap<usize, (usize, Window)>,
     failures: Failures,
     not_sent: u64,
@@ -339,7 +343,7 @@ struct Collected {
 }
 
 impl Collected {
-    /// Nothing yet, of so many threads and an empty cell for each operation.
+    /// Takes the number of threads and an empty cell for each operation.
     fn new(threads: usize, cells: Vec<Cell>) -> Self {
         Self {
             threads,
@@ -352,8 +356,8 @@ impl Collected {
         }
     }
 
-    /// Takes a thread's window in; one that all threads have closed is whole.
-    fn window(&mut self, window: Window, tell: &mut impl FnMut(Progress<'_>)) {
+    /// Merges one thread's window, and closes each window that all threads have reported.
+    fn window(&mut self, window: Window, on_progress: &mut impl FnMut(Progress<'_>)) {
         self.add(window);
         while let Some(entry) = self
             .open
@@ -361,12 +365,12 @@ impl Collected {
             .filter(|entry| entry.get().0 == self.threads)
         {
             let (_, window) = entry.remove();
-            self.close(&window, tell);
+            self.close(&window, on_progress);
         }
     }
 
-    fn close(&mut self, window: &Window, tell: &mut impl FnMut(Progress<'_>)) {
-        tell(Progress::Window(window));
+    fn close(&mut self, window: &Window, on_progress: &mut impl FnMut(Progress<'_>)) {
+        on_progress(Progress::Window(window));
         for (operation, cell) in self.operations.iter_mut().zip(&window.cells) {
             operation.add(window, cell);
         }
@@ -392,15 +396,16 @@ impl Collected {
         }
     }
 
-    /// Closes what is open: the last window, and those of a run that was ended early. One without time or answers is none.
-    fn finish(&mut self, tell: &mut impl FnMut(Progress<'_>)) {
+    /// Closes the remaining windows at the end of the run. Drops any with zero length and no
+    /// replies.
+    fn finish(&mut self, on_progress: &mut impl FnMut(Progress<'_>)) {
         for (_, (_, window)) in std::mem::take(&mut self.open) {
             let answers = window
                 .cells
                 .iter()
                 .any(|cell| cell.successful + cell.failed > 0);
             if answers || window.until > window.from {
-                self.close(&window, tell);
+                self.close(&window, on_progress);
             }
         }
     }
@@ -435,22 +440,22 @@ mod tests {
     fn windows_of_several_threads_become_one_row_each_in_order() {
         let mut collected = Collected::new(2, vec![Cell::empty().unwrap()]);
         let mut shown = Vec::new();
-        let mut tell = |progress: Progress<'_>| {
+        let mut on_progress = |progress: Progress<'_>| {
             if let Progress::Window(window) = progress {
                 shown.push((window.number, window.cells[0].successful));
             }
         };
-        collected.window(window(0, 1, 1000), &mut tell);
-        collected.window(window(1, 2, 2000), &mut tell);
-        collected.window(window(0, 10, 1000), &mut tell);
-        // One thread was ended in its third window, the other in its second.
+        collected.window(window(0, 1, 1000), &mut on_progress);
+        collected.window(window(1, 2, 2000), &mut on_progress);
+        collected.window(window(0, 10, 1000), &mut on_progress);
+        // One thread stopped in its third window, the other in its second.
         collected.end(end(window(2, 4, 2010)));
         collected.end(end(window(1, 20, 1990)));
-        collected.finish(&mut tell);
+        collected.finish(&mut on_progress);
         assert_eq!(shown, [(0, 11), (1, 22), (2, 4)]);
-        // Of what was counted only rows and one sum stay.
+        // Only the rows and the overall total are kept.
         let [operation] = collected.operations.as_slice() else {
-            panic!("one operation");
+            panic!("expected one operation");
         };
         let rows = operation.rows.iter();
         let rows: Vec<(f64, u64)> = rows
@@ -463,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_without_time_or_answers_is_none() {
+    fn empty_zero_length_window_is_dropped() {
         let mut collected = Collected::new(1, vec![Cell::empty().unwrap()]);
         collected.end(end(window(3, 0, 3000)));
         collected.finish(&mut |_| {});
@@ -471,18 +476,18 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_ends_early_lets_stopped_nodes_go_on_and_does_no_more_harm() {
+    fn early_stop_resumes_stopped_nodes_and_skips_other_faults() {
         let mut settings = super::super::report::tests::settings(1);
         settings.faults = ["1h:kill a", "2h:cont a", "3h:run true"]
             .map(|fault| fault.parse().unwrap())
             .into();
-        // All threads have ended.
-        let (_, heard) = mpsc::channel();
+        // The sender is dropped at once, as if all threads had finished.
+        let (_, receiver) = mpsc::channel();
         let marks = |stop| {
             let mut collected = Collected::new(1, Vec::new());
             let (start, stop) = (Instant::now(), AtomicBool::new(stop));
             let marks = collect(
-                &heard,
+                &receiver,
                 &settings,
                 &mut [],
                 start,

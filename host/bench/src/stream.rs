@@ -9,7 +9,7 @@ use rustls::{ClientConfig, ClientConnection};
 pub(super) struct Stream<S> {
     pub(super) socket: S,
     tls: Option<Box<ClientConnection>>,
-    /// What is still to come of the reply to a login.
+    /// The bytes of the `AUTH` reply that have yet to be read.
     awaited: &'static [u8],
 }
 
@@ -55,7 +55,8 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
-    /// Whether a short read shows that nothing more has arrived. TLS returns record by record.
+    /// Whether a short read means that the socket is drained. False for TLS, which returns one
+    /// record at a time.
     pub(super) fn reads_all(&self) -> bool {
         self.tls.is_none()
     }
@@ -119,7 +120,7 @@ impl<S: Write> Write for Stream<S> {
         Ok(taken)
     }
 
-    /// What the socket does not take now is left for the next call.
+    /// Leaves output that the socket does not accept for the next call.
     fn flush(&mut self) -> Result<()> {
         match &mut self.tls {
             Some(tls) => send(tls, &mut self.socket),

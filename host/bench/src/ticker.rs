@@ -1,11 +1,12 @@
-//! Wakes a thread that waits for connections when it is time to send: finer than the millisecond that it could wait for by itself.
+//! A timer that wakes a polling thread for its next send, with finer resolution than poll's
+//! millisecond.
 
 use std::io::Result;
 use std::time::Duration;
 
 use mio::{Registry, Token};
 
-/// A timer of the system, off at first.
+/// A one-shot system timer, initially disarmed.
 pub(super) struct Ticker {
     #[cfg(target_os = "linux")]
     timer: std::os::fd::OwnedFd,
@@ -13,14 +14,14 @@ pub(super) struct Ticker {
 
 #[cfg(target_os = "linux")]
 impl Ticker {
-    /// Shortest sleep: waking up more often would cost more than it tells. What is due in between goes out together, and its
-    /// latency counts from when it was meant to.
+    /// The minimum sleep, which limits wake-up overhead. Operations due in between are sent
+    /// together, and their latency is measured from their scheduled times.
     const SHORTEST: Duration = Duration::from_micros(50);
 
-    /// A timer whose end is an event with that token.
+    /// Creates a timer whose expiry is a poll event with `token`.
     ///
     /// # Errors
-    /// The system has no more timers.
+    /// Fails if the timer cannot be created or registered.
     pub(super) fn new(registry: &Registry, token: Token) -> Result<Option<Self>> {
         use std::os::fd::AsRawFd;
 
@@ -34,10 +35,11 @@ impl Ticker {
         Ok(Some(Self { timer }))
     }
 
-    /// Wakes once after so long, instead of what was said before. That is an event of its own even if nobody reads the timer.
+    /// Arms the timer to fire once, replacing any earlier deadline. Each expiry is a new event,
+    /// even if the timer is never read.
     ///
     /// # Errors
-    /// The system refuses.
+    /// Fails if `timerfd_settime` fails.
     pub(super) fn wake(&self, after: Duration) -> Result<()> {
         use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec};
 
@@ -57,7 +59,8 @@ impl Ticker {
 
 #[cfg(not(target_os = "linux"))]
 impl Ticker {
-    /// None: the thread wakes up to a millisecond late, and latencies say so.
+    /// Returns no timer. The thread then wakes up to a millisecond late, which adds to the measured
+    /// latency.
     ///
     /// # Errors
     /// Never.
@@ -65,7 +68,7 @@ impl Ticker {
         Ok(None)
     }
 
-    /// Nothing to do.
+    /// Does nothing on this platform.
     ///
     /// # Errors
     /// Never.

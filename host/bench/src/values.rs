@@ -1,43 +1,45 @@
-//! Values that say who wrote them, so that a reader can judge what it gets.
+//! Values that identify their writer, so that reads can be verified.
 //!
-//! A value is a stamp (worker and turn), a seal over run, key and stamp, and a piece of a block of random text. What is read
-//! under a key is right only if it is what a worker of this run made for that key, byte by byte.
+//! A value consists of a write id (worker and sequence number), a checksum over run, key and write
+//! id, and a slice of a block of random text. A value is correct only if it equals, byte for byte,
+//! one that this run generated for that key.
 
-use super::draw::mix;
+use super::random::mix;
 
-/// Values of at least this many bytes carry a stamp; of shorter ones only the length can be judged.
-pub(super) const STAMPED_MIN: usize = 24;
+/// Values of at least this size carry a write id. For shorter ones, only the length is verified.
+pub(super) const HEADER_BYTES: usize = 24;
 
-/// Bytes of the block that values are cut from: enough that no two neighbours look alike to a compressor.
+/// Size of the random block that values are sliced from; large enough that adjacent values do not
+/// compress.
 const BLOCK: usize = 1 << 16;
 
-/// Letters of the block, six bits each: text survives any client that looks at it.
+/// The alphabet of the random block. Values are printable, so that any client can display them.
 const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 
-/// Who wrote a value.
+/// Identifies the put that wrote a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct WriteId {
     /// The worker's number, or [`LOADER`].
     pub(super) worker: u16,
-    /// Grows with each put of the worker; 48 bits.
-    pub(super) turn: u64,
+    /// The worker's request sequence number; 48 bits.
+    pub(super) seq: u64,
 }
 
-/// The worker that fills keys before a run.
+/// The worker number of preloaded values.
 pub(super) const LOADER: u16 = u16::MAX;
 
-/// What a value turned out to be.
+/// The result of verifying a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// Somebody of this run wrote it under this key.
-    Written(Stamp),
-    /// Too short to tell, but as long as it should be.
-    Unstamped,
-    /// Nobody of this run ever wrote it under this key.
+    /// This run wrote the value under this key.
+    Written(WriteId),
+    /// The value has the right length, but is too short to carry a write id.
+    Headerless,
+    /// This run never wrote the value under this key.
     Foreign,
 }
 
-/// All values of a run.
+/// Generates and verifies the values of a run.
 #[derive(Debug)]
 pub(super) struct Values {
     run: u64,
@@ -46,14 +48,14 @@ pub(super) struct Values {
 }
 
 impl Values {
-    /// Values of `size` bytes for the run of that number, which should differ from that of every other run.
+    /// Creates values of `size` bytes. `run` must be unique to this run.
     pub(super) fn new(run: u64, size: usize) -> Self {
         let letter = |place: usize| {
             let bits = mix(place as u64 ^ run) & 63;
             let at = usize::try_from(bits).unwrap_or_default();
             LETTERS.get(at).copied().unwrap_or(b'A')
         };
-        // As long again as the longest value, so that a piece may begin anywhere in the block.
+        // Pad the block by one value's size, so that a slice can start anywhere in it.
         Self {
             run,
             size,
@@ -61,47 +63,47 @@ impl Values {
         }
     }
 
-    /// Bytes of each.
+    /// The size of each value in bytes.
     pub(super) fn size(&self) -> usize {
         self.size
     }
 
-    /// Appends the value that `stamp` puts under `key`.
-    pub(super) fn write(&self, key: u64, stamp: Stamp, out: &mut Vec<u8>) {
-        let (head, rest) = self.parts(key, stamp);
-        if self.size >= STAMPED_MIN {
+    /// Appends the value that the put `write_id` writes under `key`.
+    pub(super) fn write(&self, key: u64, write_id: WriteId, out: &mut Vec<u8>) {
+        let (head, rest) = self.parts(key, write_id);
+        if self.size >= HEADER_BYTES {
             out.extend_from_slice(&head);
         }
         out.extend_from_slice(rest);
     }
 
-    /// Who wrote the value that was read under `key`.
+    /// Verifies a value that was read under `key`, and identifies its writer.
     pub(super) fn origin(&self, key: u64, value: &[u8]) -> Origin {
         if value.len() != self.size {
             return Origin::Foreign;
         }
-        let Some((head, rest)) = value.split_first_chunk::<STAMPED_MIN>() else {
-            return Origin::Unstamped;
+        let Some((head, rest)) = value.split_first_chunk::<HEADER_BYTES>() else {
+            return Origin::Headerless;
         };
-        let Some(stamp) = read_stamp(head) else {
+        let Some(write_id) = read_write_id(head) else {
             return Origin::Foreign;
         };
-        match self.parts(key, stamp) == (*head, rest) {
-            true => Origin::Written(stamp),
+        match self.parts(key, write_id) == (*head, rest) {
+            true => Origin::Written(write_id),
             false => Origin::Foreign,
         }
     }
 
-    /// Stamp and seal, and what follows them.
-    fn parts(&self, key: u64, stamp: Stamp) -> ([u8; STAMPED_MIN], &[u8]) {
-        let number = u64::from(stamp.worker) << 48 | stamp.turn & TURN_MASK;
-        let seal = mix(mix(number ^ self.run) ^ key);
-        let mut head = [0; STAMPED_MIN];
+    /// Returns a value's header (write id and checksum) and its body.
+    fn parts(&self, key: u64, write_id: WriteId) -> ([u8; HEADER_BYTES], &[u8]) {
+        let number = u64::from(write_id.worker) << 48 | write_id.seq & SEQ_MASK;
+        let checksum = mix(mix(number ^ self.run) ^ key);
+        let mut head = [0; HEADER_BYTES];
         let (first, last) = head.split_at_mut(16);
         hex(number, first);
-        hex(seal >> 32, last);
-        let place = usize::try_from(seal % BLOCK as u64).unwrap_or_default();
-        let length = match self.size.checked_sub(STAMPED_MIN) {
+        hex(checksum >> 32, last);
+        let place = usize::try_from(checksum % BLOCK as u64).unwrap_or_default();
+        let length = match self.size.checked_sub(HEADER_BYTES) {
             Some(rest) => rest,
             None => self.size,
         };
@@ -110,18 +112,18 @@ impl Values {
     }
 }
 
-const TURN_MASK: u64 = (1 << 48) - 1;
+const SEQ_MASK: u64 = (1 << 48) - 1;
 
-fn read_stamp(head: &[u8; STAMPED_MIN]) -> Option<Stamp> {
+fn read_write_id(head: &[u8; HEADER_BYTES]) -> Option<WriteId> {
     let digits = std::str::from_utf8(head.get(..16)?).ok()?;
     let number = u64::from_str_radix(digits, 16).ok()?;
-    Some(Stamp {
+    Some(WriteId {
         worker: u16::try_from(number >> 48).ok()?,
-        turn: number & TURN_MASK,
+        seq: number & SEQ_MASK,
     })
 }
 
-/// The last digits of the number, as many as there is room for.
+/// Fills `out` with the low hexadecimal digits of `number`.
 fn hex(number: u64, out: &mut [u8]) {
     let mut left = number;
     for slot in out.iter_mut().rev() {
@@ -137,26 +139,26 @@ mod tests {
 
     use super::*;
 
-    fn text(values: &Values, key: u64, stamp: Stamp) -> Vec<u8> {
+    fn text(values: &Values, key: u64, write_id: WriteId) -> Vec<u8> {
         let mut out = Vec::new();
-        values.write(key, stamp, &mut out);
+        values.write(key, write_id, &mut out);
         out
     }
 
     proptest! {
         #[test]
-        fn a_value_says_who_wrote_it_under_its_key_and_no_other(
-            run: u64, size in 0..300_usize, key: u64, other: u64, worker: u16, turn in 0..1_u64 << 48, flip: prop::sample::Index,
+        fn value_identifies_its_writer_only_under_its_own_key(
+            run: u64, size in 0..300_usize, key: u64, other: u64, worker: u16, seq in 0..1_u64 << 48, flip: prop::sample::Index,
         ) {
             let values = Values::new(run, size);
-            let stamp = Stamp { worker, turn };
-            let mut value = text(&values, key, stamp);
+            let write_id = WriteId { worker, seq };
+            let mut value = text(&values, key, write_id);
             prop_assert_eq!(value.len(), size);
-            if size < STAMPED_MIN {
-                prop_assert_eq!(values.origin(key, &value), Origin::Unstamped);
+            if size < HEADER_BYTES {
+                prop_assert_eq!(values.origin(key, &value), Origin::Headerless);
                 return Ok(());
             }
-            prop_assert_eq!(values.origin(key, &value), Origin::Written(stamp));
+            prop_assert_eq!(values.origin(key, &value), Origin::Written(write_id));
             if key != other {
                 prop_assert_eq!(values.origin(other, &value), Origin::Foreign);
             }
@@ -167,9 +169,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_long_as_it_should_be_is_foreign() {
+    fn value_of_the_wrong_length_is_foreign() {
         let values = Values::new(1, 10);
         assert_eq!(values.origin(1, b"short"), Origin::Foreign);
-        assert_eq!(values.origin(1, b"ten bytes."), Origin::Unstamped);
+        assert_eq!(values.origin(1, b"ten bytes."), Origin::Headerless);
     }
 }

@@ -1,29 +1,30 @@
-//! What came of the operations, window by window.
+//! Counts and latency histograms of operations, per sampling window.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hdrhistogram::{CreationError, Histogram};
 
-/// Decimal digits of a latency that are kept: an error of at most one in a thousand.
+/// Significant digits of recorded latencies, for an error of at most 0.1 %.
 const DIGITS: u8 = 3;
 
-/// One operation in one window.
+/// The counts and latency histogram of one operation in one window.
 #[derive(Clone, Debug)]
 pub struct Cell {
-    /// Answers that were right.
+    /// The number of correct replies.
     pub successful: u64,
-    /// Answers that were errors or wrong, and answers that did not come.
+    /// The number of errors, incorrect replies and missing replies.
     pub failed: u64,
-    /// Microseconds of the successful ones. Failed ones are not in it: a refusal that comes at once is not fast.
+    /// Latencies of successful operations, in microseconds. Failures are excluded, so that quick
+    /// refusals do not look like good latency.
     pub(super) latency: Histogram<u64>,
 }
 
 impl Cell {
-    /// Nothing yet; others are clones of it.
+    /// Creates an empty cell.
     ///
     /// # Errors
-    /// Never, as three digits are possible; the library cannot know.
+    /// Never fails in practice, because `DIGITS` is a valid precision.
     pub(super) fn empty() -> Result<Self, CreationError> {
         let latency = Histogram::new(DIGITS)?;
         Ok(Self {
@@ -33,45 +34,45 @@ impl Cell {
         })
     }
 
-    /// The latency that this share of the operations did not exceed, in microseconds.
+    /// The latency at `quantile` (0 to 1), in microseconds.
     pub fn micros_at(&self, quantile: f64) -> u64 {
         self.latency.value_at_quantile(quantile)
     }
 
-    /// Takes the other's in.
+    /// Merges another cell into this one.
     pub(super) fn add(&mut self, other: &Self) {
         self.successful += other.successful;
         self.failed += other.failed;
-        // Histograms that grow take in all others.
+        // Adding cannot fail, because the histogram resizes automatically.
         let _ = self.latency.add(&other.latency);
     }
 }
 
-/// One window of all operations, as one thread or all of them saw it.
+/// The results of all operations in one window, for one thread or merged over all.
 #[derive(Clone, Debug)]
 pub struct Window {
-    /// Counted from 0.
+    /// The window's index, starting at 0.
     pub(super) number: usize,
-    /// From the start of the run.
+    /// The window's start, measured from the start of the run.
     pub(super) from: Duration,
-    /// From the start of the run.
+    /// The window's end, measured from the start of the run.
     pub(super) until: Duration,
     /// In the order of the workload's operations.
     pub(super) cells: Vec<Cell>,
 }
 
 impl Window {
-    /// When it ended, from the start of the run.
+    /// The window's end, measured from the start of the run.
     pub fn until(&self) -> Duration {
         self.until
     }
 
-    /// How long it was.
+    /// The window's duration.
     pub fn length(&self) -> Duration {
         self.until.saturating_sub(self.from)
     }
 
-    /// All operations together; a workload has at least one.
+    /// Merges the cells of all operations. Returns `Some` for any valid workload.
     pub fn whole(&self) -> Option<Cell> {
         let (first, others) = self.cells.split_first()?;
         let mut all = first.clone();
@@ -79,7 +80,7 @@ impl Window {
         Some(all)
     }
 
-    /// Takes in what another thread saw of the same window.
+    /// Merges another thread's results for the same window.
     pub(super) fn add(&mut self, other: &Self) {
         self.until = self.until.max(other.until);
         for (own, other) in self.cells.iter_mut().zip(&other.cells) {
@@ -88,18 +89,19 @@ impl Window {
     }
 }
 
-/// The windows of one thread: one is open, those before it have been handed over.
+/// Records one thread's results into its current window.
 #[derive(Debug)]
 pub(super) struct Windows {
     length: Duration,
-    /// The last one stays open until the last answer is there.
+    /// The index of the last window, which stays open until the last reply arrives.
     last: usize,
     empty: Vec<Cell>,
     open: Window,
 }
 
 impl Windows {
-    /// Windows of that length for a run of that duration, with an empty cell for each operation.
+    /// Creates windows of `length` for a run of `duration`. `empty` has one empty cell per
+    /// operation.
     pub(super) fn new(empty: Vec<Cell>, length: Duration, duration: Duration) -> Self {
         let count = duration.as_nanos().div_ceil(length.as_nanos().max(1));
         Self {
@@ -110,30 +112,31 @@ impl Windows {
         }
     }
 
-    /// Counts an answer that was right.
+    /// Records a correct reply and its latency.
     pub(super) fn succeed(&mut self, operation: usize, latency: Duration) {
         if let Some(cell) = self.open.cells.get_mut(operation) {
             cell.successful += 1;
-            // Less than a microsecond is one: a histogram has no place for less.
+            // Latencies are recorded as at least 1 µs, the histogram's resolution.
             let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-            // It grows with what it is shown, so it takes everything; saturating would clamp to what it has room for now.
+            // `record` resizes the histogram and cannot fail; `saturating_record` would clamp to
+            // its current range.
             let _ = cell.latency.record(micros.max(1));
         }
     }
 
-    /// Counts one that was not, or did not come.
+    /// Records an error, an incorrect reply or a missing reply.
     pub(super) fn fail(&mut self, operation: usize) {
         if let Some(cell) = self.open.cells.get_mut(operation) {
             cell.failed += 1;
         }
     }
 
-    /// When the open window ends, from the start of the run; never for the last one.
+    /// When the open window ends, measured from the start of the run; `None` for the last window.
     pub(super) fn ends(&self) -> Option<Duration> {
         (self.open.number < self.last).then(|| self.open.from + self.length)
     }
 
-    /// Hands over the oldest window that is over.
+    /// Closes and returns the open window, if it ended at or before `elapsed`.
     pub(super) fn next(&mut self, elapsed: Duration) -> Option<Window> {
         let end = self.ends().filter(|end| *end <= elapsed)?;
         let next = window(self.open.number + 1, end, self.empty.clone());
@@ -142,7 +145,7 @@ impl Windows {
         Some(window)
     }
 
-    /// Hands over the open window, the last one, which ends then.
+    /// Closes the open window at `elapsed` and returns it as the last one.
     pub(super) fn end(mut self, elapsed: Duration) -> Window {
         self.open.until = elapsed.max(self.open.from);
         self.open
@@ -158,21 +161,21 @@ fn window(number: usize, from: Duration, cells: Vec<Cell>) -> Window {
     }
 }
 
-/// Why operations failed: by operation and kind, how often, and the words of the first one.
+/// Failures by operation index and kind, each with its count and the first failure's message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Failures(pub(super) BTreeMap<(usize, String), (u64, String)>);
 
 impl Failures {
-    /// Counts one.
-    pub(super) fn add(&mut self, operation: usize, kind: &str, words: impl FnOnce() -> String) {
+    /// Counts one failure. Calls `message` only for the first of its kind.
+    pub(super) fn add(&mut self, operation: usize, kind: &str, message: impl FnOnce() -> String) {
         let failures = self.0.entry((operation, kind.to_owned()));
-        failures.or_insert_with(|| (0, words())).0 += 1;
+        failures.or_insert_with(|| (0, message())).0 += 1;
     }
 
-    /// Takes in another thread's.
+    /// Merges another thread's failures.
     pub(super) fn merge(&mut self, other: Self) {
-        for (place, (count, words)) in other.0 {
-            self.0.entry(place).or_insert((0, words)).0 += count;
+        for (place, (count, message)) in other.0 {
+            self.0.entry(place).or_insert((0, message)).0 += count;
         }
     }
 }
@@ -194,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_seconds_are_windows_too() {
+    fn idle_periods_produce_empty_windows() {
         let mut windows = Windows::new(cells(1), SECOND, ms(5000));
         windows.succeed(0, ms(3));
         assert!(windows.next(ms(999)).is_none());
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn latencies_are_kept_to_three_digits_and_failures_are_none() {
+    fn latencies_keep_three_digits_and_exclude_failures() {
         let mut windows = Windows::new(cells(2), SECOND, SECOND);
         for latency in [
             Duration::from_nanos(10),
@@ -244,15 +247,15 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_counted_by_operation_and_kind_with_the_first_words() {
+    fn failures_are_counted_by_operation_and_kind_with_the_first_message() {
         let mut all = Failures::default();
-        for (operation, kind, words) in [
+        for (operation, kind, message) in [
             (0, "TIMEOUT", "a"),
             (1, "TIMEOUT", "b"),
             (0, "ERR", "c"),
             (0, "TIMEOUT", "d"),
         ] {
-            all.add(operation, kind, || words.into());
+            all.add(operation, kind, || message.into());
         }
         let mut other = Failures::default();
         other.add(0, "TIMEOUT", || "e".into());
@@ -260,7 +263,7 @@ mod tests {
         let rows: Vec<_> = all
             .0
             .iter()
-            .map(|((op, kind), (count, words))| (*op, kind.as_str(), *count, words.as_str()))
+            .map(|((op, kind), (count, message))| (*op, kind.as_str(), *count, message.as_str()))
             .collect();
         assert_eq!(
             rows,
@@ -274,7 +277,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_answer_is_in_one_window_and_windows_follow_each_other(steps in prop::collection::vec((0..700_u64, 0..3_u8), 0..60), duration in 1..20_000_u64) {
+        fn every_reply_is_counted_once_and_windows_are_contiguous(steps in prop::collection::vec((0..700_u64, 0..3_u8), 0..60), duration in 1..20_000_u64) {
             let mut windows = Windows::new(cells(1), SECOND, ms(duration));
             let (mut now, mut good, mut bad) = (0, 0, 0);
             let mut closed = Vec::new();

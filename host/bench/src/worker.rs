@@ -1,44 +1,45 @@
-//! One worker: what it asks on its connection and what it makes of the answers. Bytes in, bytes out; no socket, no clock.
+//! A worker generates the requests of one connection and verifies the replies. It does no I/O and
+//! reads no clock.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use super::draw::{Dice, Keys};
-use super::own::{self, Asker, Known, Lie, Own};
+use super::random::{SplitMix64, Keys};
+use super::verify::{self, ReplyContext, Known, Violation, History};
 use super::reply::{self, Malformed, Reply};
-use super::values::{LOADER, Stamp, Values};
+use super::values::{LOADER, WriteId, Values};
 use super::windows::{Failures, Windows};
-use super::workload::{Check, Filling, Workload};
+use super::workload::{Check, Substitutions, Workload};
 
-/// Keys that all workers together remember to judge answers by.
+/// Maximum keys that all workers together remember for verifying replies.
 const REMEMBERED_MAX: usize = 2_000_000;
 
-/// What all workers share.
+/// The read-only state that all workers share.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) workload: Workload,
     pub(super) values: Values,
     pub(super) keys: Keys,
-    /// Keys that were not filled at the first attempt: what that one put may still come.
+    /// Keys whose preload needed a retry. The failed attempt may still take effect later.
     pub(super) refilled: HashSet<u64>,
-    /// Chance of the whole run.
+    /// The random seed of the run.
     pub(super) seed: u64,
-    /// How many workers there are.
+    /// The number of workers.
     pub(super) workers: u16,
 }
 
 impl Shared {
-    /// What is put under a key before the run.
+    /// Appends the request that preloads `key`.
     pub(super) fn load(&self, key: u64, out: &mut Vec<u8>) {
-        let stamp = Stamp {
+        let write_id = WriteId {
             worker: LOADER,
-            turn: 0,
+            seq: 0,
         };
         if let Some(template) = &self.workload.load {
             template.write(
-                &Filling {
+                &Substitutions {
                     key,
-                    stamp,
+                    write_id,
                     values: &self.values,
                     cursor: b"0",
                 },
@@ -48,127 +49,129 @@ impl Shared {
     }
 }
 
-/// Where answers are counted.
+/// The results and failures that one thread has counted.
 pub(super) struct Tally {
     pub(super) windows: Windows,
     pub(super) failures: Failures,
 }
 
 impl Tally {
-    fn fail(&mut self, operation: usize, kind: &str, words: impl FnOnce() -> String) {
+    fn fail(&mut self, operation: usize, kind: &str, message: impl FnOnce() -> String) {
         self.windows.fail(operation);
-        self.failures.add(operation, kind, words);
+        self.failures.add(operation, kind, message);
     }
 }
 
-/// An operation that has no answer yet.
-struct Asked {
+/// A request that is waiting for its reply.
+struct InFlight {
     operation: usize,
     check: Check,
     key: u64,
-    turn: u64,
+    seq: u64,
     known: Known,
-    /// Latency counts from here, from the start of the run.
+    /// The time from which latency is measured: the scheduled send time in an open loop.
     since: Duration,
-    /// When it was really asked.
+    /// The actual send time.
     at: Duration,
 }
 
-/// One worker.
+/// The state of one benchmark client.
 pub(super) struct Worker {
     number: u16,
-    dice: Dice,
-    turn: u64,
-    own: Option<Own>,
+    rng: SplitMix64,
+    seq: u64,
+    history: Option<History>,
     cursor: Vec<u8>,
-    in_flight: VecDeque<Asked>,
-    /// What is to be sent.
+    in_flight: VecDeque<InFlight>,
+    /// Encoded requests that have not been written yet.
     pub(super) output: Vec<u8>,
 }
 
 impl Worker {
-    /// The worker of that number.
+    /// Creates the worker with this number.
     pub(super) fn new(number: u16, shared: &Shared) -> Self {
         let share = REMEMBERED_MAX / usize::from(shared.workers.max(1));
         Self {
             number,
-            dice: Dice::of(shared.seed, number.into()),
-            turn: 0,
-            own: shared.workload.remembers().then(|| Own::new(share)),
+            rng: SplitMix64::of(shared.seed, number.into()),
+            seq: 0,
+            history: shared.workload.remembers().then(|| History::new(share)),
             cursor: b"0".to_vec(),
             in_flight: VecDeque::new(),
             output: Vec::new(),
         }
     }
 
-    /// How many answers it waits for.
+    /// The number of requests waiting for a reply.
     pub(super) fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// When the answer that it has waited for longest was asked for.
+    /// When the oldest request in flight was sent.
     pub(super) fn waits_since(&self) -> Option<Duration> {
-        self.in_flight.front().map(|asked| asked.at)
+        self.in_flight.front().map(|request| request.at)
     }
 
-    /// Asks for one more operation at `now`; latency counts from `since`.
-    pub(super) fn ask(&mut self, shared: &Shared, since: Duration, now: Duration) {
+    /// Queues one random operation at `now`, with its latency measured from `since`.
+    pub(super) fn enqueue(&mut self, shared: &Shared, since: Duration, now: Duration) {
         let (number, key) = self.draw(shared);
         let Some(operation) = shared.workload.operations.get(number) else {
             return;
         };
-        self.turn += 1;
-        let stamp = Stamp {
+        self.seq += 1;
+        let write_id = WriteId {
             worker: self.number,
-            turn: self.turn,
+            seq: self.seq,
         };
-        let filling = Filling {
+        let substitutions = Substitutions {
             key,
-            stamp,
+            write_id,
             values: &shared.values,
             cursor: &self.cursor,
         };
-        operation.template.write(&filling, &mut self.output);
-        let known = match self.own.as_ref().and_then(|own| own.of(key)) {
+        operation.template.write(&substitutions, &mut self.output);
+        let known = match self.history.as_ref().and_then(|history| history.of(key)) {
             Some(number) => Known::Seen(number),
             None if shared.workload.load.is_some() => Known::Loaded,
             None => Known::Nothing,
         };
         let check = operation.check;
-        self.in_flight.push_back(Asked {
+        self.in_flight.push_back(InFlight {
             operation: number,
             check,
             key,
-            turn: self.turn,
+            seq: self.seq,
             known,
             since,
             at: now,
         });
     }
 
-    /// An operation and its key. Who has put nothing yet cannot read own puts: the dice are cast again, so the mix begins later.
+    /// Draws an operation and its key. Redraws `get-history-puts` until the worker has an acknowledged
+    /// put.
     fn draw(&mut self, shared: &Shared) -> (usize, u64) {
         loop {
-            let number = shared.workload.draw(&mut self.dice);
+            let number = shared.workload.draw(&mut self.rng);
             let check = shared
                 .workload
                 .operations
                 .get(number)
                 .map(|operation| operation.check);
             if check != Some(Check::GetOwnPut) {
-                return (number, shared.keys.draw(&mut self.dice));
+                return (number, shared.keys.draw(&mut self.rng));
             }
-            if let Some(key) = self.own.as_ref().and_then(|own| own.any(&mut self.dice)) {
+            if let Some(key) = self.history.as_ref().and_then(|history| history.any(&mut self.rng)) {
                 return (number, key);
             }
         }
     }
 
-    /// Judges the answers that have arrived, and returns how many bytes they took.
+    /// Verifies the complete replies in `bytes`, and returns the number of bytes consumed.
     ///
     /// # Errors
-    /// The bytes are no answers; the connection is of no more use, and [`Self::lose`] has to be called.
-    pub(super) fn hear(
+    /// Fails on a malformed or unsolicited reply. The caller must then drop the connection and call
+    /// [`Self::lose`].
+    pub(super) fn receive(
         &mut self,
         bytes: &[u8],
         now: Duration,
@@ -178,80 +181,80 @@ impl Worker {
         let mut at = 0;
         while let Some((reply, length)) = reply::parse(bytes.get(at..).unwrap_or_default())? {
             at += length;
-            // An answer that nobody asked for: not in step any more.
-            let asked = self.in_flight.pop_front().ok_or(Malformed)?;
-            self.judge(&asked, reply, now, shared, tally);
+            // A reply without a request means that the connection is out of sync.
+            let request = self.in_flight.pop_front().ok_or(Malformed)?;
+            self.check_reply(&request, reply, now, shared, tally);
         }
         Ok(at)
     }
 
-    fn judge(
+    fn check_reply(
         &mut self,
-        asked: &Asked,
+        request: &InFlight,
         reply: Reply<'_>,
         now: Duration,
         shared: &Shared,
         tally: &mut Tally,
     ) {
         if reply != Reply::Simple(b"OK") {
-            self.doubt(asked);
+            self.record_unacknowledged(request);
         }
-        if let Reply::Error(words) = reply {
-            let words = String::from_utf8_lossy(words);
-            let code = words.split(' ').next().unwrap_or_default();
-            return tally.fail(asked.operation, code, || words.to_string());
+        if let Reply::Error(message) = reply {
+            let message = String::from_utf8_lossy(message);
+            let code = message.split(' ').next().unwrap_or_default();
+            return tally.fail(request.operation, code, || message.to_string());
         }
-        if let (Check::Scan, Reply::Array(members)) = (asked.check, reply) {
+        if let (Check::Scan, Reply::Array(members)) = (request.check, reply) {
             match reply::parse(members) {
                 Ok(Some((Reply::Bulk(cursor), _))) => cursor.clone_into(&mut self.cursor),
                 _ => {
-                    return tally.fail(asked.operation, Lie::Unexpected.word(), || {
-                        "a page without a cursor".into()
+                    return tally.fail(request.operation, Violation::Unexpected.word(), || {
+                        "the SCAN reply has no cursor".into()
                     });
                 }
             }
         }
-        let asker = Asker {
+        let context = ReplyContext {
             worker: self.number,
-            turn: asked.turn,
-            key: asked.key,
+            seq: request.seq,
+            key: request.key,
             values: &shared.values,
-            own: self.own.as_ref(),
+            history: self.history.as_ref(),
             refilled: &shared.refilled,
         };
-        match own::judge(asked.check, asked.known, &asker, reply) {
+        match verify::check_reply(request.check, request.known, &context, reply) {
             Ok(number) => {
                 tally
                     .windows
-                    .succeed(asked.operation, now.saturating_sub(asked.since));
-                if let (Some(number), Some(own)) = (number, &mut self.own) {
-                    own.learn(asked.key, number, &mut self.dice);
+                    .succeed(request.operation, now.saturating_sub(request.since));
+                if let (Some(number), Some(history)) = (number, &mut self.history) {
+                    history.learn(request.key, number, &mut self.rng);
                 }
             }
-            Err(lie) => tally.fail(asked.operation, lie.word(), || explain(asked, reply, lie)),
+            Err(violation) => tally.fail(request.operation, violation.word(), || explain(request, reply, violation)),
         }
     }
 
-    /// Gives up what has no answer: whether it happened is not known. The next connection begins with nothing in flight.
-    pub(super) fn lose(&mut self, kind: &str, words: &str, tally: &mut Tally) {
-        for asked in std::mem::take(&mut self.in_flight) {
-            self.doubt(&asked);
-            tally.fail(asked.operation, kind, || words.to_owned());
+    /// Fails all requests in flight, whose outcome is unknown, and discards unsent output.
+    pub(super) fn lose(&mut self, kind: &str, message: &str, tally: &mut Tally) {
+        for request in std::mem::take(&mut self.in_flight) {
+            self.record_unacknowledged(&request);
+            tally.fail(request.operation, kind, || message.to_owned());
         }
         self.output.clear();
     }
 
-    /// Remembers a put without OK: nobody knows whether and when it takes effect.
-    fn doubt(&mut self, asked: &Asked) {
-        if let (Check::Put, Some(own)) = (asked.check, &mut self.own) {
-            own.fail(asked.turn);
+    /// Records a put that did not return OK, since it may still take effect at any time.
+    fn record_unacknowledged(&mut self, request: &InFlight) {
+        if let (Check::Put, Some(history)) = (request.check, &mut self.history) {
+            history.fail(request.seq);
         }
     }
 }
 
-/// The words of a wrong answer: enough to look at the key.
-fn explain(asked: &Asked, reply: Reply<'_>, lie: Lie) -> String {
-    let known = match asked.known {
+/// Describes an incorrect reply, with the key and what was known about it.
+fn explain(request: &InFlight, reply: Reply<'_>, violation: Violation) -> String {
+    let known = match request.known {
         Known::Nothing => "no earlier value is known".into(),
         Known::Loaded => "it was filled before the run".into(),
         Known::Seen(number) => format!("{number} was acknowledged"),
@@ -270,11 +273,11 @@ fn explain(asked: &Asked, reply: Reply<'_>, lie: Lie) -> String {
         Reply::Array(_) => "an array".into(),
         Reply::Error(_) | Reply::Other => "something else".into(),
     };
-    let next = match lie {
-        Lie::Wrong => "; another run on the same keys? give each its own with --first-key",
+    let next = match violation {
+        Violation::Wrong => "; if another run uses the same keys, separate them with --first-key",
         _ => "",
     };
-    format!("key {}: {known}, the answer is {shown}{next}", asked.key)
+    format!("key {}: {known}, the answer is {shown}{next}", request.key)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, HashSet};
 
-use super::super::draw::Keys;
+use super::super::random::Keys;
 use super::super::windows::Cell;
 use super::*;
 
@@ -24,7 +24,7 @@ pub(crate) fn tally(shared: &Shared) -> Tally {
     }
 }
 
-/// A store that answers requests, as wrongly as it is told to.
+/// An in-memory fake server. Tests corrupt its rows to provoke incorrect replies.
 #[derive(Default)]
 struct Store {
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -40,7 +40,7 @@ impl Store {
             let vnode_protocol::resp::codec::Progress::Complete { consumed } =
                 vnode_protocol::resp::codec::parse(rest, &limits, &mut args).unwrap()
             else {
-                panic!("a request ends with its bytes");
+                panic!("expected a complete request");
             };
             let words = args.of(rest).to_vec();
             match words[0] {
@@ -63,7 +63,7 @@ impl Store {
     }
 }
 
-/// Some rounds of the tutorial's driver against the store, in pipelines.
+/// Runs `rounds` pipelines of eight requests against the fake store.
 fn rounds(
     worker: &mut Worker,
     shared: &Shared,
@@ -74,19 +74,19 @@ fn rounds(
     for round in 0..rounds {
         let now = Duration::from_micros(round as u64);
         for _ in 0..8 {
-            worker.ask(shared, now, now);
+            worker.enqueue(shared, now, now);
         }
         let requests = std::mem::take(&mut worker.output);
         let answers = store.answer(&requests);
-        let heard = worker
-            .hear(&answers, now + Duration::from_micros(5), shared, tally)
+        let consumed_bytes = worker
+            .receive(&answers, now + Duration::from_micros(5), shared, tally)
             .unwrap();
-        assert_eq!((heard, worker.in_flight()), (answers.len(), 0));
+        assert_eq!((consumed_bytes, worker.in_flight()), (answers.len(), 0));
     }
 }
 
 #[test]
-fn a_true_store_gives_no_failure_and_a_store_that_loses_puts_is_found_out() {
+fn correct_store_passes_and_lost_puts_are_detected() {
     let shared = shared(Workload::named("rkv").unwrap());
     let (mut worker, mut store, mut tally) =
         (Worker::new(0, &shared), Store::default(), tally(&shared));
@@ -111,7 +111,7 @@ fn a_true_store_gives_no_failure_and_a_store_that_loses_puts_is_found_out() {
 }
 
 #[test]
-fn a_store_that_goes_back_or_mixes_keys_up_is_found_out() {
+fn stale_and_swapped_values_are_detected() {
     let shared = shared(Workload::named("rkv").unwrap());
     for (kind, falsify) in [
         (
@@ -145,14 +145,14 @@ fn a_store_that_goes_back_or_mixes_keys_up_is_found_out() {
 }
 
 #[test]
-fn a_put_that_ended_without_ok_may_take_effect_at_any_time() {
+fn unacknowledged_put_may_take_effect_at_any_time() {
     let shared = shared(Workload::named("rkv").unwrap());
     let (mut worker, mut store, mut tally) =
         (Worker::new(0, &shared), Store::default(), tally(&shared));
     let mut late = VecDeque::new();
     for round in 0..300 {
         rounds(&mut worker, &shared, &mut store, &mut tally, 2);
-        (0..8).for_each(|_| worker.ask(&shared, Duration::ZERO, Duration::ZERO));
+        (0..8).for_each(|_| worker.enqueue(&shared, Duration::ZERO, Duration::ZERO));
         let mut puts = Store::default();
         puts.answer(&worker.output);
         late.push_back(puts.rows);
@@ -161,8 +161,8 @@ fn a_put_that_ended_without_ok_may_take_effect_at_any_time() {
         } else {
             worker.output.clear();
             let refusals = b"-TIMEOUT no quorum\r\n".repeat(8);
-            let heard = worker.hear(&refusals, Duration::ZERO, &shared, &mut tally);
-            assert_eq!(heard, Ok(refusals.len()));
+            let consumed_bytes = worker.receive(&refusals, Duration::ZERO, &shared, &mut tally);
+            assert_eq!(consumed_bytes, Ok(refusals.len()));
         }
         if late.len() > 5 {
             store.rows.extend(late.pop_front().unwrap());
@@ -174,17 +174,17 @@ fn a_put_that_ended_without_ok_may_take_effect_at_any_time() {
 }
 
 #[test]
-fn errors_are_counted_by_their_first_word_and_lost_answers_by_what_happened() {
+fn errors_are_counted_by_code_and_missing_replies_by_cause() {
     let shared = shared(Workload::named("write").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
-    (0..4).for_each(|_| worker.ask(&shared, Duration::ZERO, Duration::ZERO));
-    let heard = worker.hear(
+    (0..4).for_each(|_| worker.enqueue(&shared, Duration::ZERO, Duration::ZERO));
+    let consumed_bytes = worker.receive(
         b"-NOREPLICAS wanted w=2\r\n+OK\r\n-NO",
         Duration::from_millis(1),
         &shared,
         &mut tally,
     );
-    assert_eq!((heard, worker.in_flight()), (Ok(29), 2));
+    assert_eq!((consumed_bytes, worker.in_flight()), (Ok(29), 2));
     worker.lose("lost", "connection reset", &mut tally);
     assert_eq!((worker.in_flight(), worker.output.len()), (0, 0));
     let failures: Vec<_> = tally
@@ -203,25 +203,25 @@ fn errors_are_counted_by_their_first_word_and_lost_answers_by_what_happened() {
 }
 
 #[test]
-fn answers_that_nobody_asked_for_end_the_connection() {
+fn unsolicited_and_non_resp_replies_are_malformed() {
     let shared = shared(Workload::named("write").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
     assert_eq!(
-        worker.hear(b"+OK\r\n", Duration::ZERO, &shared, &mut tally),
+        worker.receive(b"+OK\r\n", Duration::ZERO, &shared, &mut tally),
         Err(Malformed)
     );
-    worker.ask(&shared, Duration::ZERO, Duration::ZERO);
+    worker.enqueue(&shared, Duration::ZERO, Duration::ZERO);
     assert_eq!(
-        worker.hear(b"HTTP/1.1 400\r\n", Duration::ZERO, &shared, &mut tally),
+        worker.receive(b"HTTP/1.1 400\r\n", Duration::ZERO, &shared, &mut tally),
         Err(Malformed)
     );
 }
 
 #[test]
-fn a_scan_goes_on_where_the_page_ended() {
+fn scan_continues_from_the_returned_cursor() {
     let shared = shared(Workload::named("scan").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
-    worker.ask(&shared, Duration::ZERO, Duration::ZERO);
+    worker.enqueue(&shared, Duration::ZERO, Duration::ZERO);
     assert!(
         worker
             .output
@@ -229,21 +229,21 @@ fn a_scan_goes_on_where_the_page_ended() {
     );
     worker.output.clear();
     worker
-        .hear(
+        .receive(
             b"*2\r\n$2\r\n42\r\n*1\r\n$1\r\nk\r\n",
             Duration::ZERO,
             &shared,
             &mut tally,
         )
         .unwrap();
-    worker.ask(&shared, Duration::ZERO, Duration::ZERO);
+    worker.enqueue(&shared, Duration::ZERO, Duration::ZERO);
     assert!(
         worker
             .output
             .starts_with(b"*4\r\n$4\r\nSCAN\r\n$2\r\n42\r\n")
     );
     worker
-        .hear(b"*0\r\n", Duration::ZERO, &shared, &mut tally)
+        .receive(b"*0\r\n", Duration::ZERO, &shared, &mut tally)
         .unwrap();
     assert_eq!(
         tally
@@ -257,13 +257,13 @@ fn a_scan_goes_on_where_the_page_ended() {
 }
 
 #[test]
-fn the_same_seed_asks_the_same() {
+fn same_seed_and_worker_generate_the_same_requests() {
     let shared = shared(Workload::named("rkv").unwrap());
-    let asked = |number| {
+    let requests = |number| {
         let mut worker = Worker::new(number, &shared);
-        (0..100).for_each(|_| worker.ask(&shared, Duration::ZERO, Duration::ZERO));
+        (0..100).for_each(|_| worker.enqueue(&shared, Duration::ZERO, Duration::ZERO));
         worker.output
     };
-    assert_eq!(asked(3), asked(3));
-    assert_ne!(asked(3), asked(4));
+    assert_eq!(requests(3), requests(3));
+    assert_ne!(requests(3), requests(4));
 }

@@ -1,24 +1,24 @@
-//! What workers ask for: operations with their commands and weights, and what a right answer to each looks like.
+//! Workloads: operations with their command templates, weights and expected replies.
 
 use vnode_protocol::resp::codec::{self, Args, Limits, Progress};
 
-use super::draw::Dice;
-use super::values::{Stamp, Values};
+use super::random::SplitMix64;
+use super::values::{WriteId, Values};
 
-/// What an answer has to be.
+/// How an operation's reply is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Check {
-    /// `OK`; from then on the key has the value.
+    /// The reply must be `OK`, which acknowledges the value.
     Put,
-    /// The value under a key, or nil; of a key that was put, a value that is not older.
+    /// A value or nil. After an acknowledged put, the value must not be older than that put.
     Get,
-    /// The same of a key that this worker has put. Not asked before it has.
+    /// Like `Get`, but for a key that this worker has put. Not sent before the worker's first put.
     GetOwnPut,
-    /// An integer above all that this worker has seen of the key.
+    /// An integer greater than any that this worker has seen for the key.
     Increment,
-    /// An integer not below what this worker has seen of the key.
+    /// An integer no less than any that this worker has seen for the key.
     Count,
-    /// A cursor and keys. The next one goes on at the cursor.
+    /// A cursor and keys. The next scan continues from the cursor.
     Scan,
     /// Anything but an error.
     Any,
@@ -29,25 +29,25 @@ pub(super) enum Check {
 pub(super) struct Operation {
     /// Its name in reports and files.
     pub name: String,
-    /// Its command as it was written.
+    /// The command template as written.
     pub(super) command: String,
-    /// Its share of all operations, compared with the others'.
+    /// The operation's frequency, relative to the other operations' weights.
     pub(super) weight: u64,
     pub(super) check: Check,
     pub(super) template: Template,
 }
 
-/// Operations, and whether their keys are there before the run.
+/// A weighted set of operations, with an optional preload of their keys.
 #[derive(Clone, Debug)]
 pub struct Workload {
     /// Its name in reports.
     pub(super) name: String,
     pub(super) operations: Vec<Operation>,
-    /// The command that fills all keys before the run, so that every read can be judged.
+    /// The command that preloads all keys, so that every read can be verified.
     pub(super) load: Option<Template>,
 }
 
-/// What is wrong with a workload. Nothing has been done.
+/// An invalid workload definition.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkloadError {
     /// No workload has that name.
@@ -55,34 +55,34 @@ pub enum WorkloadError {
         "there is no workload {0:?}\n  next: choose one of rkv, read, write, mixed, counter, scan, or write commands with --command"
     )]
     Unknown(String),
-    /// A template that is no command.
+    /// A command template cannot be parsed.
     #[error(
-        "{template:?} is no command: {why}\n  next: write it as in redis-cli, with {{key}} and {{value}} where a key and a value go"
+        "{template:?} is not a valid command: {why}\n  next: write it as in redis-cli, with {{key}} and {{value}} where a key and a value go"
     )]
     Template {
-        /// As it was written.
+        /// The template as written.
         template: String,
-        /// What is wrong with it.
+        /// Why the template is invalid.
         why: String,
     },
-    /// A mix that does not fit the operations.
+    /// The weights given with `--mix` do not fit the operations.
     #[error(
-        "{mix:?} is no mix: {why}\n  next: name operations with their weights, such as {example}"
+        "{mix:?} is not a valid mix: {why}\n  next: name operations with their weights, such as {example}"
     )]
     Mix {
-        /// As it was written.
+        /// The mix as written.
         mix: String,
-        /// What is wrong with it.
+        /// Why the mix is invalid.
         why: String,
-        /// One that would do.
+        /// A valid mix for this workload.
         example: String,
     },
 }
 
-/// Names of the built-in workloads, and the operations of each: name, weight, check, command.
+/// An operation of a built-in workload: name, weight, check and command.
 type Row = (&'static str, u64, Check, &'static str);
 const RKV: &[Row] = &[
-    // Basho's driver, as the second tutorial has it: keys are plain numbers.
+    // The mix of Basho's benchmark driver in the riak_core tutorial. Keys are plain numbers.
     ("put", 10, Check::Put, "PUT {key} {value}"),
     ("get-own-puts", 3, Check::GetOwnPut, "GET {key}"),
     ("get", 2, Check::Get, "GET {key}"),
@@ -98,14 +98,14 @@ const COUNTER: &[Row] = &[
     ("count", 1, Check::Count, "COUNT counter:{key}"),
 ];
 const SCAN: &[Row] = &[("scan", 1, Check::Scan, "SCAN {cursor} COUNT 100")];
-/// What fills the keys of workloads that read.
+/// The command that preloads the keys of read workloads.
 const LOAD: &str = "SET key:{key} {value}";
 
 impl Workload {
-    /// A workload that comes with the host.
+    /// Returns a built-in workload.
     ///
     /// # Errors
-    /// When there is none of that name.
+    /// Fails if no workload has that name.
     pub fn named(name: &str) -> Result<Self, WorkloadError> {
         let (rows, load) = match name {
             "rkv" => (RKV, None),
@@ -132,10 +132,11 @@ impl Workload {
         })
     }
 
-    /// A workload of commands, all as often. Any answer to them but an error is right.
+    /// Creates a workload from command templates with equal weights. Any non-error reply counts as
+    /// correct.
     ///
     /// # Errors
-    /// When one of them is no command.
+    /// Fails if a template cannot be parsed.
     pub fn of_commands(commands: &[String]) -> Result<Self, WorkloadError> {
         let mut operations: Vec<Operation> = Vec::new();
         for command in commands {
@@ -161,11 +162,11 @@ impl Workload {
         })
     }
 
-    /// The workload with other weights: `put=10,get=2` by name, where those left out are not asked at all, or `10:3:2` in the
-    /// order of the operations.
+    /// Replaces the weights, by name (`put=10,get=2`) or in order (`10:3:2`). Operations without a
+    /// weight are removed.
     ///
     /// # Errors
-    /// When it names what is not there, or nothing would be left to ask.
+    /// Fails if the mix is malformed, names an unknown operation, or leaves nothing to run.
     pub fn mixed(mut self, mix: &str) -> Result<Self, WorkloadError> {
         let names: Vec<String> = self
             .operations
@@ -181,7 +182,7 @@ impl Workload {
             text.trim()
                 .parse::<u32>()
                 .map(u64::from)
-                .map_err(|_| wrong(format!("{text:?} is no weight")))
+                .map_err(|_| wrong(format!("{text:?} is not a valid weight")))
         };
         let mut weights = vec![0; self.operations.len()];
         if mix.contains('=') {
@@ -225,13 +226,13 @@ impl Workload {
         }
         if has(Check::GetOwnPut) && !has(Check::Put) {
             return Err(wrong(
-                "get-own-puts cannot run without putting: give put a weight".into(),
+                "get-own-puts cannot run without puts: give put a weight".into(),
             ));
         }
         Ok(self)
     }
 
-    /// Whether what workers have seen of keys is needed to judge an answer.
+    /// Whether workers need a history of their keys to verify replies.
     pub(super) fn remembers(&self) -> bool {
         let has = |checks: &[Check]| {
             self.operations
@@ -242,8 +243,8 @@ impl Workload {
         reads || has(&[Check::Increment, Check::Count])
     }
 
-    /// The number of an operation, each as often as its weight says.
-    pub(super) fn draw(&self, dice: &mut Dice) -> usize {
+    /// Draws the index of an operation, in proportion to the weights.
+    pub(super) fn draw(&self, rng: &mut SplitMix64) -> usize {
         if self.operations.len() == 1 {
             return 0;
         }
@@ -252,7 +253,7 @@ impl Workload {
             .iter()
             .map(|operation| operation.weight)
             .sum();
-        let mut left = dice.below(all);
+        let mut left = rng.below(all);
         for (number, operation) in self.operations.iter().enumerate() {
             match left.checked_sub(operation.weight) {
                 None => return number,
@@ -263,7 +264,7 @@ impl Workload {
     }
 }
 
-/// A command with gaps for key, value and cursor.
+/// A command with placeholders for the key, value and cursor.
 #[derive(Clone, Debug)]
 pub(super) struct Template {
     words: Vec<Vec<Part>>,
@@ -277,19 +278,20 @@ enum Part {
     Cursor,
 }
 
-/// What goes into the gaps.
-pub(super) struct Filling<'a> {
+/// The values to substitute for a template's placeholders.
+pub(super) struct Substitutions<'a> {
     /// The key's number.
     pub(super) key: u64,
-    /// Who writes the value.
-    pub(super) stamp: Stamp,
+    /// The write id to embed in the value.
+    pub(super) write_id: WriteId,
     pub(super) values: &'a Values,
-    /// Where a scan goes on.
+    /// The cursor from which a scan continues.
     pub(super) cursor: &'a [u8],
 }
 
 impl Template {
-    /// Words as redis-cli splits them, with `{key}`, `{value}` and `{cursor}` in them.
+    /// Splits a template into arguments as redis-cli does, and finds `{key}`, `{value}` and
+    /// `{cursor}` in them.
     fn parse(template: &str) -> Result<Self, WorkloadError> {
         let wrong = |why: String| WorkloadError::Template {
             template: template.into(),
@@ -313,7 +315,7 @@ impl Template {
         Ok(Self { words })
     }
 
-    /// The command's name in lower case, fit for a file's name.
+    /// The command's name in lower case, safe to use in a file name.
     fn name(&self) -> String {
         let Some(Part::Text(name)) = self.words.first().and_then(|word| word.first()) else {
             return "command".into();
@@ -328,24 +330,24 @@ impl Template {
     }
 
     /// Appends the request.
-    pub(super) fn write(&self, filling: &Filling<'_>, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, substitutions: &Substitutions<'_>, out: &mut Vec<u8>) {
         let mut digits = [0; 20];
-        let key = decimal(filling.key, &mut digits);
+        let key = decimal(substitutions.key, &mut digits);
         header(out, b'*', self.words.len());
         for word in &self.words {
             let length = |part: &Part| match part {
                 Part::Text(text) => text.len(),
                 Part::Key => key.len(),
-                Part::Value => filling.values.size(),
-                Part::Cursor => filling.cursor.len(),
+                Part::Value => substitutions.values.size(),
+                Part::Cursor => substitutions.cursor.len(),
             };
             header(out, b'$', word.iter().map(length).sum());
             for part in word {
                 match part {
                     Part::Text(text) => out.extend_from_slice(text),
                     Part::Key => out.extend_from_slice(key),
-                    Part::Value => filling.values.write(filling.key, filling.stamp, out),
-                    Part::Cursor => out.extend_from_slice(filling.cursor),
+                    Part::Value => substitutions.values.write(substitutions.key, substitutions.write_id, out),
+                    Part::Cursor => out.extend_from_slice(substitutions.cursor),
                 }
             }
             out.extend_from_slice(b"\r\n");
@@ -357,19 +359,19 @@ fn parts(word: &[u8]) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut text = Vec::new();
     let mut rest = word;
-    let gaps: [(&[u8], Part); 3] = [
+    let placeholders: [(&[u8], Part); 3] = [
         (b"{key}", Part::Key),
         (b"{value}", Part::Value),
         (b"{cursor}", Part::Cursor),
     ];
     while let Some((first, after)) = rest.split_first() {
-        match gaps.iter().find(|(gap, _)| rest.starts_with(gap)) {
-            Some((gap, part)) => {
+        match placeholders.iter().find(|(placeholder, _)| rest.starts_with(placeholder)) {
+            Some((placeholder, part)) => {
                 if !text.is_empty() {
                     parts.push(Part::Text(std::mem::take(&mut text)));
                 }
                 parts.push(part.clone());
-                rest = rest.get(gap.len()..).unwrap_or_default();
+                rest = rest.get(placeholder.len()..).unwrap_or_default();
             }
             None => {
                 text.push(*first);
@@ -390,7 +392,7 @@ fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// By hand, because formatting machinery would cost as much as the rest of a short request.
+/// Formats a number without `fmt`, which would cost as much as the rest of a short request.
 fn decimal(number: u64, digits: &mut [u8; 20]) -> &[u8] {
     let mut left = number;
     let mut used = 0;

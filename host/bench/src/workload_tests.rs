@@ -4,17 +4,17 @@ use super::*;
 
 fn request(template: &str, key: u64) -> String {
     let values = Values::new(1, 3);
-    let stamp = Stamp { worker: 0, turn: 1 };
+    let write_id = WriteId { worker: 0, seq: 1 };
     let mut out = Vec::new();
-    let filling = Filling {
+    let substitutions = Substitutions {
         key,
-        stamp,
+        write_id,
         values: &values,
         cursor: b"7",
     };
-    Template::parse(template).unwrap().write(&filling, &mut out);
+    Template::parse(template).unwrap().write(&substitutions, &mut out);
     let mut value = Vec::new();
-    values.write(key, stamp, &mut value);
+    values.write(key, write_id, &mut value);
     let value = String::from_utf8(value).unwrap();
     String::from_utf8(out).unwrap().replace(&value, "VAL")
 }
@@ -38,18 +38,18 @@ fn a_template_becomes_a_request() {
 }
 
 #[test]
-fn a_template_that_is_no_command_is_refused() {
+fn invalid_template_is_rejected() {
     for template in ["", "  ", "SET 'k", "*1", "a\r\nb"] {
         let error = Template::parse(template).unwrap_err().to_string();
         assert!(
-            error.contains("is no command: ") && error.contains("\n  next: "),
+            error.contains("is not a valid command: ") && error.contains("\n  next: "),
             "{error}"
         );
     }
 }
 
 #[test]
-fn operations_of_commands_have_names_of_their_own() {
+fn custom_commands_get_unique_operation_names() {
     let commands = [
         "SET a{key} {value}",
         "get {key}",
@@ -74,7 +74,7 @@ fn operations_of_commands_have_names_of_their_own() {
 }
 
 #[test]
-fn the_tutorials_mix_is_ten_to_three_to_two() {
+fn rkv_mix_is_ten_to_three_to_two() {
     let workload = Workload::named("rkv").unwrap();
     let mix: Vec<(&str, u64)> = workload
         .operations
@@ -82,10 +82,10 @@ fn the_tutorials_mix_is_ten_to_three_to_two() {
         .map(|operation| (operation.name.as_str(), operation.weight))
         .collect();
     assert_eq!(mix, [("put", 10), ("get-own-puts", 3), ("get", 2)]);
-    let mut dice = Dice::of(1, 1);
+    let mut rng = SplitMix64::of(1, 1);
     let mut drawn = [0_u32; 3];
     for _ in 0..150_000 {
-        drawn[workload.draw(&mut dice)] += 1;
+        drawn[workload.draw(&mut rng)] += 1;
     }
     for (drawn, expected) in drawn.into_iter().zip([100_000_u32, 30_000, 20_000]) {
         assert!(
@@ -119,15 +119,15 @@ fn a_mix_changes_weights_by_name_or_in_order() {
 }
 
 #[test]
-fn a_mix_that_does_not_fit_is_refused_with_one_that_does() {
+fn invalid_mix_error_includes_a_valid_example() {
     for (mix, why) in [
         ("1:2", "2 weights for 3 operations"),
-        ("1:2:x", "\"x\" is no weight"),
+        ("1:2:x", "\"x\" is not a valid weight"),
         ("0:0:0", "no operation has a weight"),
         ("set=1", "there is no operation \"set\""),
         ("put=1,get", "\"get\" has no weight"),
-        ("put=-1", "\"-1\" is no weight"),
-        ("get-own-puts=1", "without putting"),
+        ("put=-1", "\"-1\" is not a valid weight"),
+        ("get-own-puts=1", "without puts"),
         ("", "1 weights for 3 operations"),
     ] {
         let error = Workload::named("rkv")
@@ -147,7 +147,7 @@ fn a_mix_that_does_not_fit_is_refused_with_one_that_does() {
 }
 
 #[test]
-fn keys_are_remembered_only_where_an_answer_is_judged_by_them() {
+fn history_is_kept_only_if_verification_needs_it() {
     let remembers = |name| Workload::named(name).unwrap().remembers();
     assert!(remembers("rkv") && remembers("mixed") && remembers("counter"));
     assert!(!remembers("read") && !remembers("write") && !remembers("scan"));
@@ -159,8 +159,8 @@ proptest! {
         prop_assume!(weights[0] > 0);
         let mix = format!("{}:{}:{}", weights[0], weights[1], weights[2]);
         let workload = Workload::named("rkv").unwrap().mixed(&mix).unwrap();
-        let mut dice = Dice::of(3, 0);
-        let drawn: std::collections::BTreeSet<usize> = (0..3_000).map(|_| workload.draw(&mut dice)).collect();
+        let mut rng = SplitMix64::of(3, 0);
+        let drawn: std::collections::BTreeSet<usize> = (0..3_000).map(|_| workload.draw(&mut rng)).collect();
         let with_weight = weights.iter().filter(|weight| **weight > 0).count();
         prop_assert_eq!(drawn.into_iter().collect::<Vec<_>>(), (0..with_weight).collect::<Vec<_>>());
     }

@@ -1,4 +1,5 @@
-//! Who should own what: a ring from scratch, and the join of one fresh node, up to 1000 nodes and 16384 partitions.
+//! Benchmarks the ring claim, from scratch and for one joining node, up to 1000 nodes and 16384
+//! partitions.
 
 use std::time::Instant;
 
@@ -6,7 +7,8 @@ use divan::{Bencher, black_box};
 use vnode_ring::{Claimer, NodeName, WEIGHT, claim, safety};
 
 const N: u16 = 3;
-/// Nodes and partitions: the tutorials' ring, and up to the largest that the claim is made for.
+/// Pairs of node and partition counts, from the default ring to the largest that the claim is
+/// designed for.
 const RINGS: [(usize, usize); 4] = [(3, 64), (10, 256), (100, 4096), (1000, 16384)];
 
 fn claimers(nodes: usize) -> Vec<Claimer> {
@@ -18,7 +20,7 @@ fn claimers(nodes: usize) -> Vec<Claimer> {
     (0..nodes).map(claimer).collect()
 }
 
-/// As a cluster begins: the first node owns everything.
+/// The ring of a new cluster, whose first node owns every partition.
 fn unclaimed(partitions: usize) -> Vec<NodeName> {
     vec![NodeName::new("node0").unwrap(); partitions]
 }
@@ -36,7 +38,8 @@ fn one_joins(bencher: Bencher, (nodes, partitions): (usize, usize)) {
     bencher.bench_local(|| claim(black_box(&owners), &more, N).unwrap());
 }
 
-/// Prints what a join costs: the time, and partitions that move against the fewest that can, which is the share of the fresh node.
+/// Prints the time of a join, and the partitions that it moves compared with the minimum, which is
+/// the new node's share.
 pub(crate) fn print() {
     println!("a ring from scratch, and the join of a fresh node, n={N}     must < 1 s, 1.2x");
     println!(

@@ -1,4 +1,4 @@
-//! Requests from bytes, replies to bytes.
+//! Benchmarks parsing requests and validating and transcoding replies.
 
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
@@ -62,7 +62,7 @@ fn parse_pipeline_of_16(bencher: Bencher, command: &str) {
     });
 }
 
-/// What a guest's reply goes through on its way to a client of RESP2.
+/// Validates a guest's reply and transcodes it for a RESP2 client.
 #[divan::bench(args = ["OK", "bulk of 100 B", "array of 100 bulks", "map of 100 pairs"])]
 fn check_and_transcode(bencher: Bencher, reply: &str) {
     let bytes = match reply {

@@ -1,4 +1,5 @@
-//! GET and SET of kv in batches: through the guest, and in Rust on the same kind of rows.
+//! Benchmarks batches of kv's GET and SET, through the guest and in native Rust on the same kind of
+//! rows.
 
 use std::sync::Arc;
 
@@ -7,7 +8,7 @@ use divan::counter::ItemsCount;
 use vnode::request::Replies;
 use vnode::{Call, Vnode};
 
-use crate::native::{Guested, Native};
+use crate::native::{GuestRunner, Native};
 use crate::rig::{Backend, Load, Runner, Storage, kv, state};
 
 const SIZES: [usize; 3] = [1, 16, 64];
@@ -58,7 +59,7 @@ fn guest(bencher: Bencher, backend: Backend, command: &str, batch: usize) {
     let state = state(&service, &storage);
     measure(
         bencher,
-        Guested {
+        GuestRunner {
             vnode: Vnode::start(Arc::clone(&service), Arc::clone(service.first()), state),
             call: Call::default(),
         },

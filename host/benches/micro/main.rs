@@ -1,22 +1,24 @@
-//! Micro benchmarks: what single steps of a command cost. `cargo bench --bench micro [-- FILTER]`.
+//! Microbenchmarks of the individual steps of a command. Run them with
+//! `cargo bench --bench micro [-- FILTER]`.
 //!
-//! - [`codec`]: requests from bytes, replies to bytes.
-//! - [`placement`]: hashing a key, its preference list, a coverage plan.
-//! - [`store`]: rows of one partition in memory and on disk.
-//! - [`guest`]: kv through its vnode and WebAssembly, beside the same commands in Rust on the same rows.
-//! - [`claim`]: who should own what, up to 1000 nodes; `-- moves` prints what moves as one of them joins.
-//! - [`tax`]: the ratio of those two, measured in turn. `cargo bench --bench micro -- tax`.
+//! - [`codec`]: parsing requests and encoding replies.
+//! - [`placement`]: key hashing, preference lists and coverage plans.
+//! - [`store`]: one partition's rows in memory and on disk.
+//! - [`guest`]: kv through its vnode and WebAssembly, and the same commands in native Rust.
+//! - [`tax`]: the ratio of guest to native time. Run it with `-- tax`.
+//! - [`claim`]: the ring claim, up to 1000 nodes. `-- moves` prints how many partitions a join
+//!   moves.
 //!
-//! All of it runs on one thread. Whole nodes are measured by the scripts beside this folder.
+//! Everything runs on one thread. The scripts beside this folder measure whole nodes.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
-    reason = "a benchmark that cannot go on should stop where it is"
+    reason = "a benchmark should panic on any failure"
 )]
 #![allow(
     missing_docs,
-    reason = "divan's attributes make items that nobody calls"
+    reason = "divan's attributes generate undocumented items"
 )]
 
 mod claim;
@@ -30,7 +32,7 @@ mod tax;
 
 use std::time::Duration;
 
-/// As in the program itself, since the allocator is part of what is measured.
+/// The same allocator as the `host` binary, since allocation is part of what is measured.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -38,10 +40,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const TIME_MAX: Duration = Duration::from_millis(500);
 
 fn main() {
-    let asked = |what: &str| std::env::args().any(|arg| arg == what);
-    if asked("tax") {
+    let has_arg = |what: &str| std::env::args().any(|arg| arg == what);
+    if has_arg("tax") {
         tax::print();
-    } else if asked("moves") {
+    } else if has_arg("moves") {
         claim::print();
     } else {
         divan::Divan::default()

@@ -1,4 +1,5 @@
-//! GET and SET of kv in Rust: the same requests, rows, transaction and replies as through the guest, without the guest.
+//! The baseline: kv's GET and SET in native Rust, with the same requests, rows, transaction and
+//! replies as the guest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,13 +12,13 @@ use vnode_wasm::{Scope, VnodeState};
 
 use crate::rig::{BUDGET, Runner};
 
-/// The vnode as an executor runs it.
-pub(crate) struct Guested {
+/// Runs commands through a vnode and its guest, as an executor does.
+pub(crate) struct GuestRunner {
     pub(crate) vnode: Vnode,
     pub(crate) call: Call,
 }
 
-impl Runner for Guested {
+impl Runner for GuestRunner {
     fn run(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,
@@ -54,7 +55,8 @@ impl Native {
 }
 
 impl Runner for Native {
-    /// One commit for all, as the guest's vnode has it; that is right only while no key comes twice.
+    /// Commits the whole batch at once, as a guest's vnode does. This is correct only if no key
+    /// repeats in the batch.
     fn run(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,

@@ -1,4 +1,4 @@
-//! Hashing a key, its preference list, a coverage plan.
+//! Benchmarks key hashing, preference lists and coverage plans.
 
 use divan::{Bencher, black_box};
 use vnode_ring::{HashId, NodeName, Ring, RingSize, coverage_plan, preflist, primaries};

@@ -1,4 +1,5 @@
-//! What the benchmarks share: keys and values as redis-benchmark makes them, engines, and batches of requests.
+//! Shared benchmark fixtures: keys and values in redis-benchmark's format, storage engines and
+//! request batches.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,14 +17,14 @@ use vnode_server::node::BUILT_IN;
 use vnode_store::{DiskSettings, Engine, Store};
 use vnode_wasm::{Guest, Placement, Values, VnodeState};
 
-/// Keys in the one vnode that is measured: as many as do not fit the processor's caches.
+/// Keys in the measured vnode; enough to exceed the processor's caches.
 pub(crate) const KEYS: usize = 100_000;
-/// Time for a call of the guest, far more than it takes.
+/// The time budget of a guest call, far more than it needs.
 pub(crate) const BUDGET: Duration = Duration::from_secs(1);
 /// The value of every key.
 pub(crate) const VALUE: [u8; 100] = [b'x'; 100];
 
-/// Steps through the keys so that neighbours are far apart and none repeats within a batch.
+/// The step between consecutive keys, so that they are far apart and none repeats within a batch.
 const STRIDE: usize = 7919;
 const PARTITION: PartitionId = PartitionId::from_id(0);
 
@@ -41,7 +42,7 @@ pub(crate) enum Backend {
     Disk,
 }
 
-/// An engine with a folder of its own, if it needs one.
+/// A storage engine, with a temporary directory if it is on disk.
 pub(crate) struct Storage {
     pub(crate) engine: Engine,
     pub(crate) folder: Option<TempDir>,
@@ -65,7 +66,7 @@ impl Storage {
     }
 }
 
-/// The service kv on a ring so small that one vnode holds many keys.
+/// Loads the built-in kv guest as a service with one replica.
 pub(crate) fn kv() -> Arc<Service> {
     let (_, component) = BUILT_IN.iter().find(|(name, _)| *name == "kv").unwrap();
     let engine = vnode_wasm::Engine::new(
@@ -115,9 +116,9 @@ pub(crate) fn state(service: &Service, storage: &Storage) -> VnodeState {
     VnodeState::new(values, placement, place, "bench".into(), storage.open()).unwrap()
 }
 
-/// Something that runs commands of kv from a mailbox, as a vnode does.
+/// Runs kv commands from a mailbox, as a vnode does.
 pub(crate) trait Runner {
-    /// Runs all of it.
+    /// Runs every command in the mailbox.
     fn run(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,
@@ -167,7 +168,8 @@ impl Load {
         }
     }
 
-    /// The next `size` commands. Their words lie in one buffer, as they would in a connection's.
+    /// Builds the next `size` commands. Their arguments share one buffer, as they would on a
+    /// connection.
     pub(crate) fn batch(&mut self, command: &str, size: usize) -> VecDeque<Box<Request>> {
         let mut buffer = Vec::new();
         let mut places = Vec::new();
@@ -214,7 +216,7 @@ impl Load {
         (0..).zip(places).map(request).collect()
     }
 
-    /// Runs a batch and throws the replies away. Stops the benchmark at an error.
+    /// Runs a batch and discards the replies. Panics on an error reply.
     pub(crate) fn run(
         &self,
         runner: &mut impl Runner,

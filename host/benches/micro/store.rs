@@ -1,4 +1,4 @@
-//! Rows of one partition: reading one, applying a batch.
+//! Benchmarks reading a row and applying a write batch in one partition.
 
 use divan::Bencher;
 use divan::counter::ItemsCount;

@@ -1,7 +1,8 @@
-//! The price of WebAssembly: kv through its guest against the same commands in Rust, on the same kind of rows.
+//! Measures the overhead of WebAssembly: kv through its guest against the same commands in native
+//! Rust.
 //!
-//! Guest and native take turns, a round each, so that whatever else the machine does meets both; the ratio printed is the
-//! median over the rounds' ratios.
+//! Guest and native rounds alternate, so that background load affects both. The printed ratio is
+//! the median of the rounds' ratios.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,14 +10,14 @@ use std::time::Instant;
 use vnode::request::Replies;
 use vnode::{Call, Vnode};
 
-use crate::native::{Guested, Native};
+use crate::native::{GuestRunner, Native};
 use crate::rig::{Backend, Load, Runner, Storage, kv, state};
 
 const ROUNDS: usize = 15;
 /// Commands of one round.
 const COMMANDS: usize = 12_800;
 
-/// Prints the table.
+/// Prints the native and guest time per command for each backend, command and batch size.
 pub(crate) fn print() {
     println!("ns per command, {ROUNDS} rounds in turn        must 2.0x, goal 1.3x");
     println!(
@@ -24,11 +25,11 @@ pub(crate) fn print() {
         "store", "", "batch", "native", "guest", "ratio"
     );
     for backend in [Backend::Memory, Backend::Disk] {
-        // Each has an engine of its own, as a partition is open only once.
+        // Each runner needs its own engine, because a partition can be open only once.
         let (service, ours, theirs) = (kv(), Storage::new(backend), Storage::new(backend));
         let mut load = Load::new(&service);
         let state_of = |storage| state(&service, storage);
-        let mut guest = Guested {
+        let mut guest = GuestRunner {
             vnode: Vnode::start(
                 Arc::clone(&service),
                 Arc::clone(service.first()),
@@ -59,7 +60,8 @@ pub(crate) fn print() {
     }
 }
 
-/// Nanoseconds per command. Making the requests is not counted.
+/// Runs one round and returns the nanoseconds per command, excluding the time to build the
+/// requests.
 fn round(runner: &mut impl Runner, load: &mut Load, command: &str, batch: usize) -> f64 {
     let mut batches: Vec<_> = (0..COMMANDS / batch)
         .map(|_| load.batch(command, batch))

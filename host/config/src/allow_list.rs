@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn other_entries_are_refused() {
+    fn malformed_entries_are_rejected() {
         for text in [
             "a:80",
             "a*",

@@ -1,4 +1,4 @@
-//! What only shows once all settings are known: values that do not fit beside each other.
+//! Validates settings against each other, once all of them are known.
 
 use super::file::Contents;
 use super::{Config, ConfigError, Origin};
@@ -6,12 +6,13 @@ use super::{Config, ConfigError, Origin};
 /// Room in a reply for the framing around a value and for its causal context.
 const REPLY_OVERHEAD_BYTES: usize = 256;
 
-/// The largest value that a guest can still read: it holds the value and copies of it in a reply.
+/// The largest value that a guest can read, given that it holds several copies while replying.
 fn readable_value_bytes(config: &Config) -> usize {
     config.memory_per_vnode / crate::VALUE_COPIES
 }
 
-/// Adjusts size limits that nobody set, so that the largest value can be read back.
+/// Adjusts size limits that are still at their defaults, so that the largest value can be read
+/// back.
 pub(super) fn fit_defaults(config: &mut Config) {
     let is_default = |key| config.origin(key) == Origin::Default;
     let (mut value, mut reply) = (config.limits.value_bytes_max, config.limits.reply_bytes_max);
@@ -28,28 +29,28 @@ pub(super) fn fit_defaults(config: &mut Config) {
     (config.limits.value_bytes_max, config.limits.reply_bytes_max) = (value, reply);
 }
 
-/// Refuses the first pair of settings that cannot go together, naming the one that somebody set.
+/// Rejects the first pair of conflicting settings, naming the one that was set explicitly.
 pub(super) fn check(config: &Config, file: &Contents) -> Result<(), ConfigError> {
     quorums(config)?;
     services(config, file)?;
     addresses(config)?;
     let limits = &config.limits;
     if limits.reply_bytes_max < limits.value_bytes_max + REPLY_OVERHEAD_BYTES {
-        return Err(clash(
+        return Err(conflict(
             config,
             &["limits.reply_bytes_max", "limits.value_bytes_max"],
-            "a reply must have room for one value and a little more; raise limits.reply_bytes_max",
+            "a reply must have room for one value and its framing; raise limits.reply_bytes_max",
         ));
     }
     if limits.value_bytes_max > readable_value_bytes(config) {
-        return Err(clash(
+        return Err(conflict(
             config,
             &["limits.value_bytes_max", "memory_per_vnode"],
             "a guest needs four times the size of a value to read it; raise memory_per_vnode",
         ));
     }
     if limits.key_bytes_max > limits.value_bytes_max {
-        return Err(clash(
+        return Err(conflict(
             config,
             &["limits.key_bytes_max", "limits.value_bytes_max"],
             "keys may not be longer than values; lower limits.key_bytes_max",
@@ -66,7 +67,7 @@ fn quorums(config: &Config) -> Result<(), ConfigError> {
                 "{key}={value} waits for more replicas than there are (n={})",
                 replication.n
             );
-            return Err(clash(config, &[key, "n"], &why));
+            return Err(conflict(config, &[key, "n"], &why));
         }
     }
     Ok(())
@@ -81,7 +82,7 @@ fn services(config: &Config, file: &Contents) -> Result<(), ConfigError> {
             let origin = file.origin(&key);
             Err(ConfigError::Value { key, why, origin })
         };
-        // A number that is inherited gives way to a smaller n; one that is written beside it may not contradict it.
+        // Inherited values are clamped to a smaller n, but explicit values may not exceed n.
         let mut demands = settings.demands;
         let demands = demands.named().map(|(name, value)| (name, Some(*value)));
         let numbers = [("r", quorum.r), ("w", quorum.w)];
@@ -97,7 +98,7 @@ fn services(config: &Config, file: &Contents) -> Result<(), ConfigError> {
         if settings.request_timeout.is_some_and(|own| own > most) {
             let most = humantime::format_duration(most);
             let why =
-                format!("a service may not have more time than limits.request_timeout={most}");
+                format!("a service's timeout may not exceed limits.request_timeout={most}");
             return refuse("request_timeout", why);
         }
     }
@@ -113,16 +114,16 @@ fn addresses(config: &Config) -> Result<(), ConfigError> {
     for (at, (key, address)) in all.iter().enumerate() {
         for (other, same) in all.iter().take(at) {
             if address == same && address.port() != 0 {
-                let why = format!("{key} and {other} are both {address}; each needs its own");
-                return Err(clash(config, &[key, other], &why));
+                let why = format!("{key} and {other} are both {address}; each listener needs its own address");
+                return Err(conflict(config, &[key, other], &why));
             }
         }
     }
     Ok(())
 }
 
-/// The error for several keys, on the first that is not a default.
-fn clash(config: &Config, keys: &[&str], why: &str) -> ConfigError {
+/// Builds the error for conflicting keys, attributed to the first key that was set explicitly.
+fn conflict(config: &Config, keys: &[&str], why: &str) -> ConfigError {
     let set = |key: &&&str| config.origin(key) != Origin::Default;
     let key = keys
         .iter()

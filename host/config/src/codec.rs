@@ -1,7 +1,7 @@
-//! How the text of a setting becomes its value and back.
+//! Parses and formats the values of settings.
 //!
-//! One codec per kind of value. A codec knows its range and says, in half a sentence, what would have been right; the
-//! caller adds the key and where the text came from.
+//! There is one codec per kind of value. A codec's error describes the valid values; the caller
+//! adds the key and its origin.
 
 use std::marker::PhantomData;
 use std::net::SocketAddr;
@@ -13,18 +13,18 @@ use bytesize::ByteSize;
 use super::paths::expand_home;
 use super::{GuestSource, HashId, LogFormat, N_MAX, StorageKind, SyncMode, duration};
 
-/// What a setting looks like in the file and in help.
+/// The type of a setting's value, as used in the file and in help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Any text.
     Text,
-    /// One of a few words.
+    /// One of a fixed set of keywords.
     Word,
     /// A whole number.
     Number,
     /// A size in bytes, such as `64MiB`.
     Size,
-    /// A length of time, such as `200ms`.
+    /// A duration, such as `200ms`.
     Time,
     /// An IP address and a port.
     Address,
@@ -32,54 +32,54 @@ pub enum Kind {
     Switch,
     /// A file or directory.
     Path,
-    /// Several texts.
+    /// A list of strings.
     List,
 }
 
-/// Both directions of one kind of value. `parse(show(v)) == v`.
+/// Parses and formats one kind of value. `parse(show(v)) == v`.
 pub(super) trait Codec {
-    /// What the field of `Config` holds.
+    /// The type of the `Config` field.
     type Value;
-    /// Its look.
+    /// The value's type in the file and in help.
     const KIND: Kind;
-    /// The value, or what would have been right.
+    /// Parses `text`. The error describes the valid values.
     fn parse(text: &str) -> Result<Self::Value, String>;
-    /// The text that gives this value; empty when there is none.
+    /// Formats `value` so that `parse` accepts it. Returns an empty string for an unset value.
     fn show(value: &Self::Value) -> String;
 }
 
-/// A number of things, within MIN and MAX.
+/// A count from MIN to MAX.
 pub(super) struct Count<const MIN: usize, const MAX: usize>;
 /// A number of bytes, within MIN and MAX.
 pub(super) struct Bytes<const MIN: u64, const MAX: u64>;
-/// A length of time, within MIN and MAX milliseconds.
+/// A duration from MIN to MAX milliseconds.
 pub(super) struct Time<const MIN: u64, const MAX: u64>;
 /// A size of at least 1 MiB, 0 for no limit, or `auto`.
 pub(super) struct MemoryLimit;
-/// Replicas, 1 to 8.
+/// A replica count from 1 to 8.
 pub(super) struct Replicas;
-/// The first of three ports.
+/// The base port, which is the first of three consecutive ports.
 pub(super) struct Port;
 /// A power of two from 8 to 4096.
 pub(super) struct RingSize;
 /// HOST:PORT to connect to, where the host may be a name.
 pub(super) struct Endpoint;
-/// A comma-separated list of endpoints; `http://` before one does not matter.
+/// A comma-separated list of endpoints. A leading `http://` or `https://` is ignored.
 pub(super) struct Contact;
-/// True or false; a flag without a value says true.
+/// A boolean. A flag without a value means true.
 pub(super) struct Switch;
 /// The identity of a node.
 pub(super) struct NodeName;
 /// A directory.
 pub(super) struct Directory;
-/// A word for people.
+/// A short printable label, such as a rack name.
 pub(super) struct Label;
-/// One of the words of an enum.
+/// A keyword that names an enum variant.
 pub(super) struct Word<T>(PhantomData<T>);
 
 /// An enum whose variants have names in settings.
 pub(super) trait Words: Copy + PartialEq + 'static {
-    /// All names.
+    /// Each variant with its keyword.
     const WORDS: &'static [(&'static str, Self)];
 }
 
@@ -191,7 +191,7 @@ impl Codec for MemoryLimit {
     }
 }
 
-/// `64MiB`: the largest unit that loses nothing.
+/// Formats a size in the largest unit that represents it exactly, such as `64MiB`.
 fn show_bytes(bytes: u64) -> String {
     [("GiB", 30), ("MiB", 20), ("KiB", 10)]
         .into_iter()
@@ -388,7 +388,7 @@ impl Codec for Label {
     fn parse(text: &str) -> Result<Option<String>, String> {
         if text.is_empty() || text.len() > 128 || text.chars().any(char::is_control) {
             return Err(format!(
-                "{text:?} is not a place: 1 to 128 printable characters"
+                "{text:?} is not a location: 1 to 128 printable characters"
             ));
         }
         Ok(Some(text.to_owned()))
@@ -399,13 +399,13 @@ impl Codec for Label {
     }
 }
 
-/// The guests of a node.
+/// Parses the `vnode` setting and rejects duplicate guests.
 pub(super) fn guests(values: &[String]) -> Result<Vec<GuestSource>, String> {
     let mut guests = Vec::new();
     for text in values {
         if text.is_empty() {
             return Err(
-                "an empty text names no guest; give a FILE.wasm or a built-in name such as kv"
+                "the guest name is empty; give a FILE.wasm or a built-in name such as kv"
                     .into(),
             );
         }

@@ -6,14 +6,14 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Consistency {
-    /// Eventually consistent, and available on both sides of a split.
+    /// Eventually consistent, and available on both sides of a network partition.
     Causal,
     /// Linearizable.
     Strong,
 }
 
 impl Consistency {
-    /// As it is written in a file.
+    /// The keyword used in the settings file.
     pub fn word(self) -> &'static str {
         match self {
             Consistency::Causal => "causal",
@@ -33,14 +33,14 @@ impl Consistency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Placement {
-    /// Over all ranges.
+    /// Keys are spread over all ranges.
     Sharded,
-    /// In one range. It makes the service strong.
+    /// All keys are in one range. This implies strong consistency.
     Single,
 }
 
 impl Placement {
-    /// As it is written in a file.
+    /// The keyword used in the settings file.
     pub fn word(self) -> &'static str {
         match self {
             Placement::Sharded => "sharded",

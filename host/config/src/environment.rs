@@ -27,8 +27,8 @@ pub(super) fn is_service_link(name: &str, value: &str) -> bool {
         || name.contains("_SERVICE_PORT")
 }
 
-/// A warning for a variable that looks like a setting and is none. It leaves out the value, which
-/// may be a secret.
+/// Returns a warning for a variable that looks like a setting but is not one. The warning omits the
+/// value, which may be a secret.
 pub(super) fn unknown_warning(name: &str, value: &str) -> Option<String> {
     let lower = name.to_ascii_lowercase();
     let key = lower.strip_prefix("vnode_")?;

@@ -1,6 +1,7 @@
-//! The file of settings: TOML with the keys of the table of settings, and `[service.NAME]` with what is about one service.
+//! Parses the TOML settings file: the keys in `SETTINGS`, and a `[service.NAME]` table per service.
 //!
-//! Unknown keys are refused here, with the line. Values keep their line, so that `host config show` can name it.
+//! Unknown keys are rejected with their line number. Values keep their line number for
+//! `host config show`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,8 +13,8 @@ use super::codec::{Codec, Count, Kind, Replicas, Switch, Time};
 use super::settings::{self, Setting};
 use super::{ConfigError, Consistency, N_MAX, Origin, Placement, ServiceSettings};
 
-/// What `[service.NAME]` may have.
-const OF_A_SERVICE: [&str; 11] = [
+/// The keys allowed in `[service.NAME]`.
+const SERVICE_KEYS: [&str; 11] = [
     "n",
     "r",
     "w",
@@ -26,12 +27,12 @@ const OF_A_SERVICE: [&str; 11] = [
     "consistency",
     "placement",
 ];
-/// Of the replicas that are waited for.
-type Demanded = Count<0, { N_MAX as usize }>;
-/// From a millisecond to an hour.
-type ServiceTime = Time<1, 3_600_000>;
+/// The value of `pr`, `pw`, `dw` or `node_confirms`.
+type QuorumRequirement = Count<0, { N_MAX as usize }>;
+/// A service's request timeout, from 1 ms to 1 h.
+type ServiceTimeout = Time<1, 3_600_000>;
 
-/// A file of settings, read and known to have no foreign keys. The default is no file.
+/// A parsed settings file with no unknown keys. The default represents no file.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     path: PathBuf,
@@ -58,10 +59,10 @@ enum Value {
 }
 
 impl Contents {
-    /// Reads a file.
+    /// Reads and parses a settings file.
     ///
     /// # Errors
-    /// When it cannot be read, is not TOML, or has a key that no setting has.
+    /// Fails if the file cannot be read, is not TOML, or has an unknown key.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let text = crate::text_file::read(path).map_err(|source| ConfigError::Read {
             path: path.into(),
@@ -70,7 +71,7 @@ impl Contents {
         Self::parse(path, &text)
     }
 
-    /// The same for a text that was read from `path`.
+    /// Parses `text`, which was read from `path`.
     ///
     /// # Errors
     /// As [`Contents::read`].
@@ -95,7 +96,7 @@ impl Contents {
         for (key, value) in table {
             let dotted = format!("{prefix}{}", key.get_ref());
             match value.get_ref() {
-                // A table with nothing in it must still be refused when its name is unknown.
+                // An empty table becomes an entry, so that an unknown table name is rejected.
                 DeValue::Table(inner) if !inner.is_empty() => {
                     self.gather(&format!("{dotted}."), inner, text);
                 }
@@ -146,7 +147,7 @@ impl Contents {
                     consistency.insert(service.to_owned(), mode);
                     continue;
                 }
-                // The entries are sorted, so the consistency is known.
+                // Entries are sorted, so `consistency` has already been read.
                 "placement" => {
                     let text: String = text(Kind::Word)?;
                     let wanted = Placement::parse(&text, consistency.get(service).copied());
@@ -154,15 +155,15 @@ impl Contents {
                     continue;
                 }
                 "request_timeout" => {
-                    let text: String = text(ServiceTime::KIND)?;
-                    settings.request_timeout = Some(ServiceTime::parse(&text).map_err(refuse)?);
+                    let text: String = text(ServiceTimeout::KIND)?;
+                    settings.request_timeout = Some(ServiceTimeout::parse(&text).map_err(refuse)?);
                     continue;
                 }
                 _ => {
                     let mut demands = settings.demands.named().into_iter();
                     if let Some((_, demand)) = demands.find(|(known, _)| *known == name) {
-                        let text: String = text(Demanded::KIND)?;
-                        let count = Demanded::parse(&text).map_err(refuse)?;
+                        let text: String = text(QuorumRequirement::KIND)?;
+                        let count = QuorumRequirement::parse(&text).map_err(refuse)?;
                         *demand = u32::try_from(count).unwrap_or(u32::MAX);
                     }
                     continue;
@@ -180,8 +181,8 @@ impl Contents {
                 .strip_prefix("service.")
                 .map(|rest| rest.rsplit_once('.'))
             {
-                Some(Some((_, name))) => OF_A_SERVICE.contains(&name),
-                // `[service.kv]` with nothing in it asks for nothing; `service = 3` is an error.
+                Some(Some((_, name))) => SERVICE_KEYS.contains(&name),
+                // An empty `[service.kv]` is allowed; `service = 3` is an error.
                 Some(None) => matches!(entry.value, Value::Other(EMPTY_TABLE)),
                 None if key == "limits" => matches!(entry.value, Value::Other(EMPTY_TABLE)),
                 None => super::setting(key).is_some(),
@@ -197,12 +198,12 @@ impl Contents {
         Ok(())
     }
 
-    /// Settings of single services.
+    /// The overrides of each service.
     pub(super) fn services(&self) -> BTreeMap<String, ServiceSettings> {
         self.services.clone()
     }
 
-    /// The modes of single services.
+    /// The consistency mode of each service that sets one.
     pub(super) fn consistency(&self) -> BTreeMap<String, Consistency> {
         self.consistency.clone()
     }
@@ -212,7 +213,7 @@ impl Contents {
         self.placement.clone()
     }
 
-    /// What the file says of a setting.
+    /// Returns a setting's values and origin, if the file sets it.
     pub(super) fn values(
         &self,
         setting: &Setting,
@@ -231,7 +232,7 @@ impl Contents {
         }
     }
 
-    /// Where a key stands in the file.
+    /// Returns the file and line of `key`, or `Origin::Default` if the file lacks it.
     pub(super) fn origin(&self, key: &str) -> Origin {
         self.entries
             .get(key)
@@ -255,7 +256,7 @@ impl Value {
             DeValue::Integer(number) if number.radix() == 10 => {
                 Self::Number(number.as_str().to_owned())
             }
-            // In other radixes the digits are not the number; go through the number itself.
+            // Convert hexadecimal, octal and binary literals to decimal.
             DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
                 .map_or(Self::Other("a number that is too large"), |n| {
                     Self::Number(n.to_string())
@@ -267,12 +268,12 @@ impl Value {
             DeValue::Array(items) => {
                 let text = |item: &Spanned<DeValue<'_>>| item.get_ref().as_str().map(str::to_owned);
                 let texts: Option<Vec<_>> = items.iter().map(text).collect();
-                texts.map_or(Self::Other("a list of other things"), Self::List)
+                texts.map_or(Self::Other("a list with non-string items"), Self::List)
             }
         }
     }
 
-    /// The value as the texts that a codec takes, if TOML's type is the one to use for this kind.
+    /// Converts the value to strings for a codec. Fails if its TOML type does not suit `kind`.
     fn texts(&self, kind: Kind) -> Result<Vec<String>, String> {
         match (self, kind) {
             (Self::List(texts), Kind::List) => Ok(texts.clone()),
@@ -317,7 +318,7 @@ fn line_of(text: &str, offset: usize) -> usize {
     1 + before.filter(|byte| **byte == b'\n').count()
 }
 
-/// A key that was perhaps meant: the same last word, or one that differs in a letter or two.
+/// Suggests the valid key that was probably meant, by the edit distance of its last segment.
 fn nearest(key: &str) -> Option<String> {
     if let Some(rest) = key.strip_prefix("services.") {
         return Some(format!("service.{rest}"));

@@ -1,8 +1,9 @@
-//! The effective settings of a node, and where each of them came from.
+//! The effective settings of a node, and the origin of each.
 //!
-//! Owns the precedence (flag, then environment, then file, then default), the names and ranges of all settings, and
-//! every limit of the host. It reads the file that `--config` names and resolves host names to listen on; it
-//! writes nothing. The table of names is in `config/settings.rs`, how a text becomes a value in `config/codec.rs`.
+//! This crate defines the precedence (flag, then environment, then file, then default), the names
+//! and ranges of all settings, and every limit of the host. It reads the `--config` file and
+//! resolves the host names of listen addresses; it writes nothing. `settings.rs` has the table of
+//! settings, and `codec.rs` parses and formats their values.
 
 mod allow_list;
 mod check;
@@ -40,34 +41,37 @@ pub use settings::{SETTINGS, Setting, find as setting};
 /// The effective settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Guests to serve, one service each, in the order that decides who gets a short command name. Default none.
+    /// Guests to serve, one service each. Earlier guests have priority for short command names.
+    /// Default none.
     pub vnodes: Vec<GuestSource>,
     /// Identity in the cluster; `None` is `node@` and the advertised peer address. See [`Config::node_name`].
     pub name: Option<String>,
-    /// First of three ports, of RESP, HTTP and peers; 0 lets the system pick all three. Default 7379. The addresses
-    /// below are already computed from it.
+    /// Base port for the RESP, HTTP and peer listeners; 0 lets the system pick all three.
+    /// Default 7379. The listen addresses are already derived from it.
     pub port: u16,
-    /// Where clients speak RESP. Default `127.0.0.1:<port>`.
+    /// Listen address for RESP clients. Default `127.0.0.1:<port>`.
     pub resp: SocketAddr,
-    /// Where the API, metrics, health and dashboard are served. Default `127.0.0.1:<port + 1>`.
+    /// Listen address for the API, metrics, health checks and dashboard. Default
+    /// `127.0.0.1:<port + 1>`.
     pub http: SocketAddr,
-    /// Where other nodes connect. Default `127.0.0.1:<port + 2>`.
+    /// Listen address for other nodes. Default `127.0.0.1:<port + 2>`.
     pub peer: SocketAddr,
     /// HOST:PORT under which other nodes reach `peer`; `None` is the bound peer address.
     pub advertise: Option<String>,
-    /// HOST:PORT of a member of the cluster to join, for other nodes or for HTTP.
+    /// Peer or HTTP addresses (HOST:PORT, comma-separated) of the cluster to join.
     pub join: Option<String>,
     /// Whether a join is committed at once.
     pub auto_commit: bool,
-    /// How long a node that may be an emptied member waits for its former peers. Default 3 s.
+    /// How long a named node with a new data directory waits to be contacted by former peers before
+    /// it founds a cluster. Default 3 s.
     pub founding_delay: Duration,
     /// Whether the data directory counts as an older copy at start. Default false.
     pub assume_restored: bool,
     /// Whether HTTP clients on loopback may manage users without credentials.
     pub recover_users: bool,
-    /// Certificates for TLS with other nodes, as `vnode_cluster::tls` says; `None` is no TLS.
+    /// Certificates for TLS between nodes (see `vnode_cluster::tls`); `None` disables TLS.
     pub tls_dir: Option<PathBuf>,
-    /// Certificate for TLS with RESP and HTTP clients; `None` is no TLS.
+    /// Certificate for TLS with RESP and HTTP clients; `None` disables TLS.
     pub client_tls_dir: Option<PathBuf>,
     /// Whether clients without TLS are served despite `client_tls_dir`. Default false.
     pub client_tls_optional: bool,
@@ -81,33 +85,35 @@ pub struct Config {
     pub ring_size: u32,
     /// How a new cluster hashes keys. Default `v1`.
     pub hash: HashId,
-    /// Replication of services that say nothing. Default n=3 r=2 w=2.
+    /// Replication of services that do not set their own. Default n=3 r=2 w=2.
     pub replication: Replication,
-    /// What the operator wants of single services, by service name; only from the file.
+    /// Per-service overrides, by service name. Set only in the file.
     pub services: BTreeMap<String, ServiceSettings>,
-    /// The mode in which this node first deploys a service, in place of the one that its guest
-    /// declares; only from the file.
+    /// The consistency mode with which this node first deploys a service, overriding the mode that
+    /// its guest declares. Set only in the file.
     pub consistency: BTreeMap<String, Consistency>,
-    /// The placement with which this node first deploys a service; only from the file.
+    /// The placement with which this node first deploys a service. Set only in the file.
     pub placement: BTreeMap<String, Placement>,
-    /// Where rows are kept. Default `disk`.
+    /// Storage backend. Default `disk`.
     pub storage: StorageKind,
-    /// When a write is on disk. Default `interval`.
+    /// When writes are synced to disk. Default `interval`.
     pub sync: SyncMode,
-    /// Longest time that an acknowledged write is not on disk under `sync = interval`. Default 100 ms.
+    /// Maximum time until an acknowledged write is on disk under `sync = interval`. Default 100 ms.
     pub sync_interval: Duration,
-    /// The mark of a deleted key is kept so long at least. Default 24 h.
+    /// Minimum time to keep the tombstone of a deleted key. Default 24 h.
     pub tombstone_grace: Duration,
-    /// Live objects kept in memory in front of the disk, bytes per node. Default 256 MiB. Beyond it the coldest leave.
+    /// Size of the node's object cache for disk storage, in bytes. Default 256 MiB. The coldest
+    /// objects are evicted first.
     pub cache_bytes: usize,
     /// Memory for rows, bytes per node; 0 is no limit, and `None` half of the cgroup's limit. A
     /// memory store refuses writes beyond it with `OOM`; a disk store fits its caches into it.
     pub memory_max: Option<usize>,
     /// Threads that run vnodes; 0 is one per core. Default 0. See [`Config::executor_count`].
     pub executors: usize,
-    /// Memory of one guest instance, bytes. Default 64 MiB. Beyond it the guest traps: `GUESTTRAP`.
+    /// Memory limit of one guest instance, in bytes. Default 64 MiB. Exceeding it gives
+    /// `GUESTTRAP`.
     pub memory_per_vnode: usize,
-    /// Time that one command may run in a guest. Default 200 ms. Beyond it: `TIMEOUT`.
+    /// Time limit for one command inside a guest. Default 200 ms. Exceeding it gives `TIMEOUT`.
     pub command_budget: Duration,
     /// Time without a command after which a guest instance is stopped; 0 keeps all. Default 60 s.
     pub instance_idle_timeout: Duration,
@@ -116,96 +122,111 @@ pub struct Config {
     /// How long a member is down before others take over its replicas and its vote; 0 is never.
     /// Default 10 min.
     pub dead_node_timeout: Duration,
-    /// Place of the node (rack, zone) for the claim. Default none.
+    /// Rack or zone of the node, used by the ring claim to spread replicas. Default none.
     pub location: Option<String>,
-    /// Filter of log lines, as in `info,host::node=debug`. Default `info`.
+    /// Log filter, such as `info,vnode_server::node=debug`. Default `info`.
     pub log: String,
-    /// Look of log lines. Default `auto`.
+    /// Log format. Default `auto`.
     pub log_format: LogFormat,
     /// Commands that take at least this long enter the slow log. Default 10 ms.
     pub slowlog_threshold: Duration,
-    /// Entries of the slow log; 0 turns it off. Default 128.
+    /// Maximum entries in the slow log; 0 turns it off. Default 128.
     pub slowlog_entries_max: usize,
     /// Whether there are metrics with a `partition` label. Default off.
     pub metrics_per_vnode: bool,
-    /// Everything that is bounded.
+    /// Size, count and time limits.
     pub limits: Limits,
     /// Where each setting came from, by key; a key that is missing has its default.
     origins: BTreeMap<&'static str, Origin>,
-    /// `http` as it was given, if that was by host name.
+    /// The `http` setting as written, if it used a host name.
     http_name: Option<String>,
     /// See [`Config::warnings`].
     warnings: Vec<String>,
 }
 
-/// Every bound of a node: its unit, its default and the error seen when it is hit.
+/// The limits of a node. Each field documents its unit, its default and the effect of exceeding it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest key, bytes. Default 4 KiB. Beyond it: `TOOBIG`.
+    /// Maximum key size in bytes. Default 4 KiB. Exceeding it gives `TOOBIG`.
     pub key_bytes_max: usize,
-    /// Longest value or other argument, bytes. Default 1 MiB. Beyond it: `TOOBIG`.
+    /// Maximum size of a value or other argument in bytes. Default 1 MiB. Exceeding it gives
+    /// `TOOBIG`.
     pub value_bytes_max: usize,
-    /// Most words of one command, its name included. Default 1024. Beyond it: `TOOBIG`.
+    /// Maximum arguments of one command, including its name. Default 1024. Exceeding it gives
+    /// `TOOBIG`.
     pub args_max: usize,
-    /// Most client connections at once. Default 10 000. Beyond it: `ERR max number of clients reached`, then close.
+    /// Maximum concurrent client connections. Default 10 000. Further connections get
+    /// `ERR max number of clients reached` and are closed.
     pub connections_max: usize,
-    /// Replies that wait for a slow client, bytes per connection. Default 32 MiB. Beyond it nothing more is read from
-    /// that connection until the client has taken some.
+    /// Maximum bytes of replies buffered per connection. Default 32 MiB. Above it, the node stops
+    /// reading from the connection until the client catches up.
     pub output_buffer_bytes_max: usize,
-    /// Commands in flight on one connection. Default 4096. Beyond it reading waits; no error.
+    /// Maximum commands in flight per connection. Default 4096. Above it, reading pauses without an
+    /// error.
     pub pipeline_commands_max: usize,
-    /// Commands that wait for one vnode. Default 10 000. Beyond it: `BUSY`.
+    /// Maximum commands queued for one vnode. Default 10 000. Exceeding it gives `BUSY`.
     pub mailbox_commands_max: usize,
-    /// Reply of a guest to one command, bytes. Default 4 MiB, always more than one value. Beyond it: `TOOBIG`.
+    /// Maximum size of a guest's reply in bytes; always larger than one value. Default 4 MiB.
+    /// Exceeding it gives `TOOBIG`.
     pub reply_bytes_max: usize,
-    /// Calls of one command from the guest into the host. Default 10 000. Beyond it: `GUESTTRAP`.
+    /// Maximum calls from a guest into the host per command. Default 10 000. Exceeding it gives
+    /// `GUESTTRAP`.
     pub host_calls_max: usize,
-    /// Elements of a guest's tables. Default 10 000. Beyond it the guest traps, or does not load.
+    /// Maximum elements in a guest's tables. Default 10 000. A guest that exceeds it traps or fails
+    /// to load.
     pub table_elements_max: usize,
-    /// Stack of a guest, bytes. Default 512 KiB. Beyond it: `GUESTTRAP`.
+    /// Maximum stack size of a guest in bytes. Default 512 KiB. Exceeding it gives `GUESTTRAP`.
     pub stack_bytes_max: usize,
-    /// Largest component file, bytes. Default 32 MiB. Beyond it the guest is refused at start.
+    /// Maximum size of a component file in bytes. Default 32 MiB. A larger component is refused.
     pub component_bytes_max: usize,
-    /// Items that one coverage command may gather. Default 1 000 000. Beyond it: `TOOBIG`.
+    /// Maximum items that a coverage command may collect. Default 1 000 000. Exceeding it gives
+    /// `TOOBIG`.
     pub coverage_items_max: usize,
-    /// Bytes that one coverage command may gather. Default 256 MiB. Beyond it: `TOOBIG`.
+    /// Maximum bytes that a coverage command may collect. Default 256 MiB. Exceeding it gives
+    /// `TOOBIG`.
     pub coverage_bytes_max: usize,
-    /// Time for one command, from its last byte to its reply. Default 1 s. Beyond it: `TIMEOUT` or `NOREPLICAS`.
+    /// Time limit for a command, from its last byte to its reply. Default 1 s. Exceeding it gives
+    /// `TIMEOUT` or `NOREPLICAS`.
     pub request_timeout: Duration,
-    /// The same for a coverage command. Default 30 s. Beyond it: `TIMEOUT`.
+    /// Time limit for a coverage command. Default 30 s. Exceeding it gives `TIMEOUT`.
     pub coverage_timeout: Duration,
-    /// Time for the rest of a request that has begun to arrive. Default 30 s. Beyond it the connection is closed.
+    /// Time limit for receiving the rest of a partly sent request. Default 30 s. Exceeding it
+    /// closes the connection.
     pub request_read_timeout: Duration,
-    /// Time for work in flight once the node drains. Default 10 s. What is left then is dropped.
+    /// Time that a draining node gives to work in flight before dropping it. Default 10 s.
     pub drain_timeout: Duration,
-    /// Transfers of one kind that the node sends at once. Default 1: clients feel each of them. Beyond it the others wait.
+    /// Maximum concurrent outgoing transfers of each kind; further transfers wait. Default 1,
+    /// because each transfer adds client latency.
     pub transfers_out_max: usize,
-    /// Transfers of one kind that the node receives at once. Default 2. Beyond it senders are told to wait.
+    /// Maximum concurrent incoming transfers of each kind; further senders wait. Default 2.
     pub transfers_in_max: usize,
-    /// Bytes that the node sends in a second; 0 is as many as it can. Default 0.
+    /// Maximum bytes per second that the node sends in transfers; 0 is unlimited. Default 0.
     pub transfers_bytes_per_second: usize,
-    /// How long rows stay here after their partition went to another owner, which has them all. Default 1 h.
+    /// How long the node keeps its copy of a partition after the new owner has all its rows.
+    /// Default 1 h.
     pub transfers_retention: Duration,
-    /// Time that each stage of a rollout is watched, unless it says otherwise. Default 10 s.
+    /// How long each rollout stage is monitored, unless the rollout overrides it. Default 10 s.
     pub rollout_soak: Duration,
-    /// Commands that a new version has to have run before it is judged. Default 1000. With fewer a stage takes twice as long.
+    /// Commands that a new version must run before it is evaluated. Default 1000. With fewer, a
+    /// stage is monitored twice as long.
     pub rollout_commands_min: usize,
-    /// Traps in a thousand commands of a new version, beyond those of the old one. Default 0. Beyond it the rollout goes back.
+    /// Rollback threshold: traps per 1000 commands, above the old version's rate. Default 0.
     pub rollout_traps_per_mille: usize,
-    /// Errors in a thousand commands of a new version, if they are ten more than twice those of the old one. Default 1. Beyond it the
-    /// rollout goes back.
+    /// Rollback threshold: errors per 1000 commands, which must also be 10 more than twice the old
+    /// version's. Default 1.
     pub rollout_errors_per_mille: usize,
-    /// 99th percentile of the durations of a new version, percent of that of the old one. Default 150. Beyond it the rollout goes
-    /// back.
+    /// Rollback threshold: 99th percentile latency, as a percentage of the old version's. Default
+    /// 150.
     pub rollout_p99_percent: usize,
-    /// Commands in a thousand that a canary may answer, or write, otherwise than the old version beside it. Default 1. Beyond it the
-    /// rollout goes back; 1000 is never.
+    /// Rollback threshold: commands per 1000 for which a canary's reply or writes differ from the
+    /// old version's. Default 1; 1000 disables the check.
     pub rollout_divergence_per_mille: usize,
-    /// Time of a command in the guest of a canary, percent of what it takes in the old version beside it. Default 250. If the fastest
-    /// calls of it, or half of all, are beyond it the rollout goes back.
+    /// Rollback threshold: a canary's time in the guest per command, as a percentage of the old
+    /// version's on the same commands. It applies to the fastest calls and to the median. Default
+    /// 250.
     pub rollout_time_percent: usize,
-    /// Memory of an instance of a new version, percent of `memory_per_vnode`, if none of the old one has as much. Default 80. Beyond
-    /// it the rollout goes back.
+    /// Rollback threshold: memory of a new version's instance as a percentage of
+    /// `memory_per_vnode`, if it also exceeds the old version's peak. Default 80.
     pub rollout_memory_percent: usize,
 }
 
@@ -219,23 +240,23 @@ pub enum GuestSource {
     File(PathBuf),
 }
 
-/// What an operator wants of one service.
+/// The operator's overrides for one service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ServiceSettings {
-    /// Where it has numbers, they hold in place of the guest's.
+    /// Values of n, r and w that override the guest's.
     #[serde(flatten)]
     pub quorum: Quorum,
-    /// What the replicas that are waited for have to be besides.
+    /// Additional requirements on the replicas of a quorum.
     #[serde(flatten)]
     pub demands: Demands,
-    /// Time for a command's reply, in place of `limits.request_timeout` and no longer than that.
+    /// Time limit for a command. It replaces `limits.request_timeout` and may not exceed it.
     #[serde(
         rename = "request_timeout_milliseconds",
         serialize_with = "milliseconds"
     )]
     pub request_timeout: Option<Duration>,
-    /// Of values written without knowing of each other the one with the later clock is kept and the others are **lost**, whatever
-    /// the guest would do with them.
+    /// Resolves concurrent writes by timestamp instead of merging them in the guest. The latest
+    /// value is kept and the others are **lost**.
     pub last_write_wins: bool,
 }
 
@@ -243,7 +264,7 @@ fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, 
     time.map(|time| time.as_millis()).serialize(to)
 }
 
-/// Most replicas that a key may have.
+/// Maximum replicas of a key.
 pub const N_MAX: u16 = 8;
 
 /// A guest needs this many times the size of a value in memory to read it.
@@ -258,25 +279,25 @@ pub struct Replication {
     pub r: u32,
     /// Replicas that a write waits for, 1 to n.
     pub w: u32,
-    /// What those have to be besides.
+    /// Additional requirements on the replicas of a quorum.
     pub demands: Demands,
 }
 
-/// What replicas that are waited for have to be. The names are riak's; 0 asks for nothing.
+/// Requirements on the replicas of a quorum, named as in Riak. 0 disables a requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Demands {
-    /// How many of r have to be primaries.
+    /// How many of the r replicas must be owners rather than fallbacks.
     pub pr: u32,
-    /// How many of w have to be primaries.
+    /// How many of the w replicas must be owners rather than fallbacks.
     pub pw: u32,
-    /// How many of w have to have the write on disk.
+    /// How many of the w replicas must have the write on disk.
     pub dw: u32,
-    /// On how many different nodes they have to be.
+    /// How many distinct nodes the replicas of a quorum must be on.
     pub node_confirms: u32,
 }
 
 impl Demands {
-    /// Each with the name that it has in the file of settings.
+    /// Returns each requirement with its key in the settings file.
     pub fn named(&mut self) -> [(&'static str, &mut u32); 4] {
         [
             ("pr", &mut self.pr),
@@ -287,56 +308,56 @@ impl Demands {
     }
 }
 
-/// How keys become places on the ring. Fixed when a cluster is made.
+/// The hash that maps keys to ring positions. Fixed when the cluster is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HashId {
-    /// SHA-1 over length-prefixed service and key, `{tag}` alone when there is one.
+    /// SHA-1 over the length-prefixed service and key, or only the key's `{tag}` if it has one.
     V1,
-    /// SHA-1 over Erlang's external term format: the numbers of `riak_core`.
+    /// SHA-1 over Erlang's external term format, which places keys as `riak_core` does.
     EtfSha1,
     /// Like `V1`, with ranges that are runs of Redis Cluster's hash slots.
     Slots,
 }
 
-/// Where rows are kept.
+/// The storage backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StorageKind {
     /// In the data directory.
     Disk,
-    /// In memory: gone when the process ends.
+    /// In memory only; rows are lost when the process stops.
     Memory,
 }
 
-/// When a write is on disk.
+/// When writes are synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SyncMode {
-    /// Before it is acknowledged.
+    /// Before the write is acknowledged.
     Always,
-    /// At most `sync_interval` later.
+    /// At most `sync_interval` after the write is acknowledged.
     Interval,
-    /// Whenever the system gets to it.
+    /// Left to the operating system.
     Never,
 }
 
-/// Look of log lines.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
     /// Text on a terminal, JSON otherwise.
     Auto,
-    /// Lines for people.
+    /// Human-readable lines.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// Where the value of a setting came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Nobody set it.
+    /// The setting was not given.
     Default,
     /// A flag, by its name without dashes.
     Flag(&'static str),
@@ -344,72 +365,73 @@ pub enum Origin {
     Env(&'static str),
     /// A line of the file.
     File {
-        /// The file.
+        /// Path of the settings file.
         path: PathBuf,
-        /// Counted from 1.
+        /// Line number, starting at 1.
         line: usize,
     },
 }
 
-/// What was given, layer by layer, as text; what was not given is not there.
+/// The unparsed settings from each source. Settings that were not given are absent.
 #[derive(Clone, Debug, Default)]
 pub struct Layers {
     /// Flags by the key of their setting. More than one value only for lists.
     pub flags: BTreeMap<&'static str, Vec<String>>,
     /// Environment variables by the key of their setting. Lists are separated by commas.
     pub env: BTreeMap<&'static str, String>,
-    /// The file, read.
+    /// The parsed settings file.
     pub file: FileContents,
 }
 
-/// Settings that cannot be used. The first line names the key; a line `in:` says where it was set.
+/// An invalid configuration. The first line of the message names the key, and an `in:` line gives
+/// its origin.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read the settings\n  in: {}", path.display())]
     Read {
-        /// The file.
+        /// Path of the settings file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// The file is not TOML.
     #[error("the settings are not TOML: {message}\n  in: {}:{line}", path.display())]
     Syntax {
-        /// The file.
+        /// Path of the settings file.
         path: PathBuf,
-        /// Counted from 1.
+        /// Line number, starting at 1.
         line: usize,
-        /// What the parser says, in one line.
+        /// The parser's message, on one line.
         message: String,
     },
-    /// A key in the file that no setting has.
+    /// The file has a key that is not a setting.
     #[error("{key}: there is no such setting{}\n  in: {origin}", near.as_ref().map(|n| format!("; did you mean {n}?")).unwrap_or_default())]
     Unknown {
         /// The dotted key.
         key: String,
-        /// Where it stands.
+        /// The file and line of the key.
         origin: Origin,
-        /// A key that looks like it.
+        /// A similar valid key, to suggest.
         near: Option<String>,
     },
-    /// A value that its setting does not take, alone or beside the others.
+    /// A value is invalid, or conflicts with another setting.
     #[error("{key}: {why}\n  in: {origin}")]
     Value {
         /// The dotted key.
         key: String,
-        /// What is wrong, and what would be right.
+        /// The problem, and which values are valid.
         why: String,
-        /// Who set it.
+        /// Where the value was set.
         origin: Origin,
     },
 }
 
 impl Config {
-    /// Puts the layers over the defaults and checks what comes out.
+    /// Applies the layers over the defaults and validates the result.
     ///
     /// # Errors
-    /// One for the first setting that is wrong; nothing has happened then.
+    /// Returns the first invalid setting.
     pub fn resolve(layers: &Layers) -> Result<Self, ConfigError> {
         let mut config = Self::default();
         for setting in SETTINGS {
@@ -420,7 +442,7 @@ impl Config {
         config.services = layers.file.services();
         config.consistency = layers.file.consistency();
         config.placement = layers.file.placement();
-        // `--n 1` alone is a wish for one replica, not a quarrel with the defaults of r and w.
+        // Clamp the default r and w to n, so that `--n 1` alone is valid.
         let n = config.replication.n;
         if config.origin("r") == Origin::Default {
             config.replication.r = config.replication.r.min(n);
@@ -474,13 +496,14 @@ impl Config {
         Ok(())
     }
 
-    /// Adds a warning if this environment variable looks like a setting and is none.
+    /// Adds a warning if this environment variable looks like a setting but is not one.
     pub fn check_variable(&mut self, name: &str, value: &str) {
         self.warnings
             .extend(environment::unknown_warning(name, value));
     }
 
-    /// What was accepted or ignored but is probably a mistake, one line each.
+    /// Warnings about settings that were accepted or ignored but are probably mistakes, one line
+    /// each.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -495,8 +518,8 @@ impl Config {
         self.origins.get(key).cloned().unwrap_or(Origin::Default)
     }
 
-    /// Identity of the node, given the peer address that it really listens on (the port may have been picked by the
-    /// system).
+    /// Returns the node's name. `peer` is the bound peer address, whose port the system may have
+    /// picked.
     pub fn node_name(&self, peer: SocketAddr) -> String {
         match &self.name {
             Some(name) => name.clone(),
@@ -504,12 +527,12 @@ impl Config {
         }
     }
 
-    /// HOST:PORT for other nodes, given the peer address that the node really listens on.
+    /// Returns the HOST:PORT announced to other nodes. `peer` is the bound peer address.
     pub fn advertised(&self, peer: SocketAddr) -> String {
         self.advertise.clone().unwrap_or_else(|| peer.to_string())
     }
 
-    /// The data directory of the node of that name.
+    /// Returns the data directory for the node called `name`.
     pub fn data_dir(&self, name: &str) -> PathBuf {
         self.data
             .clone()
@@ -524,7 +547,8 @@ impl Config {
         std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
     }
 
-    /// Replication of a service: what the operator says of it, else what its guest says, else the node's default.
+    /// Returns a service's replication. The operator's settings override the guest's, which
+    /// override the node's defaults.
     pub fn service_replication(&self, service: &str, guest: Quorum) -> Replication {
         let operator = self.services.get(service).copied().unwrap_or_default();
         Replication {
@@ -533,7 +557,7 @@ impl Config {
         }
     }
 
-    /// Time for the reply to a command of a service.
+    /// Returns the time limit for a command of `service`.
     pub fn service_timeout(&self, service: &str) -> Duration {
         let operator = self.services.get(service);
         let own = operator.and_then(|settings| settings.request_timeout);
@@ -551,8 +575,8 @@ impl Limits {
 }
 
 impl Replication {
-    /// This with the numbers of `over` where it has any. An inherited r or w that exceeds a smaller n becomes n, so
-    /// that a guest may say `n=1` and nothing else.
+    /// Overrides n, r and w with the values that `over` sets. Clamps r and w to n, so that a guest
+    /// can declare only `n=1`.
     #[must_use]
     pub fn narrowed(self, over: Quorum) -> Self {
         let n = over.n.unwrap_or(self.n);
@@ -566,7 +590,7 @@ impl Replication {
 }
 
 impl GuestSource {
-    /// A value with no `/` and no `.wasm` names a guest in the binary; all else is a file.
+    /// Parses a built-in guest's name, or a file path if `text` contains `/` or ends in `.wasm`.
     pub fn parse(text: &str) -> Self {
         if text.contains('/') || text.ends_with(".wasm") {
             Self::File(text.into())
@@ -597,7 +621,7 @@ impl fmt::Display for Origin {
 }
 
 impl Layers {
-    /// The value of a setting in the highest layer that has one, and that layer.
+    /// Returns a setting's value and origin from the highest-priority layer that sets it.
     fn pick(&self, setting: &Setting) -> Result<Option<(Vec<String>, Origin)>, ConfigError> {
         if let Some(values) = self.flags.get(setting.key) {
             return Ok(Some((values.clone(), Origin::Flag(setting.flag))));

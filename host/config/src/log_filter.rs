@@ -1,7 +1,7 @@
 //! The `log` setting.
 //!
-//! `EnvFilter` takes any word that is not a level for the name of a module and then logs only that
-//! module, so a misspelt level would silence the node.
+//! `EnvFilter` treats any word that is not a level as a module name and then logs only that module,
+//! so a misspelt level would silence the node.
 
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;

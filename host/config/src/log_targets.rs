@@ -25,8 +25,8 @@ const MOVED: [(&str, &[&str]); 12] = [
     ("wasm", &["vnode_wasm", "vnode_replica"]),
 ];
 
-/// Adds a directive for the present targets in front of each one that names a released module. A
-/// path into a module selects all of that module.
+/// Prepends directives for the current log targets to each directive that names a 0.1.0 module. A
+/// path inside such a module selects the whole module.
 pub fn expand_log_targets(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {

@@ -1,7 +1,8 @@
-//! All settings of a node by name: key in the file, flag, environment variable, help, and how each is set and shown.
+//! The table of all settings: file key, flag, environment variable, help text, parser and
+//! formatter.
 //!
-//! The command line, the file, `host config default` and `host config show` are all made from this one table, so a
-//! setting added here exists everywhere.
+//! The command line, the file, `host config default` and `host config show` are all generated from
+//! this table, so a setting added here appears in each of them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -24,15 +25,16 @@ pub struct Setting {
     pub flag: &'static str,
     /// Environment variable.
     pub env: &'static str,
-    /// What its value looks like.
+    /// The type of the value.
     pub kind: Kind,
     /// Placeholder for the value in help.
     pub value_name: &'static str,
-    /// One line for people: meaning, unit, and what is seen at a limit.
+    /// One line of help: the meaning, the unit, and the effect of exceeding a limit.
     pub help: &'static str,
-    /// Sets the field, or says what is wrong with the value. Lists take all values, all others the last.
+    /// Parses the values and sets the field. List settings use all values, and others only the
+    /// last.
     pub(super) set: fn(&mut Config, &[String]) -> Result<(), String>,
-    /// The effective value as it would be written; empty when there is none.
+    /// Formats the effective value; empty if the setting is unset.
     pub show: fn(&Config) -> String,
 }
 
@@ -59,11 +61,11 @@ fn last(values: &[String]) -> &str {
 }
 
 const KIB: u64 = 1 << 10;
-/// A value, and whatever else its request says, fit into one request.
+/// Leaves room in one request for a value and the other arguments.
 const VALUE_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64 / 2;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
-/// Milliseconds.
+/// One second, in milliseconds.
 const SECOND: u64 = 1000;
 const HOUR: u64 = 3600 * SECOND;
 const YEAR: u64 = 365 * 24 * HOUR;
@@ -113,7 +115,7 @@ const PORT: Setting = Setting {
     help: "Base port: RESP on P, HTTP on P+1, peers on P+2; 0 picks three free ports",
     set: |config, values| {
         let port = Port::parse(last(values))?;
-        // Zero stays zero: three ports picked by the system are not neighbours.
+        // With base port 0, the system picks each port independently.
         let at = |offset: u16| {
             let port = if port == 0 {
                 0
@@ -129,7 +131,8 @@ const PORT: Setting = Setting {
     show: |config| Port::show(&config.port),
 };
 
-/// Every setting, in the order of help and of `host config`. `port` stands before the addresses that it implies.
+/// All settings, in the order used by help and `host config`. `port` must come before the addresses
+/// that it sets.
 #[rustfmt::skip]
 pub const SETTINGS: &[Setting] = &[
     VNODE,
@@ -154,7 +157,7 @@ pub const SETTINGS: &[Setting] = &[
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
     setting!("founding_delay", "founding-delay", "VNODE_FOUNDING_DELAY", Time<0, HOUR>, "TIME", founding_delay,
         "How long a named node with a new data directory and no --join waits before it serves, in \
-         case it was a member and its former peers call"),
+         case it was a member and its former peers contact it"),
     setting!("assume_restored", "assume-restored", "VNODE_ASSUME_RESTORED", Switch, "BOOL", assume_restored,
         "Treat the data directory as an older copy, as after a rollback to a disk snapshot"),
     setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,
@@ -170,7 +173,7 @@ pub const SETTINGS: &[Setting] = &[
         "How long before its expiry `host status` reports a certificate"),
     HTTP_ALLOW,
     setting!("ring_size", "ring-size", "VNODE_RING_SIZE", RingSize, "N", ring_size,
-        "Partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 up to 128"),
+        "Partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 up to 100"),
     setting!("hash", "hash", "VNODE_HASH", Word<super::HashId>, "ID", hash,
         "Key hash of a new cluster: v1, slots for Redis Cluster clients, or etf-sha1 to place keys as riak_core does"),
     setting!("n", "n", "VNODE_N", Replicas, "N", replication.n,
@@ -203,11 +206,11 @@ pub const SETTINGS: &[Setting] = &[
     setting!("guest_gc", "guest-gc", "VNODE_GUEST_GC", Switch, "BOOL", guest_gc,
         "Accept guests that use WebAssembly's garbage collection proposal"),
     setting!("dead_node_timeout", "dead-node-timeout", "VNODE_DEAD_NODE_TIMEOUT", Time<0, YEAR>, "TIME", dead_node_timeout,
-        "Replace the replicas and the vote of a node that has been down for this long, until it returns; 0s never does"),
+        "Replace the replicas and the vote of a node that has been down for this long, until it returns; 0s disables this"),
     setting!("location", "location", "VNODE_LOCATION", Label, "PLACE", location,
         "Rack or zone of the node; replicas are spread over different locations [default: none]"),
     setting!("log", "log", "VNODE_LOG", LogFilter, "FILTER", log,
-        "Log filter, such as info, debug, or warn,vnode_host::node=debug"),
+        "Log filter, such as info, debug, or warn,vnode_server::node=debug"),
     setting!("log_format", "log-format", "VNODE_LOG_FORMAT", Word<super::LogFormat>, "FORMAT", log_format,
         "Log format: auto (text on a terminal, JSON otherwise), text or json"),
     setting!("slowlog_threshold", "slowlog-threshold", "VNODE_SLOWLOG_THRESHOLD", Time<0, HOUR>, "TIME", slowlog_threshold,
@@ -221,7 +224,7 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.value_bytes_max", "value-bytes-max", "VNODE_VALUE_BYTES_MAX", Bytes<1, { VALUE_BYTES_MAX }>, "SIZE", limits.value_bytes_max,
         "Maximum size of a value or other argument; exceeding it gives TOOBIG"),
     setting!("limits.args_max", "args-max", "VNODE_ARGS_MAX", Count<2, 65_535>, "N", limits.args_max,
-        "Maximum number of words in a command; exceeding it gives TOOBIG"),
+        "Maximum number of arguments in a command, including its name; exceeding it gives TOOBIG"),
     setting!("limits.connections_max", "connections-max", "VNODE_CONNECTIONS_MAX", Count<1, 1_000_000>, "N", limits.connections_max,
         "Maximum client connections per port, lowered to fit the open-file limit; further ones \
          get an error and are closed"),
@@ -291,7 +294,7 @@ pub const SETTINGS: &[Setting] = &[
          also exceeds the old version's peak"),
 ];
 
-/// The setting of that dotted key.
+/// Looks up a setting by its dotted key.
 pub fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
 }

@@ -1,4 +1,4 @@
-//! The table of settings, its layers, and one line for each thing that can be wrong.
+//! Tests of the settings table, the precedence of its sources, and the error messages.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use super::codec::Kind;
 use super::*;
 
-/// Layers of the three sources, each as `key=value` words and the text of a file.
+/// Builds layers from flag pairs, environment pairs and the text of a file.
 fn layers(flags: &[(&'static str, &str)], env: &[(&'static str, &str)], file: &str) -> Layers {
     let mut layers = Layers {
         file: FileContents::parse(Path::new("node.toml"), file).unwrap(),
@@ -39,7 +39,7 @@ fn refusal(file: &str) -> String {
 }
 
 #[test]
-fn flag_beats_environment_beats_file_beats_default() {
+fn precedence_is_flag_then_environment_then_file_then_default() {
     let file = "n = 5\nr = 3\nw = 4\nring_size = 128";
     let config = resolve(&[("n", "8")], &[("n", "7"), ("r", "6")], file);
     assert_eq!(
@@ -72,13 +72,13 @@ fn every_setting_obeys_the_precedence() {
             format!("{low:?}")
         };
         let file = format!("{} = {quoted}", setting.key);
-        // Large enough neighbours that no sample is refused for their sake.
-        let relief: &[(&'static str, &str)] = match setting.key {
+        // Raise related limits so that no sample conflicts with them.
+        let related_limits: &[(&'static str, &str)] = match setting.key {
             "limits.value_bytes_max" => &[("limits.reply_bytes_max", "1GiB")],
             _ => &[],
         };
         let shown = |flags: &[(&'static str, &str)], env: &[(&'static str, &str)], file: &str| {
-            let flags = [flags, relief].concat();
+            let flags = [flags, related_limits].concat();
             let config = resolve(&flags, env, file);
             ((setting.show)(&config), config.origin(setting.key))
         };
@@ -92,7 +92,7 @@ fn every_setting_obeys_the_precedence() {
         assert_eq!(
             shown(&[], &[(key, "")], &file).0,
             low,
-            "{key}: an empty variable is none"
+            "{key}: an empty variable counts as unset"
         );
         let flag = shown(&[(key, high)], &[(key, middle)], &file);
         assert_eq!(flag, (high.into(), Origin::Flag(setting.flag)));
@@ -130,7 +130,7 @@ fn samples(setting: &Setting) -> [&'static str; 3] {
 }
 
 #[test]
-fn the_default_of_every_setting_is_what_its_text_gives() {
+fn every_default_round_trips_through_its_text() {
     for setting in SETTINGS {
         let shown = (setting.show)(&Config::default());
         if shown.is_empty() {
@@ -150,18 +150,18 @@ fn the_default_of_every_setting_is_what_its_text_gives() {
 }
 
 #[test]
-fn names_of_one_setting_agree() {
+fn flag_and_variable_names_follow_from_the_key() {
     let mut seen = BTreeSet::new();
     for setting in SETTINGS {
         let last = setting.key.rsplit('.').next().unwrap();
         assert_eq!(setting.flag, last.replace('_', "-"));
         assert_eq!(setting.env, format!("VNODE_{}", last.to_uppercase()));
-        assert!(seen.insert(setting.flag), "{} is there twice", setting.flag);
+        assert!(seen.insert(setting.flag), "{} is defined twice", setting.flag);
     }
 }
 
 #[test]
-fn three_ports_follow_one_number() {
+fn base_port_sets_all_three_listen_addresses() {
     let addresses =
         |config: &Config| [config.resp, config.http, config.peer].map(|a| a.to_string());
     let nine = resolve(&[("port", "7389")], &[], "");
@@ -222,7 +222,7 @@ fn guests_are_files_or_built_in_and_env_lists_them_with_commas() {
 }
 
 #[test]
-fn services_have_numbers_of_their_own() {
+fn service_settings_override_n_r_and_w() {
     let file = "[service.kv]\nn = 5\nw = 4\nlast_write_wins = true\n[service.ping]\nn = 1\n";
     let config = resolve(&[], &[], file);
     let lossy = |name| config.services.get(name).map(|one| one.last_write_wins);
@@ -260,7 +260,7 @@ fn services_have_numbers_of_their_own() {
 }
 
 #[test]
-fn services_have_demands_and_a_time_of_their_own() {
+fn service_settings_set_quorum_requirements_and_timeout() {
     let file =
         "[service.kv]\npr = 1\npw = 2\ndw = 3\nnode_confirms = 2\nrequest_timeout = \"200ms\"\n";
     let config = resolve(&[], &[], file);
@@ -275,8 +275,8 @@ fn services_have_demands_and_a_time_of_their_own() {
     assert_eq!(config.service_timeout("ping"), Duration::from_secs(1));
 }
 
-/// A file, and how the refusal begins.
-const WRONG: &[(&str, &str)] = &[
+/// Invalid settings files, each with the start of its expected error.
+const INVALID_FILES: &[(&str, &str)] = &[
     (
         "prot = 1",
         "prot: there is no such setting; did you mean port?",
@@ -313,7 +313,7 @@ const WRONG: &[(&str, &str)] = &[
     ),
     (
         "[service.kv]\nrequest_timeout = \"2s\"",
-        "service.kv.request_timeout: a service may not have more time than limits.request_timeout=1s",
+        "service.kv.request_timeout: a service's timeout may not exceed limits.request_timeout=1s",
     ),
     (
         "[service.kv]\nlast_write_wins = 1.5",
@@ -397,10 +397,10 @@ const WRONG: &[(&str, &str)] = &[
     ),
     (
         "vnode = [1]",
-        "vnode: expected a list of strings, found a list of other things",
+        "vnode: expected a list of strings, found a list with non-string items",
     ),
     ("vnode = [\"kv\", \"kv\"]", "vnode: \"kv\" is given twice"),
-    ("vnode = [\"\"]", "vnode: an empty text names no guest"),
+    ("vnode = [\"\"]", "vnode: the guest name is empty"),
     ("log = \"inof\"", "log: \"inof\" is not a filter"),
     (
         "auto_commit = 2",
@@ -435,8 +435,8 @@ const WRONG: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn what_is_wrong_is_one_line_that_names_the_key() {
-    for (file, expected) in WRONG {
+fn error_is_one_line_that_names_the_key() {
+    for (file, expected) in INVALID_FILES {
         let error = refusal(file);
         let (what, place) = error.split_once("\n  in: ").expect(&error);
         assert!(what.starts_with(expected), "{file}: {error}");
@@ -448,7 +448,7 @@ fn what_is_wrong_is_one_line_that_names_the_key() {
 }
 
 #[test]
-fn every_setting_refuses_an_absurd_text_with_its_key_and_flag() {
+fn invalid_value_error_names_the_key_and_flag() {
     for setting in SETTINGS
         .iter()
         .filter(|setting| !matches!(setting.kind, Kind::Path | Kind::List))
@@ -480,7 +480,7 @@ fn kubernetes_service_links_are_ignored_without_a_warning() {
 }
 
 #[test]
-fn values_are_accepted_as_people_type_them() {
+fn values_accept_common_spellings_and_whitespace() {
     for (key, typed, meant) in [
         ("storage", "DISK", "disk"),
         ("sync", " Always\r", "always"),
@@ -511,7 +511,7 @@ fn values_are_accepted_as_people_type_them() {
 }
 
 #[test]
-fn probable_mistakes_are_warned_of() {
+fn probable_mistakes_produce_warnings() {
     let mut config = resolve(&[("tombstone_grace", "5M")], &[], "data = '$HOME/data'");
     for name in [
         "VNODE_SYNCH",
@@ -534,7 +534,7 @@ fn probable_mistakes_are_warned_of() {
 }
 
 #[test]
-fn a_file_that_is_missing_says_which() {
+fn missing_file_error_names_the_path() {
     let error = FileContents::read(Path::new("/nowhere/node.toml")).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -544,18 +544,18 @@ fn a_file_that_is_missing_says_which() {
 
 proptest::proptest! {
     #[test]
-    fn no_file_panics(text in "[a-z_.=\\[\\]\"0-9 \n{}]{0,60}") {
+    fn file_parser_never_panics(text in "[a-z_.=\\[\\]\"0-9 \n{}]{0,60}") {
         let _ = FileContents::parse(Path::new("x"), &text)
             .and_then(|file| Config::resolve(&Layers { file, ..Layers::default() }));
     }
 
     #[test]
-    fn no_value_panics(at in 0..SETTINGS.len(), text in "\\PC{0,20}") {
+    fn value_parsers_never_panic(at in 0..SETTINGS.len(), text in "\\PC{0,20}") {
         let _ = Config::resolve(&layers(&[(SETTINGS[at].key, &text)], &[], ""));
     }
 
     #[test]
-    fn sizes_and_times_survive_being_shown(bytes in 0_usize..1 << 40, ms in 1_u64..3_600_000) {
+    fn sizes_and_durations_round_trip_through_text(bytes in 0_usize..1 << 40, ms in 1_u64..3_600_000) {
         let config = Config {
             cache_bytes: bytes,
             command_budget: Duration::from_millis(ms),

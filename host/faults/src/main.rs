@@ -1,4 +1,5 @@
-//! The `host` binary, which ends where a test wants it to: what is to happen stands in the directory that `VNODE_FAILPOINTS` names.
+//! The `host` binary with failpoints armed. Tests configure them in the directory named by
+//! `VNODE_FAILPOINTS`.
 
 #[path = "../../src/main.rs"]
 mod host;

@@ -1,4 +1,4 @@
-//! The tree of commands as clap sees it. No behaviour: `cli/mod.rs` dispatches, other modules act.
+//! The clap definitions of all commands. `cli/mod.rs` dispatches them to the modules that run them.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -39,7 +39,7 @@ pub struct Cli {
     /// Settings of the node, when no command is given.
     #[command(flatten)]
     pub run: RunArgs,
-    /// What to do.
+    /// The subcommand, if any.
     #[command(subcommand)]
     pub command: Option<Command>,
 }
@@ -94,23 +94,23 @@ pub(super) fn duration(text: &str) -> Result<Duration, humantime::DurationError>
     vnode_config::duration::parse(text)
 }
 
-/// Form of the output.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// The body of the HTTP API.
+    /// The JSON response body of the HTTP API.
     Json,
 }
 
-/// When the output has colours.
+/// When to colour the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Color {
     /// On a terminal, unless `NO_COLOR` is set.
     Auto,
-    /// Whatever the output is.
+    /// Even if the output is not a terminal.
     Always,
-    /// Not at all.
+    /// Never use colours.
     Never,
 }
 
@@ -128,7 +128,7 @@ pub enum Command {
     Cluster(Cluster),
     /// Show which node owns each partition
     Ring {
-        /// What to show; all of it without a command.
+        /// The part of the ring to show; defaults to the whole ring.
         #[command(subcommand)]
         command: Option<Ring>,
     },
@@ -214,7 +214,7 @@ pub enum Command {
     Backup(Backup),
 }
 
-/// A command of a guest.
+/// Arguments of `host call`.
 #[derive(Args, Debug)]
 pub struct Call {
     /// Also show what each vnode did; put this flag before the command
@@ -230,7 +230,7 @@ pub struct Call {
     pub words: Vec<OsString>,
 }
 
-/// Commands about the cluster.
+/// Subcommands of `host cluster`.
 #[derive(Debug, Subcommand)]
 pub enum Cluster {
     /// Show the members, their state and share of the ring, and the staged changes
@@ -289,7 +289,7 @@ pub enum Cluster {
     Clear,
     /// Wait until the cluster is settled or the node is ready; exit 4 on --timeout
     Wait {
-        /// What to wait for
+        /// Condition to wait for
         #[arg(
             long = "for",
             value_enum,
@@ -301,7 +301,7 @@ pub enum Cluster {
     },
 }
 
-/// Two nodes, one for the other.
+/// A member and the node that replaces it.
 #[derive(Args, Debug)]
 pub struct Pair {
     /// The member to replace
@@ -310,7 +310,7 @@ pub struct Pair {
     pub new: String,
 }
 
-/// What to commit.
+/// Arguments of `host cluster commit`.
 #[derive(Args, Debug)]
 pub struct Commit {
     /// ID of the plan [default: the last plan that this node showed]
@@ -321,7 +321,7 @@ pub struct Commit {
     pub wait: Option<Duration>,
 }
 
-/// What to wait for.
+/// The condition that `host cluster wait` waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Goal {
     /// The node accepts commands.
@@ -331,7 +331,7 @@ pub enum Goal {
     Settled,
 }
 
-/// A plan's name goes into a path, so nothing else does.
+/// Accepts only alphanumeric plan ids, because the id becomes part of a URL path.
 fn plan_name(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         Ok(text.into())
@@ -340,7 +340,7 @@ fn plan_name(text: &str) -> Result<String, String> {
     }
 }
 
-/// Commands about the ring.
+/// Subcommands of `host ring`.
 #[derive(Debug, Subcommand)]
 pub enum Ring {
     /// Show the owner of each partition as one letter
@@ -354,7 +354,7 @@ pub enum Ring {
     },
 }
 
-/// Whose replicas to show.
+/// Arguments of `host ring preflist`.
 #[derive(Args, Debug)]
 pub struct Preflist {
     /// The key to look up
@@ -367,7 +367,7 @@ pub struct Preflist {
     pub n: Option<u32>,
 }
 
-/// Commands about vnodes.
+/// Subcommands of `host vnode`.
 #[derive(Debug, Subcommand)]
 pub enum Vnode {
     /// List the node's vnodes
@@ -379,7 +379,7 @@ pub enum Vnode {
     },
 }
 
-/// Commands about the guests that run.
+/// Subcommands of `host guest`.
 #[derive(Debug, Subcommand)]
 pub enum Guest {
     /// Show each guest's version, digest, replication, commands and rollout state
@@ -405,7 +405,7 @@ pub enum Guest {
     Finalize(OfService),
     /// Return all partitions to the old version, and list the keys that the new one wrote
     Rollback {
-        /// The rollout.
+        /// Selects the service to roll back.
         #[command(flatten)]
         of: OfService,
         /// Also put back the keys that have not been written since; works after a rollback, too
@@ -414,7 +414,7 @@ pub enum Guest {
     },
 }
 
-/// A rollout to begin.
+/// Arguments of `host guest upgrade`.
 #[derive(Args, Debug)]
 pub struct Upgrade {
     /// The new version: a .wasm component, or the name of a built-in guest
@@ -427,7 +427,7 @@ pub struct Upgrade {
     pub wait: bool,
 }
 
-/// A version to try.
+/// Arguments of `host guest shadow`.
 #[derive(Args, Debug)]
 pub struct Shadow {
     /// A .wasm component or a built-in guest; if omitted, show the current or last shadow run
@@ -449,7 +449,7 @@ pub struct Shadow {
     pub stop: bool,
 }
 
-/// How a rollout is to be done.
+/// Rollout options, shared by `host guest plan` and `host guest upgrade`.
 #[derive(Args, Debug)]
 pub struct Terms {
     /// Target service [default: the node's only service, or the one the component names]
@@ -476,7 +476,7 @@ pub struct Terms {
     pub unguarded: bool,
 }
 
-/// Which rollout.
+/// Selects the service whose rollout a command acts on.
 #[derive(Args, Debug)]
 pub struct OfService {
     /// Target service [default: the one with a rollout in progress]
@@ -484,7 +484,7 @@ pub struct OfService {
     pub service: Option<String>,
 }
 
-/// `5%` or `5`.
+/// Parses a percentage, written as `5%` or `5`.
 fn percent(text: &str) -> Result<u8, String> {
     let number = text.strip_suffix('%').unwrap_or(text).parse();
     match number {
@@ -493,7 +493,7 @@ fn percent(text: &str) -> Result<u8, String> {
     }
 }
 
-/// Commands about the node.
+/// Subcommands of `host node`.
 #[derive(Debug, Subcommand)]
 pub enum Node {
     /// Finish the commands in flight and stop the node; it keeps its partitions
@@ -507,14 +507,14 @@ pub enum Node {
     },
 }
 
-/// Commands about certificates.
+/// Subcommands of `host tls`.
 #[derive(Debug, Subcommand)]
 pub enum Tls {
     /// Create a test CA and certificates for --tls-dir and --client-tls-dir; an existing CA is reused
     Dev(TlsDev),
 }
 
-/// Certificates to make.
+/// Arguments of `host tls dev`.
 #[derive(Args, Debug)]
 pub struct TlsDev {
     /// Directory to write the files to
@@ -532,7 +532,7 @@ pub struct TlsDev {
     pub valid_for: Duration,
 }
 
-/// A stopped node that goes on alone.
+/// Arguments of `host recover`.
 #[derive(Debug, Args)]
 pub struct Recover {
     /// Data directory of the stopped node
@@ -543,7 +543,7 @@ pub struct Recover {
     pub force: bool,
 }
 
-/// A project to make.
+/// Arguments of `host new`.
 #[derive(Args, Debug)]
 pub struct New {
     /// Name of the project, its directory and its service
@@ -559,7 +559,7 @@ pub struct New {
     pub sdk: Option<String>,
 }
 
-/// What to serve while it is written, and on what.
+/// Arguments of `host dev`.
 #[derive(Args, Debug)]
 pub struct Dev {
     /// Directory of a guest project, or a component
@@ -574,7 +574,7 @@ pub struct Dev {
     pub port: u16,
 }
 
-/// Commands about settings.
+/// Subcommands of `host config`.
 #[derive(Debug, Subcommand)]
 pub enum Settings {
     /// Print a settings file with every setting and its default
@@ -588,7 +588,7 @@ pub enum Settings {
     Show(RunArgs),
 }
 
-/// What an operator may say of transfers.
+/// Subcommands of `host transfers`.
 #[derive(Debug, Subcommand)]
 pub enum Transfers {
     /// Limit the number and bandwidth of concurrent transfers on every node

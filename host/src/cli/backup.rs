@@ -23,7 +23,7 @@ use super::table::{Table, count, optional, size};
 pub enum Backup {
     /// Back up all services while they serve; only changes since the last backup are stored
     Create {
-        /// Where the backups are.
+        /// The backup destination.
         #[command(flatten)]
         at: Destination,
         /// Bytes of rows to read per second; 0 means no limit
@@ -39,7 +39,7 @@ pub enum Backup {
     Verify(Chosen),
     /// Replace the services of a backup with their backed-up state
     Restore {
-        /// The backup.
+        /// Selects the backup to restore.
         #[command(flatten)]
         chosen: Chosen,
         /// Replace the services that have the same names, and delete their rows
@@ -63,7 +63,7 @@ pub struct Destination {
     destination: String,
 }
 
-/// One backup.
+/// Selects one backup at a destination.
 #[derive(Args, Debug)]
 pub struct Chosen {
     #[command(flatten)]
@@ -73,7 +73,7 @@ pub struct Chosen {
     id: Option<String>,
 }
 
-/// What is printed of a backup.
+/// The printed summary of a backup.
 #[derive(Default, Serialize)]
 struct Summary {
     id: String,
@@ -151,7 +151,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result
             )
         }
     };
-    let summary = Summary::of(&outcome.map_err(explained)?);
+    let summary = Summary::of(&outcome.map_err(to_cli_error)?);
     for shortfall in &summary.shortfalls {
         warn(&shortfall.escape_debug().to_string());
     }
@@ -183,15 +183,15 @@ fn create(
     options: CreateOptions,
 ) -> Result<Manifest, Error> {
     let (remote, repository) = (Remote::new(session).map_err(boxed)?, at.open(true)?);
-    // An interrupted backup lets the messages go that it holds back.
+    // Catch interrupts, so that the backup can release the messages that it holds back.
     let (bar, interrupt) = (Bar::new(session, "backing up"), Interrupt::watch()?);
-    let mut show = until(&interrupt, shown(&bar, "backing up"));
+    let mut show = until_interrupted(&interrupt, show_progress(&bar, "backing up"));
     vnode_backup::create(&remote, &repository, options, &mut show)
 }
 
 fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Manifest, Error> {
     let ((repository, manifest), bar) = (chosen.open()?, Bar::new(session, "verifying"));
-    vnode_backup::verify(&repository, &manifest, &mut shown(&bar, "verifying"))?;
+    vnode_backup::verify(&repository, &manifest, &mut show_progress(&bar, "verifying"))?;
     Ok(manifest)
 }
 
@@ -217,25 +217,25 @@ fn restore(
         });
     }
     let bar = Bar::new(session, "verifying");
-    // An interrupted restore has the rows deleted that it has loaded.
+    // Catch interrupts, so that the restore can delete the rows that it has loaded.
     let interrupt = Interrupt::watch()?;
     let [mut verifying, mut loading] =
-        ["verifying", "restoring"].map(|verb| until(&interrupt, shown(&bar, verb)));
+        ["verifying", "restoring"].map(|verb| until_interrupted(&interrupt, show_progress(&bar, verb)));
     let backup = (&repository, &manifest);
     vnode_backup::restore(&remote, backup, options, [&mut verifying, &mut loading])?;
     Ok(manifest)
 }
 
 fn list(session: &mut Session<'_>, at: &Destination) -> anyhow::Result<Exit> {
-    let (repository, mut backups) = (at.open(false).map_err(explained)?, Vec::new());
-    for Listed { id, is_finished } in repository.list().map_err(explained)? {
+    let (repository, mut backups) = (at.open(false).map_err(to_cli_error)?, Vec::new());
+    for Listed { id, is_finished } in repository.list().map_err(to_cli_error)? {
         let state = match is_finished.then(|| repository.manifest(&id)) {
             Some(Ok(manifest)) => {
                 backups.push(Summary::of(&manifest));
                 continue;
             }
             Some(Err(Error::Damaged { .. })) => "damaged",
-            Some(Err(error)) => return Err(explained(error)),
+            Some(Err(error)) => return Err(to_cli_error(error)),
             None => "unfinished",
         };
         backups.push(Summary {
@@ -289,15 +289,15 @@ impl Chosen {
     }
 }
 
-fn shown<'a>(bar: &'a Bar, verb: &'static str) -> impl FnMut(&str, u64) -> ControlFlow<()> + 'a {
+fn show_progress<'a>(bar: &'a Bar, verb: &'static str) -> impl FnMut(&str, u64) -> ControlFlow<()> + 'a {
     move |service, bytes| {
         bar.spin(&format!("{verb} {service}, {} so far", size(bytes)));
         ControlFlow::Continue(())
     }
 }
 
-/// Stops the work at the first report after an interrupt.
-fn until<'a>(
+/// Wraps a progress callback so that it cancels the work after an interrupt.
+fn until_interrupted<'a>(
     interrupt: &'a Interrupt,
     mut show: impl FnMut(&str, u64) -> ControlFlow<()> + 'a,
 ) -> impl FnMut(&str, u64) -> ControlFlow<()> + 'a {
@@ -311,8 +311,8 @@ fn boxed(error: ClientError) -> Error {
     Error::Cluster(error.into())
 }
 
-/// Gives an error the type that decides its exit code.
-fn explained(error: Error) -> anyhow::Error {
+/// Converts a backup error to the error type that determines the exit code.
+fn to_cli_error(error: Error) -> anyhow::Error {
     match error {
         Error::Cluster(error) => match error.downcast::<ClientError>() {
             Ok(error) => (*error).into(),
@@ -322,7 +322,7 @@ fn explained(error: Error) -> anyhow::Error {
         Error::Refused { why, next } => Failure::refused(why).next(next).into(),
         Error::HalfRestored(error) => {
             warn("nothing was restored; the services that the cluster had are unchanged");
-            explained(*error)
+            to_cli_error(*error)
         }
         other => other.into(),
     }

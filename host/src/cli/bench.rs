@@ -1,4 +1,4 @@
-//! `host bench`: makes load, shows it second by second and writes down what came of it.
+//! `host bench`: generates load, shows its progress and writes a report.
 
 mod reports;
 
@@ -18,12 +18,12 @@ use vnode_bench::{Fault, Progress, Settings, Window, Workload};
 
 use super::bench_args::{Bench, BenchRun};
 use super::client::{Client, ClientError};
-use super::output::{ANSWER, Session};
+use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
 use super::table::{Table, count};
 
-/// Does what was asked for.
+/// Runs one subcommand of `host bench`.
 pub(super) fn run(session: &mut Session<'_>, command: &Bench) -> anyhow::Result<Exit> {
     match command {
         Bench::Run(args) => measure(session, args),
@@ -32,7 +32,8 @@ pub(super) fn run(session: &mut Session<'_>, command: &Bench) -> anyhow::Result<
     }
 }
 
-/// Runs, shows each second, writes the report. Exit 1 when an answer was not true or none was right.
+/// Runs the benchmark and writes its report. Exits 1 if a reply was incorrect or no operation
+/// succeeded.
 fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
     let (workload, faults) = (workload(args)?, faults(args)?);
     let (cluster, nodes) = targets(session, args)?;
@@ -54,18 +55,18 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
         rate: args.rate,
         duration: args.duration,
         window: args.window,
-        timeout: session.timeout().unwrap_or(ANSWER),
+        timeout: session.timeout().unwrap_or(DEFAULT_TIMEOUT),
         seed: args.seed,
         faults,
     };
     let started = SystemTime::now();
-    let folder = Folder::new(args.out.clone().unwrap_or_else(|| named_after(started)))?;
+    let folder = Folder::new(args.out.clone().unwrap_or_else(|| default_report_dir(started)))?;
     let stop = Arc::new(AtomicBool::new(false));
-    end_on_interrupt(&stop).context("cannot listen for Ctrl-C")?;
+    stop_on_interrupt(&stop).context("cannot listen for Ctrl-C")?;
     let bar = Bar::new(session, "starting the run");
     let mut printed = Ok(());
     let outcome = vnode_bench::run(&settings, &stop, |progress| {
-        // The run goes on when nobody reads any more; the report is what counts.
+        // Keep running if stdout is closed, so that the report is still written.
         if printed.is_ok() && !session.wants_json() {
             printed = show(session, &bar, settings.duration, &progress);
         }
@@ -96,31 +97,32 @@ fn workload(args: &BenchRun) -> anyhow::Result<Workload> {
         Some(mix) => workload.and_then(|workload| workload.mixed(mix)),
         None => workload,
     };
-    // What it says has a line for what to do next already.
+    // The workload's error already includes a `next:` hint.
     workload.map_err(|error| Failure::usage(error.to_string()).into())
 }
 
-/// What goes wrong meanwhile, which has to come before the end.
+/// Returns the faults to inject. Rejects any that is scheduled at or after the end of the run.
 fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
     let end = args.duration;
     if let Some(late) = args.during.iter().find(|fault| fault.at >= end) {
         let (label, end) = (late.label(), humantime::format_duration(end));
         let failure = Failure::usage(format!(
-            "{label:?} would come after the end of the run, which is at {end}"
+            "{label:?} is scheduled after the end of the run, which is at {end}"
         ));
         return Err(failure
-            .next("give it an earlier time, or the run a longer --duration")
+            .next("schedule the fault earlier, or raise --duration")
             .into());
     }
     Ok(args.during.clone())
 }
 
-/// The nodes to load: those that were named, else all that the endpoint knows to be up. With named ones the endpoint need not answer.
+/// Returns the nodes to load: those given with `--node`, or else all members that the endpoint
+/// reports as up. With `--node`, the endpoint may be unreachable.
 fn targets(
     session: &Session<'_>,
     args: &BenchRun,
 ) -> anyhow::Result<(Option<ClusterView>, Vec<SocketAddr>)> {
-    let known = ask(&session.client()?);
+    let known = fetch_cluster(&session.client()?);
     if !args.node.is_empty() {
         let nodes = args
             .node
@@ -140,13 +142,13 @@ fn targets(
         .collect::<anyhow::Result<_>>()?;
     if nodes.is_empty() {
         return Err(Failure::new("no member is up")
-            .next("`host cluster status` shows them; --node ADDR names one")
+            .next("check `host cluster status`, or name a node with --node ADDR")
             .into());
     }
     Ok((Some(view), nodes))
 }
 
-fn ask(client: &Client) -> Result<(ClusterView, Vec<Member>), ClientError> {
+fn fetch_cluster(client: &Client) -> Result<(ClusterView, Vec<Member>), ClientError> {
     let body = client.get("/v1/cluster")?;
     let Cluster {
         epoch,
@@ -178,14 +180,14 @@ fn address(text: &str) -> anyhow::Result<SocketAddr> {
     })
 }
 
-/// `bench-20261122T024005Z`.
-fn named_after(time: SystemTime) -> PathBuf {
+/// The default report directory, such as `bench-20261122T024005Z`.
+fn default_report_dir(time: SystemTime) -> PathBuf {
     let text = humantime::format_rfc3339_seconds(time).to_string();
     PathBuf::from(format!("bench-{}", text.replace(['-', ':'], "")))
 }
 
-/// Ctrl-C ends the run, which still writes its report; a second one ends the program.
-fn end_on_interrupt(stop: &Arc<AtomicBool>) -> std::io::Result<()> {
+/// The first Ctrl-C stops the run, which still writes its report. The second exits the program.
+fn stop_on_interrupt(stop: &Arc<AtomicBool>) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -227,16 +229,17 @@ fn show(
             format!("{:.1}s  {}{failed}", mark.at.as_secs_f64(), mark.label)
         }
         Progress::Window(window) if bar.is_visible() => {
-            bar.time(window.until(), duration, &second(window, duration));
+            bar.time(window.until(), duration, &window_line(window, duration));
             return Ok(());
         }
-        Progress::Window(window) => second(window, duration),
+        Progress::Window(window) => window_line(window, duration),
     };
     bar.println(session, &line)
 }
 
-/// `  12s of 60s     18 932/s  p50 94 µs  p99 320 µs  0 failed`.
-fn second(window: &Window, duration: Duration) -> String {
+/// Formats a window's progress line, such as `12s of 60s  18 932/s  p50 94 µs  p99 320 µs  0
+/// failed`.
+fn window_line(window: &Window, duration: Duration) -> String {
     let Some(all) = window.whole() else {
         return String::new();
     };
@@ -257,7 +260,7 @@ fn second(window: &Window, duration: Duration) -> String {
     )
 }
 
-/// What is printed at the end.
+/// Prints the results table and the failures at the end of a run.
 fn summary(session: &mut Session<'_>, report: &Report, folder: &Path) -> anyhow::Result<()> {
     let mut table = Table::new(&[
         "OPERATION",
@@ -327,7 +330,7 @@ mod tests {
     use super::super::report::{Exit, exit_of};
 
     #[test]
-    fn harm_after_the_end_is_refused() {
+    fn fault_scheduled_after_the_run_is_rejected() {
         for fault in ["5s:kill a", "1m:run true"] {
             let line = [
                 "host",

@@ -1,4 +1,4 @@
-//! What can be said of measuring, as clap sees it.
+//! The clap definitions of `host bench`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use vnode_bench::Fault;
 
-/// Commands about measuring.
+/// Subcommands of `host bench`.
 #[derive(Debug, Subcommand)]
 pub enum Bench {
     /// Generate load and write a report with graphs; exit 1 if a reply was incorrect
@@ -28,7 +28,7 @@ pub enum Bench {
     },
 }
 
-/// What load to make.
+/// Arguments of `host bench run`.
 #[derive(Args, Debug)]
 pub struct BenchRun {
     /// Built-in workload: rkv (10 put, 3 get-own-puts, 2 get), read, write, mixed, counter or scan
@@ -88,7 +88,7 @@ pub struct BenchRun {
     pub out: Option<PathBuf>,
 }
 
-/// Long enough to measure, and not for ever.
+/// Parses `--duration`, from 100 ms to 7 days.
 fn duration(text: &str) -> Result<Duration, String> {
     let duration = super::args::duration(text).map_err(|error| error.to_string())?;
     let sensible = Duration::from_millis(100)..=Duration::from_secs(7 * 86_400);
@@ -98,7 +98,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Short enough to see a pause, and long enough to count something.
+/// Parses `--window`, from 10 ms to 1 h.
 fn window(text: &str) -> Result<Duration, String> {
     let window = super::args::duration(text).map_err(|error| error.to_string())?;
     let sensible = Duration::from_millis(10)..=Duration::from_secs(3600);
@@ -108,19 +108,19 @@ fn window(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Of a Zipf distribution.
+/// Parses the exponent of a Zipf distribution.
 fn exponent(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(exponent) if (0.0..=10.0).contains(&exponent) => Ok(exponent),
-        _ => Err("an exponent is a number from 0 to 10".into()),
+        _ => Err("the exponent must be a number from 0 to 10".into()),
     }
 }
 
-/// What a node may take at most, with its settings at their largest.
+/// Parses `--value`, up to the largest size that a node can be configured to accept.
 fn value_size(text: &str) -> Result<bytesize::ByteSize, String> {
     let size: bytesize::ByteSize = text.parse()?;
     match size.as_u64() <= 64 << 20 {
         true => Ok(size),
-        false => Err("a value has at most 64MiB".into()),
+        false => Err("the value size must be at most 64MiB".into()),
     }
 }

@@ -1,6 +1,7 @@
-//! `host build`: builds a guest project and says what came out, or exactly what is missing.
+//! `host build`: builds a guest project and describes the component, or names the missing tool.
 //!
-//! Rust is built here, with Cargo for wasm32-wasip2, and the other languages in `scripts`.
+//! This module builds Rust projects with Cargo for wasm32-wasip2; `scripts` builds the other
+//! languages.
 
 mod scripts;
 
@@ -20,17 +21,18 @@ use super::table::size;
 
 const TARGET: &str = "wasm32-wasip2";
 
-/// What a build is for.
+/// Whether a build is for deployment or for `host dev`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// To be deployed: as the project says.
+    /// For deployment, with the project's release profile.
     Release,
-    /// To be tried: with the files and lines of its code, so that a failure says where it was.
+    /// For `host dev`, with line tables so that traps show source locations.
     Dev,
 }
 
 impl Purpose {
-    /// What Cargo is told of it. The profile for trying is one of its own, so that neither build undoes the other.
+    /// Cargo's profile arguments. Dev builds use a separate profile, so that they do not invalidate
+    /// release builds.
     fn cargo(self) -> &'static [&'static str] {
         match self {
             Self::Release => &["--release"],
@@ -65,7 +67,7 @@ pub(super) fn build(session: &mut Session<'_>, dir: &Path) -> anyhow::Result<Exi
     Ok(Exit::Ok)
 }
 
-/// Builds the project in `dir`. What the compiler says goes straight to standard error.
+/// Builds the project in `dir` and returns the component's path. Compiler output goes to stderr.
 pub(super) fn component_of(dir: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     match Language::of(dir) {
         Some(Language::Rust) => {
@@ -83,7 +85,7 @@ pub(super) fn component_of(dir: &Path, purpose: Purpose) -> anyhow::Result<PathB
     }
 }
 
-/// Inspects what was built, and prints it.
+/// Inspects the built component and prints the result.
 pub(super) fn report(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Inspection> {
     let bytes = std::fs::metadata(file)
         .with_context(|| format!("cannot read {}", file.display()))?
@@ -103,7 +105,8 @@ pub(super) fn report(session: &mut Session<'_>, file: &Path) -> anyhow::Result<I
     Ok(inspection)
 }
 
-/// Asks the compiler for the target's library; that works with and without rustup.
+/// Checks that the target is installed by asking rustc for its library directory, which works with
+/// or without rustup.
 fn require_target() -> anyhow::Result<()> {
     let output = Command::new("rustc")
         .args(["--print", "target-libdir", "--target", TARGET])
@@ -129,7 +132,7 @@ fn require_target() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the build; what the compiler says goes straight to the terminal.
+/// Runs Cargo and returns the component's path. Compiler output goes straight to the terminal.
 fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     let mut cargo = Command::new("cargo")
         .args(["build", "--target", TARGET])
@@ -162,7 +165,7 @@ fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     })
 }
 
-/// The component that a line announces, if it is that of the project itself and not of a dependency.
+/// Returns the component named in a line of Cargo's JSON output, unless it belongs to a dependency.
 fn component(manifest: &Path, line: &str) -> Option<PathBuf> {
     let message: Message = serde_json::from_str(line).ok()?;
     let own = manifest.canonicalize().ok()? == message.manifest_path.canonicalize().ok()?;

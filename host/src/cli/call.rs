@@ -1,4 +1,4 @@
-//! `host call`: one command of a guest, for those without a Redis client.
+//! `host call`: runs one guest command over HTTP, without a Redis client.
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -47,7 +47,7 @@ pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exi
     })
 }
 
-/// A line for each vnode that had a part.
+/// Formats a trace, with one line per vnode that took part in the command.
 fn trace(steps: &[TraceStep]) -> String {
     let mut table = Table::new(&[
         "NODE",
@@ -70,20 +70,20 @@ fn trace(steps: &[TraceStep]) -> String {
     table.to_string()
 }
 
-/// The bytes that the shell gave.
+/// The raw bytes of a command-line argument.
 #[cfg(unix)]
 fn bytes(word: &OsString) -> Vec<u8> {
     use std::os::unix::ffi::OsStrExt;
     word.as_bytes().to_vec()
 }
 
-/// The bytes that the shell gave; elsewhere arguments are text.
+/// The UTF-8 bytes of a command-line argument, since arguments are text on non-Unix systems.
 #[cfg(not(unix))]
 fn bytes(word: &OsString) -> Vec<u8> {
     word.to_string_lossy().into_owned().into_bytes()
 }
 
-/// Service and command for `SERVICE.COMMAND`, else for the first service with a command of that name.
+/// Resolves `SERVICE.COMMAND`, or a short name to the first service that has such a command.
 fn find<'a>(services: &'a [Service], name: &str) -> Result<(&'a str, &'a str), Failure> {
     let of = |service: &'a Service, name: &str| {
         let mut commands = service.commands.iter();
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_found_by_either_name_in_any_case() {
+    fn commands_resolve_by_short_or_qualified_name_in_any_case() {
         let body: Services = serde_json::from_value(json!({"services": [
             {"name": "kv", "commands": [{"name": "GET"}, {"name": "A.B"}]},
             {"name": "ping", "commands": [{"name": "PING"}, {"name": "GET"}]},

@@ -1,4 +1,4 @@
-//! Changes of the cluster: how they are staged, forgotten, and put in words.
+//! Stages, clears and describes cluster changes.
 
 use vnode_api::changes::{Change, ChangeAction, ChangeOutcome, ChangeRequest, Cleared};
 
@@ -6,10 +6,11 @@ use super::args;
 use super::output::Session;
 use super::report::Exit;
 
-/// How a location that is none is written.
-const NOWHERE: &str = "none";
+/// The keyword for "no location".
+const NO_LOCATION: &str = "none";
 
-/// A change in one line, marked `+` if a member comes, `-` if one goes, and `~` otherwise.
+/// Describes a change in one line, marked `+` if it adds a member, `-` if it removes one, and `~`
+/// otherwise.
 pub(super) fn describe(change: &Change) -> String {
     let Change { action, node, .. } = change;
     let mark = match action {
@@ -22,7 +23,7 @@ pub(super) fn describe(change: &Change) -> String {
     }
     let parameter = match (&change.by, &change.location, change.weight) {
         (Some(by), _, _) => format!(" by {by}"),
-        (_, Some(place), _) => format!(" {}", place.as_deref().unwrap_or(NOWHERE)),
+        (_, Some(place), _) => format!(" {}", place.as_deref().unwrap_or(NO_LOCATION)),
         (_, _, Some(weight)) => format!(" {weight}"),
         _ => String::new(),
     };
@@ -52,7 +53,7 @@ pub(super) fn request(command: &args::Cluster) -> Option<ChangeRequest> {
         Cluster::ForceRemove { node } => of(ChangeAction::ForceRemove, Some(node)),
         Cluster::Down { node } => of(ChangeAction::Down, Some(node)),
         Cluster::Location { node, place } => {
-            let place = Some(place).filter(|place| !place.is_empty() && *place != NOWHERE);
+            let place = Some(place).filter(|place| !place.is_empty() && *place != NO_LOCATION);
             ChangeRequest {
                 location: Some(place.cloned()),
                 ..of(ChangeAction::Location, Some(node))
@@ -74,7 +75,7 @@ pub(super) fn request(command: &args::Cluster) -> Option<ChangeRequest> {
     })
 }
 
-/// Sends one change.
+/// Stages one change and prints the outcome.
 pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.post("/v1/changes", request)?;
@@ -99,11 +100,11 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             let listed = match withdrawn {
                 true => String::new(),
                 false => format!(
-                    "No member of that cluster answered: if it is listed there, `host cluster leave {node}` takes it off\n"
+                    "No member of that cluster answered: if the node is listed there, `host cluster leave {node}` removes it\n"
                 ),
             };
             format!(
-                "{node} gives up joining and ends; after a restart it is a cluster of its own with the data that it still has\n{listed}"
+                "{node} gives up joining and ends; after a restart it forms its own cluster with its remaining data\n{listed}"
             )
         }
         _ if withdrawn => format!("{} is no longer joining and stops\n", change.node),
@@ -112,7 +113,7 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             change.node
         ),
         ChangeAction::Join => format!(
-            "staged: {}\nAny keys that it has move into that cluster; `host cluster wait` waits for them\n\
+            "staged: {}\nAny keys that it has move into that cluster; `host cluster wait` waits for the move\n\
              Review it with:  host cluster plan\n",
             describe(change)
         ),
@@ -125,7 +126,7 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
     Ok(Exit::Ok)
 }
 
-/// Forgets what is staged.
+/// Discards the staged changes.
 pub(super) fn clear(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.delete("/v1/changes")?;
@@ -137,7 +138,7 @@ pub(super) fn clear(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     for node in cleared.withdrawn {
         session.print(&format!("{node} is no longer joining and stops\n"))?;
     }
-    session.print("nothing is staged any more\n")?;
+    session.print("discarded all staged changes\n")?;
     Ok(Exit::Ok)
 }
 
@@ -149,17 +150,18 @@ mod tests {
     use super::super::{exit_of, render};
     use super::*;
 
-    /// Runs a command: what it sent, and what it printed for the answer.
+    /// Runs a command against a fake node that returns `answer`. Returns the request body and the
+    /// output.
     fn staged(line: &str, answer: Value) -> (Value, String) {
-        let (exit, output, asked) = FakeNode::with(&[answer]).run(line);
+        let (exit, output, requests) = FakeNode::with(&[answer]).run(line);
         assert_eq!(exit.unwrap(), Exit::Ok);
-        assert_eq!(asked[0].0, "POST /v1/changes");
-        (serde_json::from_str(&asked[0].1).unwrap(), output)
+        assert_eq!(requests[0].0, "POST /v1/changes");
+        (serde_json::from_str(&requests[0].1).unwrap(), output)
     }
 
     #[test]
-    fn every_change_is_sent_and_told_in_words() {
-        for (line, sent, told) in [
+    fn every_change_is_sent_and_described() {
+        for (line, sent, description) in [
             (
                 "join h:1",
                 json!({"action": "join", "address": "h:1"}),
@@ -210,10 +212,10 @@ mod tests {
             let mut answer = sent.clone();
             answer["node"] = json!("b");
             answer["staged"] = json!(true);
-            let (asked, output) = staged(&format!("host cluster {line}"), answer.clone());
-            assert_eq!(asked, sent, "{line}");
+            let (requests, output) = staged(&format!("host cluster {line}"), answer.clone());
+            assert_eq!(requests, sent, "{line}");
             let (first, rest) = output.split_once('\n').unwrap();
-            assert_eq!(first, format!("staged: {told}"));
+            assert_eq!(first, format!("staged: {description}"));
             assert!(rest.ends_with("Review it with:  host cluster plan\n"));
             let goes = rest.starts_with("Any keys that it has move");
             assert_eq!(goes, line.starts_with("join"), "{rest}");
@@ -224,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_place_is_none() {
+    fn empty_location_clears_the_location() {
         let command = args::Cluster::Location {
             node: "b".into(),
             place: String::new(),
@@ -234,10 +236,10 @@ mod tests {
     }
 
     #[test]
-    fn down_is_done_at_once() {
+    fn down_takes_effect_without_a_plan() {
         let answer = json!({"action": "down", "node": "b", "epoch": 9});
-        let (asked, output) = staged("host cluster down b", answer);
-        assert_eq!(asked, json!({"action": "down", "node": "b"}));
+        let (requests, output) = staged("host cluster down b", answer);
+        assert_eq!(requests, json!({"action": "down", "node": "b"}));
         assert_eq!(
             output,
             "b is down, ring v9: it keeps its partitions, and only its own transfers wait for it\n"
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_join_is_taken_back() {
+    fn leave_cancels_an_uncommitted_join() {
         let answer = json!({"action": "leave", "node": "b", "withdrawn": true, "epoch": 9});
         let (_, output) = staged("host cluster leave b", answer);
         assert_eq!(output, "b is no longer joining and stops\n");
@@ -253,35 +255,35 @@ mod tests {
             (true, ""),
             (
                 false,
-                "No member of that cluster answered: if it is listed there, `host cluster leave b` takes it off\n",
+                "No member of that cluster answered: if the node is listed there, `host cluster leave b` removes it\n",
             ),
         ] {
             let answer =
                 json!({"action": "leave", "node": "b", "gives_up": true, "withdrawn": withdrawn});
             let (_, output) = staged("host cluster leave", answer);
-            let ends = "b gives up joining and ends; after a restart it is a cluster of its own with the data that it still has\n";
+            let ends = "b gives up joining and ends; after a restart it forms its own cluster with its remaining data\n";
             assert_eq!(output, format!("{ends}{more}"));
         }
     }
 
     #[test]
-    fn clear_forgets_all() {
+    fn clear_discards_all_staged_changes() {
         let answer = json!({"staged": [], "withdrawn": ["b"], "epoch": 9});
         let node = FakeNode::with(std::slice::from_ref(&answer));
-        let (exit, output, asked) = node.run("host cluster clear");
+        let (exit, output, requests) = node.run("host cluster clear");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(
             output,
-            "b is no longer joining and stops\nnothing is staged any more\n"
+            "b is no longer joining and stops\ndiscarded all staged changes\n"
         );
-        assert_eq!(asked, [("DELETE /v1/changes".into(), String::new())]);
+        assert_eq!(requests, [("DELETE /v1/changes".into(), String::new())]);
         let node = FakeNode::with(std::slice::from_ref(&answer));
         let (_, output, _) = node.run("host cluster clear --format json");
         assert_eq!(serde_json::from_str::<Value>(&output).unwrap(), answer);
     }
 
     #[test]
-    fn refusals_are_the_nodes_words() {
+    fn refusal_shows_the_nodes_detail_and_hint() {
         for (status, exit) in [
             (404, Exit::Failed),
             (409, Exit::Refused),

@@ -1,4 +1,4 @@
-//! Requests of the command line to one node's HTTP API, and what can go wrong with them.
+//! The CLI's client for one node's HTTP API, and its errors.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use vnode_api::users::Session;
 
 use super::trust;
 
-/// Most bytes of one answer, above the largest reply of a coverage command in JSON.
-const ANSWER_BYTES_MAX: u64 = 1 << 30;
+/// Maximum size of a response body. It exceeds the largest coverage reply encoded as JSON.
+const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
-/// One node to ask.
+/// An HTTP client for one node.
 pub(super) struct Client {
     agent: ureq::Agent,
     endpoint: String,
@@ -23,25 +23,25 @@ pub(super) struct Client {
     ca_file: Option<PathBuf>,
 }
 
-/// Why a node did not give what it was asked for.
+/// Why a request to a node failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
-    /// The address of the node is not one.
+    /// The endpoint is not a valid HTTP address.
     #[error(
         "{endpoint:?} is not the HTTP address of a node\n  next: write it like http://127.0.0.1:7380"
     )]
     Endpoint {
-        /// What was given.
+        /// The endpoint as given.
         endpoint: String,
     },
-    /// Nobody is there.
+    /// The connection failed.
     #[error(
         "no node answers\n  in: {url}\n  next: is a node running? start one with `host --vnode kv`, or name another with -e URL"
     )]
     Unreachable {
-        /// What was asked.
+        /// The request's URL.
         url: String,
-        /// What the system says.
+        /// The underlying connection error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The file of `--ca-cert` is unusable.
@@ -50,9 +50,9 @@ pub(super) enum ClientError {
         file.display()
     )]
     CaFile {
-        /// What was given.
+        /// The path as given.
         file: PathBuf,
-        /// What is wrong with it.
+        /// Why the file is unusable.
         why: String,
     },
     /// The TLS handshake failed.
@@ -61,58 +61,58 @@ pub(super) enum ClientError {
         trust::advice(why)
     )]
     Tls {
-        /// What was asked.
+        /// The request's URL.
         url: String,
-        /// What rustls says.
+        /// The error from rustls.
         why: rustls::Error,
     },
-    /// It does not want all that it was sent.
+    /// The node closed the connection during an upload, probably because the body is too large.
     #[error(
-        "the node ended the connection before it had all {bytes} bytes\n  in: {url}\n  next: it takes no component that is larger than its component_bytes_max; `host config show` tells how much that is"
+        "the node closed the connection before receiving all {bytes} bytes\n  in: {url}\n  next: the node rejects components larger than its component_bytes_max; see `host config show` for that limit"
     )]
     CutOff {
-        /// What was asked.
+        /// The request's URL.
         url: String,
-        /// Of the body.
+        /// Size of the request body.
         bytes: usize,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// It took too long.
-    #[error("no answer within {}\n  in: {url}\n  next: the command may still run; ask again, or wait longer with --timeout", humantime::format_duration(*timeout))]
+    /// The request timed out.
+    #[error("no answer within {}\n  in: {url}\n  next: the command may still run; retry, or wait longer with --timeout", humantime::format_duration(*timeout))]
     Timeout {
-        /// What was asked.
+        /// The request's URL.
         url: String,
-        /// How long was waited.
+        /// The timeout that expired.
         timeout: Duration,
     },
-    /// Something answers that is not a node.
+    /// The response is not from a node's HTTP API.
     #[error(
-        "the answer is not that of a node\n  in: {url}\n  next: use the HTTP address; it is the RESP port plus one unless --http says otherwise"
+        "the response is not from a node's HTTP API\n  in: {url}\n  next: use the HTTP address; it is the RESP port plus one unless --http is set"
     )]
     Foreign {
-        /// What was asked.
+        /// The request's URL.
         url: String,
-        /// What is wrong with it.
+        /// Why the response could not be parsed.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The node refuses.
+    /// The node returned an error status.
     #[error("{detail}{}", hint.as_ref().map(|hint| format!("\n  next: {hint}")).unwrap_or_default())]
     Refused {
         /// HTTP status.
         status: u16,
-        /// What is wrong.
+        /// The node's description of the problem.
         detail: String,
-        /// What to do.
+        /// The node's suggested next step.
         hint: Option<String>,
-        /// All that it answered; null if that was no JSON.
+        /// The whole response body, or null if it was not JSON.
         body: Value,
     },
 }
 
 impl ClientError {
-    /// Whether the same request may well be answered a little later: nobody is there yet, or nobody decides just now.
-    pub(super) fn is_passing(&self) -> bool {
+    /// Whether a retry may succeed: the node was unreachable, timed out, or returned 503.
+    pub(super) fn is_transient(&self) -> bool {
         matches!(
             self,
             Self::Unreachable { .. } | Self::Timeout { .. } | Self::Refused { status: 503, .. }
@@ -126,7 +126,7 @@ impl Client {
         Self::trusting(endpoint, timeout, None)
     }
 
-    /// The same, which verifies an `https://` endpoint with the CAs in a file.
+    /// Like `new`, but verifies an `https://` endpoint against the CAs in `ca_file`.
     pub(super) fn trusting(
         endpoint: &str,
         timeout: Duration,
@@ -155,7 +155,7 @@ impl Client {
         let config = ureq::Agent::config_builder()
             .timeout_global(Some(timeout))
             .http_status_as_error(false)
-            // A proxy of the environment does not know this machine's loopback.
+            // Ignore proxy environment variables: a proxy cannot reach this machine's loopback.
             .proxy(None)
             .tls_config(trust::tls_config(ca_file)?)
             .middleware(Authorize(credentials))
@@ -195,7 +195,7 @@ impl Client {
         session.access_control.then_some(auth)
     }
 
-    /// What is asked, as a URL.
+    /// The node's base URL.
     pub(super) fn endpoint(&self) -> &str {
         &self.endpoint
     }
@@ -205,7 +205,7 @@ impl Client {
         self.view(&self.get(path)?)
     }
 
-    /// The response to a GET. It stays JSON, so that `--format json` can print all of it.
+    /// Sends a GET. The response stays untyped JSON, so that `--format json` can print all of it.
     pub(super) fn get(&self, path: &str) -> Result<Value, ClientError> {
         self.get_with(path, &())
     }
@@ -227,7 +227,7 @@ impl Client {
         self.answer(&url, self.agent.post(&url).send_json(body))
     }
 
-    /// The body of a POST of bytes.
+    /// The response to a POST of bytes.
     pub(super) fn post_bytes(
         &self,
         path: &str,
@@ -251,7 +251,7 @@ impl Client {
         };
         match sent {
             Ok(mut response) if response.status().is_success() => {
-                let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+                let body = response.body_mut().with_config().limit(RESPONSE_BYTES_MAX);
                 body.read_to_vec()
                     .map_err(|error| self.explain(&url, error))
             }
@@ -285,7 +285,8 @@ impl Client {
         let url = format!("{}{path}", self.endpoint);
         let request = method(&self.agent, url.clone()).query_pairs(query_pairs(query));
         match request.send(bytes) {
-            // A node that has answered "too large" does not read on, and its answer may be lost with the connection.
+            // A node stops reading after it replies "too large", and the connection reset can
+            // discard that reply.
             Err(ureq::Error::Io(source)) if is_cut_off(&source) => Err(ClientError::CutOff {
                 url,
                 bytes: bytes.len(),
@@ -295,20 +296,20 @@ impl Client {
         }
     }
 
-    /// The body of a DELETE.
+    /// The response to a DELETE.
     pub(super) fn delete(&self, path: &str) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
         self.answer(&url, self.agent.delete(&url).call())
     }
 
-    /// Whether the node says that it takes commands, and its words.
+    /// Returns whether the node is ready for commands, and the body of its `/readyz` response.
     pub(super) fn readiness(&self) -> Result<(bool, String), ClientError> {
         let url = format!("{}/readyz", self.endpoint);
         let (status, text) = self.text(&url, self.agent.get(&url).call())?;
         Ok((status.is_success(), text))
     }
 
-    /// A response as one of the API's types.
+    /// Deserializes a response into one of the API's types.
     pub(super) fn view<T: DeserializeOwned>(&self, body: &Value) -> Result<T, ClientError> {
         T::deserialize(body).map_err(|source| ClientError::Foreign {
             url: self.endpoint.clone(),
@@ -332,7 +333,7 @@ impl Client {
             return Err(ClientError::Refused {
                 status: status.as_u16(),
                 detail: match problem.code {
-                    // The word that a Redis client would see first.
+                    // Prefix the error code, as a Redis client would see it.
                     Some(code) if !detail.starts_with(&code) => format!("{code} {detail}"),
                     _ => detail,
                 },
@@ -358,7 +359,7 @@ impl Client {
         let body = response
             .body_mut()
             .with_config()
-            .limit(ANSWER_BYTES_MAX)
+            .limit(RESPONSE_BYTES_MAX)
             .read_to_string();
         let body = body.map_err(|error| self.explain(url, error))?;
         Ok((response.status(), body))
@@ -393,7 +394,7 @@ impl Client {
     }
 }
 
-/// Takes `USER:PASSWORD@` out of an endpoint, which messages show.
+/// Removes `USER:PASSWORD@` from an endpoint, because error messages show the endpoint.
 fn split_credentials(endpoint: &str) -> (String, Option<Credentials>) {
     let (scheme, rest) = endpoint.split_at(endpoint.find("://").map_or(0, |at| at + 3));
     let Some((login, address)) = rest.rsplit_once('@') else {
@@ -444,7 +445,7 @@ fn query_pairs(query: &impl Serialize) -> Vec<(String, String)> {
     pairs
 }
 
-/// Whether the other side ended a connection on which it had begun to read.
+/// Whether the peer closed an established connection.
 fn is_cut_off(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
     matches!(

@@ -1,4 +1,4 @@
-//! `host cluster`: which command goes where, and the member table, as the tutorials show it.
+//! `host cluster`: dispatches its subcommands, and prints the member table in riak_core's layout.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use super::report::Exit;
 use super::table::{banner, count, percent};
 use super::{args, changes, plan, wait};
 
-/// Columns of the tutorials' table.
+/// Width of the member table, in characters.
 const WIDTH: usize = 79;
-/// The weight of a member that says nothing of it.
-const WEIGHT: u16 = 100;
+/// A member's default weight, which the table does not show.
+const DEFAULT_WEIGHT: u16 = 100;
 
-/// Any command about the cluster.
+/// Runs one subcommand of `host cluster`.
 pub(super) fn run(session: &mut Session<'_>, command: &args::Cluster) -> anyhow::Result<Exit> {
     if let Some(request) = changes::request(command) {
         return changes::stage(session, &request);
@@ -28,7 +28,7 @@ pub(super) fn run(session: &mut Session<'_>, command: &args::Cluster) -> anyhow:
     }
 }
 
-/// Members with their share of the ring.
+/// Prints the members with their share of the ring.
 fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/cluster")?;
@@ -116,7 +116,7 @@ fn versions(view: &Cluster) -> String {
     text + "\n"
 }
 
-/// Whose view it is; nothing for a node that does not say.
+/// Names the node and epoch that the view is from. Empty if the node does not report its name.
 fn heading(view: &Cluster) -> String {
     let Some(node) = &view.as_seen_by else {
         return String::new();
@@ -129,7 +129,7 @@ fn heading(view: &Cluster) -> String {
     format!("as seen by {node}, ring v{}{ready}\n", view.epoch)
 }
 
-/// What is out of the ordinary about a member.
+/// Annotates a member: claimant, unreachable, location and non-default weight.
 fn notes(view: &Cluster, member: &Member) -> String {
     let mut notes = String::new();
     if view.claimant.as_ref() == Some(&member.name) {
@@ -141,7 +141,7 @@ fn notes(view: &Cluster, member: &Member) -> String {
     if let Some(location) = &member.location {
         notes.push_str(&format!(" in {location}"));
     }
-    if let Some(weight) = member.weight.filter(|weight| *weight != WEIGHT) {
+    if let Some(weight) = member.weight.filter(|weight| *weight != DEFAULT_WEIGHT) {
         notes.push_str(&format!(" weight {weight}"));
     }
     notes
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_that_of_the_tutorial() {
+    fn member_table_matches_the_riak_core_layout() {
         let members = vec![
             member("node1@127.0.0.1", 0.375, None),
             member("node2@127.0.0.1", 0.3125, Some(0.3125)),
@@ -192,7 +192,7 @@ Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0
     }
 
     #[test]
-    fn shares_that_change_and_members_that_are_away_show() {
+    fn pending_shares_and_unreachable_members_are_shown() {
         let away = Member {
             up: Some(false),
             ..member("b", 1.0, Some(0.5))
@@ -245,9 +245,9 @@ Feature level 1; rises to 2 once every member is upgraded and up
             "staged": [{"action": "join", "node": "b"}, {"action": "location", "node": "a", "location": null}],
         });
         let node = FakeNode::with(std::slice::from_ref(&body));
-        let (exit, output, asked) = node.run("host cluster status");
+        let (exit, output, requests) = node.run("host cluster status");
         assert_eq!(exit.unwrap(), Exit::Ok);
-        assert_eq!(asked, [("GET /v1/cluster".into(), String::new())]);
+        assert_eq!(requests, [("GET /v1/cluster".into(), String::new())]);
         assert_eq!(
             output,
             "\

@@ -10,7 +10,7 @@ use super::report::Exit;
 use super::service_args::DeadLetterArgs;
 use super::table::Table;
 
-/// The part of an action that a table shows. `--json` has more.
+/// Actions are truncated to this length in the table, but not in JSON.
 const ACTION_CHARS_MAX: usize = 120;
 
 pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::Result<Exit> {
@@ -19,14 +19,14 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
     if args.retry.is_empty() && args.delete.is_empty() {
         return show(session, list(&client, &path)?);
     }
-    // Every id is checked before anything is done.
+    // Validate every id before changing anything.
     let known: Vec<String> = list(&client, &path)?
         .into_iter()
         .map(|one| one.id)
         .collect();
     let (retry, delete) = (select(&args.retry, &known)?, select(&args.delete, &known)?);
     if let Some(id) = retry.iter().find(|id| delete.contains(id)) {
-        anyhow::bail!("{id} is to be both retried and deleted; nothing was changed");
+        anyhow::bail!("dead letter {id} is given to both --retry and --delete; nothing was changed");
     }
     let (total, mut done) = (retry.len() + delete.len(), 0);
     for id in retry.iter().chain(&delete) {

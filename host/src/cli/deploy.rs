@@ -9,7 +9,7 @@ use super::effects;
 use super::output::{Session, warn};
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{UPLOADING, component, patient_client};
+use super::rollout::{UPLOADING, component, long_timeout_client};
 use super::service_args;
 use super::services;
 use super::table::{Table, optional};
@@ -56,7 +56,7 @@ fn deploy(
     name: Option<&str>,
     change: &ServiceChange,
 ) -> anyhow::Result<Exit> {
-    let (client, bytes) = (patient_client(session)?, component(file)?);
+    let (client, bytes) = (long_timeout_client(session)?, component(file)?);
     let body = spin_while(session, UPLOADING, || match name {
         Some(name) => client.put_bytes(&format!("/v1/services/{name}"), change, &bytes),
         None => client.post_bytes("/v1/services", change, &bytes),
@@ -120,7 +120,7 @@ fn set(session: &mut Session<'_>, name: &str, change: &ServiceChange) -> anyhow:
             .next("give one, such as --n 3 or --set KEY=VALUE; --help lists them")
             .into());
     }
-    let client = patient_client(session)?;
+    let client = long_timeout_client(session)?;
     let body = client.patch(&format!("/v1/services/{name}"), change)?;
     print(
         session,
@@ -130,7 +130,7 @@ fn set(session: &mut Session<'_>, name: &str, change: &ServiceChange) -> anyhow:
 }
 
 fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<Exit> {
-    let client = patient_client(session)?;
+    let client = long_timeout_client(session)?;
     let pending = effects::pending(&client, name);
     let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;
     match (pending, purge) {

@@ -1,8 +1,9 @@
-//! `host dev`: nodes to try a guest on, which run what its author has saved last.
+//! `host dev`: runs a guest on temporary nodes and hot-swaps it on every save.
 //!
-//! One thread builds, starts, watches and swaps (`follow`); the other says what comes of it and waits for the end: a signal, a node that
-//! ends by itself, or something that cannot be gone on with. Whatever it is, the nodes end and their data goes (`fleet`). What counts as
-//! a change of the sources is decided in `watch`.
+//! A worker thread builds the guest, starts the nodes and swaps in new versions (`build_and_swap`).
+//! The main thread prints the worker's output until a signal arrives, a node exits or the worker
+//! fails. It then stops the nodes and deletes their data (`fleet`). `watch` detects changes to the
+//! sources.
 
 mod events;
 mod fleet;
@@ -23,36 +24,36 @@ use self::watch::{Source, Watch};
 use super::args::{Dev, Global, Goal, Terms};
 use super::client::Client;
 use super::guest::{self, Inspection};
-use super::output::{ANSWER, Session};
+use super::output::{DEFAULT_TIMEOUT, Session};
 use super::report::{Exit, Failure, render};
 use super::{build, rollout, wait};
 
-/// Time of the nodes to become one cluster, and of a version to run on all of them.
-const WITHIN: Duration = Duration::from_secs(60);
-/// Ports of a node are so far from those of the one before.
+/// Time limit for the nodes to form a cluster, and for a new version to run on all of them.
+const CLUSTER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Distance between the base ports of consecutive nodes.
 const PORTS_APART: u16 = 10;
-/// RESP, HTTP and peers have one each.
+/// Ports per node: RESP, HTTP and peer.
 const PORTS_EACH: u16 = 3;
 
-/// What the thread that waits is told.
-enum News {
-    /// To be printed.
-    Said(Vec<u8>),
-    /// The user wants to end it.
+/// A message to the main thread.
+enum Notice {
+    /// Text to print.
+    Output(Vec<u8>),
+    /// A termination signal arrived.
     Interrupted,
-    /// A node ended by itself.
+    /// The named node exited.
     Ended(String),
-    /// The other thread cannot go on.
+    /// The worker thread failed.
     Failed(anyhow::Error),
 }
 
-/// Prints by way of the thread that has standard output.
-struct Teller(Sender<News>);
+/// A writer that forwards output to the main thread, which owns stdout.
+struct OutputForwarder(Sender<Notice>);
 
-impl Write for Teller {
+impl Write for OutputForwarder {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        let told = self.0.send(News::Said(text.to_vec()));
-        told.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
+        let sent = self.0.send(Notice::Output(text.to_vec()));
+        sent.map_err(|_| io::Error::from(io::ErrorKind::BrokenPipe))?;
         Ok(text.len())
     }
 
@@ -61,22 +62,22 @@ impl Write for Teller {
     }
 }
 
-/// Serves a guest until the user ends it, each time as it was saved last.
+/// Serves the latest saved version of a guest until interrupted.
 pub(super) fn dev(session: &mut Session<'_>, args: &Dev) -> anyhow::Result<Exit> {
     let ports = ports(args.port, args.nodes)?;
     let source = Source::of(&args.source)?;
-    let (tell, news) = mpsc::channel();
-    end_on_signals(tell.clone())?;
-    let fleet = Arc::new(Fleet::new(tell.clone(), args.nodes > 1)?);
+    let (notices, inbox) = mpsc::channel();
+    stop_on_signals(notices.clone())?;
+    let fleet = Arc::new(Fleet::new(notices.clone(), args.nodes > 1)?);
     let (nodes, global) = (Arc::clone(&fleet), session.global().clone());
     std::thread::spawn(move || {
-        let mut out = Teller(tell.clone());
+        let mut out = OutputForwarder(notices.clone());
         let mut session = Session::new(&global, &mut out);
-        let Err(error) = follow(&mut session, &global, &source, &nodes, &ports);
-        // Nobody listens any more when it is over.
-        drop(tell.send(News::Failed(error)));
+        let Err(error) = build_and_swap(&mut session, &global, &source, &nodes, &ports);
+        // The send fails harmlessly if the main thread has already finished.
+        drop(notices.send(Notice::Failed(error)));
     });
-    let outcome = listen(session, &news);
+    let outcome = listen(session, &inbox);
     let gone = outcome.as_ref().ok().and_then(Option::as_deref);
     let status = fleet.end(gone);
     match outcome? {
@@ -90,23 +91,24 @@ pub(super) fn dev(session: &mut Session<'_>, args: &Dev) -> anyhow::Result<Exit>
     }
 }
 
-/// Prints what there is to say until it is over: whose end that was, if it was a node's.
-fn listen(session: &mut Session<'_>, news: &Receiver<News>) -> anyhow::Result<Option<String>> {
-    for one in news {
+/// Prints the worker's output until shutdown. Returns the node's name if a node's exit caused the
+/// shutdown.
+fn listen(session: &mut Session<'_>, inbox: &Receiver<Notice>) -> anyhow::Result<Option<String>> {
+    for one in inbox {
         match one {
-            News::Said(text) => {
+            Notice::Output(text) => {
                 session.out.write_all(&text)?;
                 session.out.flush()?;
             }
-            News::Interrupted => break,
-            News::Ended(node) => return Ok(Some(node)),
-            News::Failed(error) => return Err(error),
+            Notice::Interrupted => break,
+            Notice::Ended(node) => return Ok(Some(node)),
+            Notice::Failed(error) => return Err(error),
         }
     }
     Ok(None)
 }
 
-fn end_on_signals(tell: Sender<News>) -> io::Result<()> {
+fn stop_on_signals(notices: Sender<Notice>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .build()?;
@@ -123,12 +125,12 @@ fn end_on_signals(tell: Sender<News>) -> io::Result<()> {
                 _ = hangup.recv() => {}
             }
         });
-        drop(tell.send(News::Interrupted));
+        drop(notices.send(Notice::Interrupted));
     });
     Ok(())
 }
 
-/// First port of each of so many nodes.
+/// Returns the base port of each node.
 fn ports(first: u16, nodes: u16) -> Result<Vec<u16>, Failure> {
     if first == 0 {
         return Ok(vec![0; nodes.into()]);
@@ -136,22 +138,23 @@ fn ports(first: u16, nodes: u16) -> Result<Vec<u16>, Failure> {
     let last = nodes.saturating_sub(1).checked_mul(PORTS_APART);
     let end = last.and_then(|last| first.checked_add(last)?.checked_add(PORTS_EACH - 1));
     if end.is_none() {
-        let what = format!("from port {first} on there is no room for {nodes} nodes");
+        let what = format!("there is no room for {nodes} nodes above port {first}");
         return Err(Failure::usage(what).next("--port 0 picks free ports"));
     }
     Ok((0..nodes).map(|nth| first + nth * PORTS_APART).collect())
 }
 
-/// Builds the guest, starts the nodes with it, and then swaps it whenever it was saved. Ends when that cannot be gone on with.
-fn follow(
+/// Builds the guest, starts the nodes, and then swaps the guest after every save. Returns only on a
+/// fatal error.
+fn build_and_swap(
     session: &mut Session<'_>,
     global: &Global,
     source: &Source,
     fleet: &Fleet,
     ports: &[u16],
 ) -> anyhow::Result<std::convert::Infallible> {
-    let mut watch = Watch::new(source.look());
-    let file = make(source)?;
+    let mut watch = Watch::new(source.scan());
+    let file = current_component(source)?;
     let inspection = match source {
         Source::Project(_) => build::report(session, &file)?,
         Source::Component(_) => {
@@ -162,22 +165,22 @@ fn follow(
         }
     };
     let nodes = start(session, fleet, &file, ports)?;
-    let text = greeting(session, &inspection, &nodes, source);
+    let text = startup_text(session, &inspection, &nodes, source);
     session.print(&text)?;
     let first = nodes.first().map(|node| node.http.clone());
-    let swapping = Swapping {
-        client: Client::new(&first.unwrap_or_default(), WITHIN)?,
+    let swapper = Swapper {
+        client: Client::new(&first.unwrap_or_default(), CLUSTER_TIMEOUT)?,
         service: inspection.name,
         global: Global {
-            timeout: Some(WITHIN),
+            timeout: Some(CLUSTER_TIMEOUT),
             ..global.clone()
         },
     };
     loop {
         let changed = watch.next_change(source);
-        session.print(&format!("{}\n", source.tell(&changed)))?;
+        session.print(&format!("{}\n", source.describe_change(&changed)))?;
         let began = Instant::now();
-        let text = match make(source).and_then(|file| swapping.swap(&file)) {
+        let text = match current_component(source).and_then(|file| swapper.swap(&file)) {
             Ok(Some(digest)) => outcome(session, &digest, began.elapsed()),
             Ok(None) => "the component is the same as before\n".into(),
             Err(error) => format!(
@@ -190,15 +193,15 @@ fn follow(
     }
 }
 
-/// The component as it is now.
-fn make(source: &Source) -> anyhow::Result<PathBuf> {
+/// Returns the path of the current component, building it first if the source is a project.
+fn current_component(source: &Source) -> anyhow::Result<PathBuf> {
     match source {
         Source::Project(folder) => build::component_of(folder, build::Purpose::Dev),
         Source::Component(file) => Ok(file.clone()),
     }
 }
 
-/// Starts a node on each of these ports and makes one cluster of them.
+/// Starts a node on each port and joins the nodes into one cluster.
 fn start(
     session: &mut Session<'_>,
     fleet: &Fleet,
@@ -211,16 +214,16 @@ fn start(
         let node = fleet.start(file, *port, member)?;
         nodes.push(node);
         if let Some(first) = nodes.first().filter(|_| nodes.len() > 1) {
-            let client = Client::new(&first.http, ANSWER)?;
-            wait::members(&client, nodes.len(), WITHIN)?;
-            wait::until(session, client, Goal::Settled, WITHIN)?;
+            let client = Client::new(&first.http, DEFAULT_TIMEOUT)?;
+            wait::members(&client, nodes.len(), CLUSTER_TIMEOUT)?;
+            wait::until(session, client, Goal::Settled, CLUSTER_TIMEOUT)?;
         }
     }
     Ok(nodes)
 }
 
-/// How to talk to the nodes.
-fn greeting(
+/// Formats the startup text, which shows how to connect to each node.
+fn startup_text(
     session: &Session<'_>,
     inspection: &Inspection,
     nodes: &[Started],
@@ -257,16 +260,16 @@ fn outcome(session: &Session<'_>, digest: &str, took: Duration) -> String {
     )
 }
 
-/// Where another version goes.
-struct Swapping {
+/// Swaps new versions into the running service.
+struct Swapper {
     client: Client,
     service: String,
     global: Global,
 }
 
-impl Swapping {
-    /// Has all nodes run a component at once, whatever it changes, and waits until they do. Returns its digest; none if it is what
-    /// runs already.
+impl Swapper {
+    /// Forces an all-at-once rollout of a component and waits for it to finish. Returns the
+    /// component's digest, or `None` if that version is already running.
     fn swap(&self, file: &Path) -> anyhow::Result<Option<String>> {
         let terms = Terms {
             service: Some(self.service.clone()),
@@ -285,9 +288,9 @@ impl Swapping {
         }
         let body = rollout::send(&self.client, &self.service, &bytes, &terms, false)?;
         let begun = self.client.view(&body)?;
-        // How far it is does not matter in the time that it takes.
-        let mut nobody = io::sink();
-        let mut session = Session::new(&self.global, &mut nobody);
+        // The rollout is too short for progress output to be useful.
+        let mut sink = io::sink();
+        let mut session = Session::new(&self.global, &mut sink);
         rollout::follow(&mut session, &self.client, &begun)?;
         Ok(Some(digest))
     }

@@ -1,4 +1,5 @@
-//! `host effects`, and what other commands say about pending timers, messages and requests.
+//! `host effects`, and the reports of pending timers, messages and requests that other commands
+//! print.
 
 use clap::Subcommand;
 use serde_json::json;
@@ -7,7 +8,7 @@ use vnode_api::effects::{AllEffects, Effects};
 use super::client::Client;
 use super::output::{Session, warn};
 use super::report::Exit;
-use super::rollout::patient_client;
+use super::rollout::long_timeout_client;
 use super::service_args::name;
 use super::table::Table;
 
@@ -24,7 +25,7 @@ pub(super) enum Command {
         #[arg(value_parser = name)]
         service: String,
     },
-    /// Let them run again; those that became due meanwhile run at once
+    /// Resume a service's effects; those that became due while paused run at once
     Resume {
         /// Name of the service
         #[arg(value_parser = name)]
@@ -32,7 +33,8 @@ pub(super) enum Command {
     },
 }
 
-/// The subcommand. It is no variant of [`super::Command`], which is released and cannot gain one.
+/// Builds the subcommand. It is not a variant of [`super::Command`], because that enum is released
+/// and cannot gain variants.
 pub(super) fn command() -> clap::Command {
     Command::augment_subcommands(clap::Command::new(NAME))
         .about("Count, pause and resume timers, messages and HTTP requests")
@@ -41,7 +43,7 @@ pub(super) fn command() -> clap::Command {
 }
 
 pub(super) fn run(session: &mut Session<'_>, command: &Command) -> anyhow::Result<Exit> {
-    let client = patient_client(session)?;
+    let client = long_timeout_client(session)?;
     let (service, action) = match command {
         Command::Status => return status(session, &client),
         Command::Pause { service } => (service, "pause"),
@@ -111,13 +113,14 @@ fn counts(effects: &Effects) -> String {
     )
 }
 
-/// The effects of all services; none if the node cannot tell, which must not fail an operation.
+/// Returns the effects of all services, or none if the request fails, which must not fail the
+/// caller.
 fn all(client: &Client) -> Vec<Effects> {
     let all = client.fetch::<AllEffects>(PATH);
     all.unwrap_or_default().services
 }
 
-/// Counts the pending effects of a service in words, if it has any.
+/// Describes how many effects a service has pending, or returns `None` if it has none.
 pub(super) fn pending(client: &Client, service: &str) -> Option<String> {
     let mut all = all(client).into_iter();
     let effects = all.find(|one| one.service.eq_ignore_ascii_case(service))?;
@@ -135,7 +138,7 @@ pub(super) fn report(session: &mut Session<'_>, services: &[&str]) -> anyhow::Re
     Ok(())
 }
 
-/// To be called after a change of code: warns of the pending effects that cannot run any more.
+/// Warns of pending effects whose command no longer exists. Call it after a guest changes.
 pub(super) fn check(client: &Client) {
     all(client).iter().for_each(warn_of_stranded);
 }

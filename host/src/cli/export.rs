@@ -38,7 +38,7 @@ pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit>
     Ok(Exit::Ok)
 }
 
-/// A service whose rows are all there.
+/// Finds a service in the catalog. Fails if its restore is unfinished.
 pub(super) fn find<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a CatalogEntry, Failure> {
     let mut all = catalog.services.iter();
     match all.find(|entry| entry.definition.name.eq_ignore_ascii_case(name)) {

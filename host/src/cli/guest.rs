@@ -1,6 +1,6 @@
-//! `host inspect` and `host check`: what a component is, and whether it keeps the contract.
+//! `host inspect` and `host check`: describe a component, and check it against the guest contract.
 //!
-//! The types are what the wasm layer answers; here they are only printed.
+//! This module only prints the results; the wasm layer and `conformance` produce them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::text::entry;
 
 const COMPILING: &str = "compiling the component";
 
-/// What a component is.
+/// The description of a component that `host inspect` prints.
 #[derive(Clone, Debug, Serialize)]
 pub struct Inspection {
     /// Name of the service.
@@ -38,18 +38,18 @@ pub struct Inspection {
     pub imports: Vec<String>,
     /// Interfaces that it exports.
     pub exports: Vec<String>,
-    /// Which optional interfaces it has.
+    /// The optional interfaces that the component exports.
     pub doors: Doors,
-    /// What it says of itself.
+    /// The guest's own description of its service and commands.
     pub descriptor: Descriptor,
 }
 
-/// Optional interfaces of a guest.
+/// The optional interfaces ("doors") that a guest exports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Doors {
     /// `vnode:host/batch`: many commands in one call.
     pub batch: bool,
-    /// `vnode:host/lifecycle`: hears about handoff and its end.
+    /// `vnode:host/lifecycle`: hooks for handoff and vnode shutdown.
     pub lifecycle: bool,
 }
 
@@ -59,7 +59,7 @@ impl Inspection {
         spin_while(session, COMPILING, || Inspection::of(file))
     }
 
-    /// Loads a component, or a guest that is built in, and looks at it.
+    /// Loads and inspects a component file or a built-in guest.
     pub(super) fn of(file: &Path) -> anyhow::Result<Inspection> {
         let guest = load(file)?;
         let descriptor = guest.descriptor();
@@ -86,7 +86,7 @@ fn load(file: &Path) -> anyhow::Result<Arc<Guest>> {
     Ok(node::inspect(&Config::default(), &source)?)
 }
 
-/// The answer of `host check` in JSON.
+/// The JSON output of `host check`.
 #[derive(Serialize)]
 struct Report<'a> {
     passed: usize,
@@ -96,7 +96,7 @@ struct Report<'a> {
     warnings: &'a [String],
 }
 
-/// Prints what a component is.
+/// Prints the description of a component.
 pub(super) fn inspect(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
     let inspection = Inspection::with_spinner(session, file)?;
     if session.wants_json() {
@@ -193,7 +193,7 @@ pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
         ("r", descriptor.quorum.r),
         ("w", descriptor.quorum.w),
     ];
-    let asked: String = quorum
+    let quorum_text: String = quorum
         .iter()
         .filter_map(|(name, value)| value.map(|value| format!("   {name}={value}")))
         .collect();
@@ -207,7 +207,7 @@ pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
          sha256     {}\n\
          imports    {}\n\
          exports    {}{handoff}\n\
-         merge      {merge}   schema writes {}, reads from {}{asked}\n{}",
+         merge      {merge}   schema writes {}, reads from {}{quorum_text}\n{}",
         size(inspection.bytes),
         inspection.interface,
         inspection.digest,
@@ -219,7 +219,8 @@ pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
     )
 }
 
-/// `store, log, 13 of wasi`: our own by their short names, those of the standard library counted.
+/// Summarizes interfaces, as in `store, log, 13 of wasi`. Host interfaces are listed by short name,
+/// and WASI interfaces are counted.
 fn interfaces(names: &[String]) -> String {
     let short = |name: &String| {
         let name = name.strip_prefix("vnode:host/")?;
@@ -244,7 +245,7 @@ fn interfaces(names: &[String]) -> String {
     }
 }
 
-/// The commands as the API describes them, so that one function prints the table.
+/// Converts commands to the API's type, so that `services::commands` can print their table.
 fn views(descriptor: &Descriptor) -> Vec<vnode_api::service::Command> {
     descriptor.commands.iter().map(Into::into).collect()
 }
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inspection_reads_like_the_documentation() {
+    fn inspection_text_matches_the_documented_layout() {
         let get = CommandSpec {
             name: "GET".into(),
             summary: "Value of key".into(),

@@ -28,7 +28,7 @@ use self::source::{Source, SourceUrl};
 use self::target::Target;
 use super::backup::remote::Remote;
 use super::client::Client;
-use super::output::{ANSWER, Session};
+use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
 
@@ -79,7 +79,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Import) -> anyhow::Result<Ex
     if let Some(path) = args.source.as_file() {
         return file::run(session, path, args);
     }
-    let timeout = session.timeout().unwrap_or(ANSWER);
+    let timeout = session.timeout().unwrap_or(DEFAULT_TIMEOUT);
     let url = args.source.parse(std::env::var("REDISCLI_AUTH").ok())?;
     let client = session.client()?;
     check_service(&client, args.service())?;
@@ -169,7 +169,7 @@ impl Interrupt {
                         _ = term.recv() => {}
                     }
                 });
-                // The second signal does not wait. The ledger still lists the unfinished keys.
+                // A second signal exits at once. The ledger still lists the unfinished keys.
                 if set.0.swap(true, Ordering::Relaxed) {
                     std::process::exit(Exit::Failed as i32);
                 }

@@ -54,7 +54,7 @@ impl From<&anyhow::Error> for JsonError {
     }
 }
 
-/// Clap's first paragraph says what is wrong; its tips and the usage line become the hint.
+/// Clap's first paragraph becomes the detail; its tips and the usage line become the hint.
 impl From<&clap::Error> for JsonError {
     fn from(error: &clap::Error) -> Self {
         let text = error.render().to_string();

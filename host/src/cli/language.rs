@@ -4,7 +4,7 @@ use std::path::Path;
 
 use clap::ValueEnum;
 
-/// What a guest is written in.
+/// The language of a guest project.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Language {
     /// Needs cargo and the target wasm32-wasip2.
@@ -16,7 +16,8 @@ pub enum Language {
 }
 
 impl Language {
-    /// The language of the project in `dir`. Of several manifests, the first language's counts.
+    /// Detects the language of the project in `dir`. With several manifests, the first variant
+    /// wins.
     pub(super) fn of(dir: &Path) -> Option<Language> {
         let mut all = Language::value_variants().iter().copied();
         all.find(|language| dir.join(language.manifest()).is_file())

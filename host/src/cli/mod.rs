@@ -1,7 +1,8 @@
-//! The command line: what can be typed, and what is printed for it.
+//! The command line: parsing, dispatch and output.
 //!
-//! Owns the tree of commands, their text output and the exit codes. It never runs a node: [`Invocation::node`] gives
-//! `main` the settings of one. Commands that ask about a running node go through `client`, in the JSON of the HTTP API.
+//! This module defines the commands, their text output and the exit codes. It never runs a node:
+//! [`Invocation::node`] returns a node's settings to `main`. Commands that query a running node use
+//! its HTTP API through `client`.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod args;
@@ -76,14 +77,15 @@ pub struct Invocation {
     /// The name that the program was started with.
     program: String,
     ca_file: Option<PathBuf>,
-    /// In place of the command of `cli`.
+    /// The `host effects` subcommand, which is parsed separately from `cli`.
     effects: Option<effects::Command>,
 }
 
-/// Reads a command line, the program's name first.
+/// Parses a command line, starting with the program name.
 ///
 /// # Errors
-/// When it does not parse, and for `--help` and `--version`; clap's error prints itself and knows its exit code.
+/// Fails on invalid arguments, and for `--help` and `--version`. The clap error carries the text to
+/// print and the exit code.
 pub fn parse<I>(words: I) -> Result<Invocation, clap::Error>
 where
     I: IntoIterator<Item = OsString>,
@@ -92,7 +94,7 @@ where
     let matches = command.try_get_matches_from_mut(words)?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     if let (Some(flag), Some((name, _))) = (cli.run.first_flag(), matches.subcommand()) {
-        // Settings before another command would be silently without effect.
+        // Node settings placed before a subcommand would be silently ignored.
         let text = format!(
             "--{flag} starts a node and does not go before `{name}`; write `host {name} …`"
         );
@@ -111,10 +113,10 @@ where
 }
 
 impl Invocation {
-    /// The settings of the node to start, or none when another command was given.
+    /// Returns the settings of the node to start, or `None` if another command was given.
     ///
     /// # Errors
-    /// When a setting is wrong or no guest is named; nothing has been touched then.
+    /// Fails, without side effects, if a setting is invalid or no guest is named.
     pub fn node(&self) -> anyhow::Result<Option<Box<Config>>> {
         let run = match &self.cli.command {
             None if self.effects.is_some() => return Ok(None),
@@ -126,13 +128,13 @@ impl Invocation {
         let path = config.data_dir(&config.node_name(config.peer));
         if vnode_server::node::lacks_guests(&config, &path) {
             let failure = Failure::usage("no guest to run")
-                .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or take a cluster's with --join; `host --help` shows the rest");
+                .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or use a cluster's guests with --join; see `host --help` for more");
             return Err(failure.into());
         }
         Ok(Some(Box::new(config)))
     }
 
-    /// Whether text for people may have colours.
+    /// Whether text output may use colours.
     pub fn colours(&self) -> bool {
         output::colours(self.cli.global.color)
     }
@@ -142,11 +144,11 @@ impl Invocation {
         self.cli.global.format == Format::Json
     }
 
-    /// Runs any command but the one that starts a node.
+    /// Runs any command except the one that starts a node.
     ///
     /// # Errors
-    /// Whatever went wrong, once; [`render`] and [`JsonError`] format it, and [`exit_of`] gives
-    /// the exit code.
+    /// Returns the command's error without printing it. [`render`] and [`JsonError`] format it, and
+    /// [`exit_of`] gives the exit code.
     pub fn run_command(&self, out: &mut dyn Write) -> anyhow::Result<Exit> {
         self.run(&mut Session::new(&self.cli.global, out).trusting(self.ca_file.as_deref()))
     }
@@ -185,9 +187,9 @@ impl Invocation {
             Some(Command::Transfers { watch, command }) => match command {
                 None => transfers::transfers(session, *watch),
                 Some(_) if *watch => {
-                    Err(Failure::usage("--watch lists transfers, and goes with no command").into())
+                    Err(Failure::usage("--watch lists transfers and cannot be used with a subcommand").into())
                 }
-                Some(command) => transfers::say(session, command),
+                Some(command) => transfers::control(session, command),
             },
             Some(Command::Node(args::Node::Drain)) => status::drain(session),
             Some(Command::Node(args::Node::Slowlog(limit))) => observe::slow_log(session, limit),
@@ -231,7 +233,7 @@ fn guest_command(session: &mut Session<'_>, command: &args::Guest) -> anyhow::Re
         args::Guest::Show => services::show(session),
         args::Guest::Plan { file, terms } => rollout::plan(session, file, terms),
         args::Guest::Upgrade(upgrade) => rollout::upgrade(session, upgrade),
-        args::Guest::Shadow(wish) => shadow::shadow(session, wish),
+        args::Guest::Shadow(options) => shadow::shadow(session, options),
         args::Guest::Pause(of) => act(session, RolloutAction::Pause, of),
         args::Guest::Advance(of) => act(session, RolloutAction::Advance, of),
         args::Guest::Finalize(of) => act(session, RolloutAction::Finalize, of),

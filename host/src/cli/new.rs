@@ -12,7 +12,7 @@ use super::output::Session;
 use super::report::{Exit, Failure};
 use super::templates::{self, File, Template};
 
-/// Names that Cargo or Rust would trip over, or that are the SDK's or the host's own.
+/// Names that are reserved by Rust, Cargo, the SDK or the host.
 const RESERVED: &[&str] = &[
     "as",
     "async",
@@ -80,11 +80,11 @@ const RESERVED: &[&str] = &[
     "vnode",
 ];
 
-/// The SDK that is put into the project.
+/// The Cargo dependency for the copy of the SDK inside the project.
 const OWN_SDK: &str = "{ path = \"guest-sdk\" }";
 const DEV: &str = "host dev          serve it, and swap it whenever it is saved";
 
-/// What goes into a new project.
+/// The contents of a new project.
 struct Project {
     template: &'static [File],
     /// Empty if the project depends on an SDK elsewhere.
@@ -127,7 +127,7 @@ impl Project {
 
     fn rust(args: &New) -> Result<Project, Failure> {
         let (sdk, sdk_files, sdk_folders) = match &args.sdk {
-            Some(wish) => (sdk(wish)?, &[][..], &[][..]),
+            Some(spec) => (sdk(spec)?, &[][..], &[][..]),
             None => (OWN_SDK.into(), templates::SDK, &["guest-sdk/", "wit/"][..]),
         };
         Ok(Project {
@@ -145,7 +145,8 @@ impl Project {
     }
 }
 
-/// Makes the directory NAME with all files of the template, and with the SDK unless another one is named.
+/// Creates the directory NAME from the template, with a copy of the SDK unless `--sdk` names
+/// another.
 pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit> {
     let name = &args.name;
     check_name(name)?;
@@ -187,14 +188,14 @@ fn check_name(name: &str) -> Result<(), Failure> {
         || !name.starts_with(|c: char| c.is_ascii_lowercase())
         || !name.chars().all(legal)
     {
-        return Err(Failure::usage(format!("{name:?} cannot name a guest"))
-            .next("take 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"));
+        return Err(Failure::usage(format!("{name:?} is not a valid guest name"))
+            .next("use 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"));
     }
     if RESERVED.contains(&name) {
         return Err(Failure::usage(format!(
             "{name:?} is a reserved name in Rust, Cargo or the host"
         ))
-        .next(format!("take another name, such as my-{name}")));
+        .next(format!("use another name, such as my-{name}")));
     }
     Ok(())
 }
@@ -202,7 +203,7 @@ fn check_name(name: &str) -> Result<(), Failure> {
 fn refuse_used(root: &Path) -> Result<(), Failure> {
     let used = match fs::read_dir(root) {
         Ok(mut entries) => entries.next().is_some(),
-        // Not there is what is wanted; a file, or a directory without permission, is in use.
+        // Any error but "not found" means that the path is a file or an unreadable directory.
         Err(error) => error.kind() != std::io::ErrorKind::NotFound,
     };
     if used {
@@ -210,17 +211,17 @@ fn refuse_used(root: &Path) -> Result<(), Failure> {
             "{} exists and is not an empty directory",
             root.display()
         ))
-        .next("take another name, or move it away; nothing was written"));
+        .next("use another name, or move it away; nothing was written"));
     }
     Ok(())
 }
 
-/// The TOML value behind `guest-sdk =` for what `--sdk` says.
-fn sdk(wish: &str) -> Result<String, Failure> {
-    if is_version(wish) {
-        return Ok(toml_string(wish));
+/// Converts the `--sdk` option to the TOML value of the `guest-sdk` dependency.
+fn sdk(spec: &str) -> Result<String, Failure> {
+    if is_version(spec) {
+        return Ok(toml_string(spec));
     }
-    let path = Path::new(wish);
+    let path = Path::new(spec);
     let found = path
         .canonicalize()
         .ok()
@@ -234,7 +235,7 @@ fn sdk(wish: &str) -> Result<String, Failure> {
         })
 }
 
-/// `0.1`, `0.1.0`, `=0.1.0-rc.1`: what Cargo takes as one requirement.
+/// Whether `text` is a Cargo version requirement, such as `0.1`, `0.1.0` or `=0.1.0-rc.1`.
 fn is_version(text: &str) -> bool {
     let digits = text.trim_start_matches(['=', '^', '~']);
     digits.starts_with(|c: char| c.is_ascii_digit())
@@ -248,7 +249,7 @@ fn toml_string(text: &str) -> String {
     toml::Value::from(text).to_string()
 }
 
-/// The name as Rust spells it.
+/// Converts a project name to a Rust crate name.
 fn crate_name(name: &str) -> String {
     name.replace('-', "_")
 }
@@ -266,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_crates_and_services() {
+    fn name_must_be_a_valid_crate_and_service_name() {
         for name in ["a", "kv", "my-counter", "x_2", &"a".repeat(32)] {
             assert!(check_name(name).is_ok(), "{name}");
         }
@@ -287,14 +288,14 @@ mod tests {
         ] {
             let error = check_name(name).unwrap_err().to_string();
             assert!(
-                error.contains(&format!("{name:?}")) && error.contains("next: take"),
+                error.contains(&format!("{name:?}")) && error.contains("next: use"),
                 "{error}"
             );
         }
     }
 
     #[test]
-    fn used_directories_are_refused() {
+    fn files_and_non_empty_directories_are_refused() {
         let folder = tempfile::tempdir().unwrap();
         assert!(refuse_used(folder.path()).is_ok());
         assert!(refuse_used(&folder.path().join("new")).is_ok());
@@ -342,7 +343,7 @@ mod tests {
         }
     }
     #[test]
-    fn the_readme_shows_what_the_template_makes() {
+    fn readme_example_matches_the_counter_template() {
         let source = Template::Counter
             .files()
             .iter()

@@ -12,11 +12,11 @@ use super::report::{Exit, Failure};
 use super::table::Table;
 use crate::text;
 
-/// How often `--follow` asks for new lines.
+/// How often `--follow` polls for new lines.
 const POLL: Duration = Duration::from_millis(300);
 /// The largest page that a node serves.
 const PAGE_MAX: u32 = 1000;
-/// The part of a command that a table shows. JSON has more.
+/// Commands are truncated to this length in the table, but not in JSON.
 const COMMAND_CHARS_MAX: usize = 100;
 
 /// The arguments of `host logs`.
@@ -32,10 +32,10 @@ pub struct LogsArgs {
     limit: u32,
 }
 
-/// The length of a list.
+/// The `--limit` option of commands that print a list.
 #[derive(Args, Debug)]
 pub struct Limit {
-    /// The most rows to print
+    /// Maximum number of rows to print
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = limits())]
     limit: u32,
 }
@@ -68,7 +68,7 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
     let (mut silent, mut is_cut_off) = (Vec::new(), false);
     loop {
         let body = match client.get_with(&path, &query) {
-            Err(error) if query.after.is_some() && error.is_passing() => {
+            Err(error) if query.after.is_some() && error.is_transient() => {
                 if !std::mem::replace(&mut is_cut_off, true) {
                     warn(&format!("{} does not answer; retrying", client.endpoint()));
                 }
@@ -79,7 +79,7 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
         };
         is_cut_off = false;
         let page: Logs = client.view(&body)?;
-        warn_of_silent(page.silent.iter().filter(|node| !silent.contains(*node)));
+        warn_of_unresponsive(page.silent.iter().filter(|node| !silent.contains(*node)));
         if page.missed > 0 {
             let missed = page.missed;
             warn(&format!(
@@ -108,7 +108,7 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
     }
 }
 
-/// Further lines of a message are indented, so that none can pass for an entry of its own.
+/// Formats a log entry. Continuation lines are indented, so that they cannot pass for entries.
 fn describe(entry: &LogEntry) -> String {
     let LogEntry { time, node, .. } = entry;
     let partition = entry
@@ -122,9 +122,9 @@ fn describe(entry: &LogEntry) -> String {
     format!("{time} {node} {partition:4} {level:5} {message}")
 }
 
-fn warn_of_silent<'a>(nodes: impl IntoIterator<Item = &'a String>) {
+fn warn_of_unresponsive<'a>(nodes: impl IntoIterator<Item = &'a String>) {
     for node in nodes {
-        warn(&format!("{node} does not answer, so its part is missing"));
+        warn(&format!("{node} does not answer, so its entries are missing"));
     }
 }
 
@@ -132,11 +132,11 @@ pub(super) fn hot_keys(session: &mut Session<'_>, limit: &Limit) -> anyhow::Resu
     let client = session.client()?;
     let body = client.get_with("/v1/hot-keys", &limit.query())?;
     let hot: HotKeys = client.view(&body)?;
-    warn_of_silent(&hot.silent);
+    warn_of_unresponsive(&hot.silent);
     if session.wants_json() {
         session.print_json(&body)?;
     } else if hot.keys.is_empty() {
-        session.print("no key stands out\n")?;
+        session.print("no hot keys\n")?;
     } else {
         let mut table = Table::new(&[">PER SECOND", "SERVICE", "KEY"]);
         for one in hot.keys {

@@ -1,4 +1,4 @@
-//! Where a command prints: the writer, the format that was asked for, and colours.
+//! Command output: the writer, the requested format, and colours.
 
 use std::io::{IsTerminal, Write};
 use std::path::Path;
@@ -10,11 +10,11 @@ use super::args::{Color, Format, Global};
 use super::client::{Client, ClientError};
 use crate::text;
 
-/// How long a node may take to answer when nobody says.
-pub(super) const ANSWER: Duration = Duration::from_secs(10);
+/// The default timeout for a node's response.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A style is marked by a Unicode noncharacter until its text is printed, so that every escape
-/// character in that text is known to come from elsewhere.
+/// A terminal style. A Unicode noncharacter stands in for it until the text is printed, so that all
+/// escape characters in the text can be treated as untrusted.
 #[derive(Clone, Copy)]
 struct Style {
     mark: char,
@@ -33,7 +33,7 @@ impl Style {
     }
 }
 
-/// What a command needs from the command line besides its own arguments.
+/// The output stream and global options that every command uses.
 pub struct Session<'a> {
     /// Standard output, or a buffer in tests.
     pub out: &'a mut dyn Write,
@@ -55,7 +55,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// The same session, which verifies nodes with the CAs in this file.
+    /// Makes the session verify nodes against the CAs in `ca_file`.
     pub(super) fn trusting(self, ca_file: Option<&'a Path>) -> Self {
         Self { ca_file, ..self }
     }
@@ -65,27 +65,28 @@ impl<'a> Session<'a> {
         self.global
     }
 
-    /// The node to ask.
+    /// Returns a client for the node at `--endpoint`.
     pub(super) fn client(&self) -> Result<Client, ClientError> {
-        self.client_within(self.timeout().unwrap_or(ANSWER))
+        self.client_within(self.timeout().unwrap_or(DEFAULT_TIMEOUT))
     }
 
-    /// The node to ask, where an answer may take so long.
+    /// Returns a client for the node at `--endpoint`, with the given response timeout.
     pub(super) fn client_within(&self, timeout: Duration) -> Result<Client, ClientError> {
         Client::trusting(&self.global.endpoint, timeout, self.ca_file)
     }
 
-    /// The time that was asked for.
+    /// The value of `--timeout`, if given.
     pub(super) fn timeout(&self) -> Option<Duration> {
         self.global.timeout
     }
 
-    /// Whether lines may be drawn over: on a terminal that can, unless everything is to be plain.
+    /// Whether output may be redrawn in place: stdout is a capable terminal and `--color` is not
+    /// `never`.
     pub(super) fn is_live(&self) -> bool {
         self.live
     }
 
-    /// Whether JSON was asked for.
+    /// Whether `--format json` was given.
     pub(super) fn wants_json(&self) -> bool {
         self.global.format == Format::Json
     }
@@ -112,17 +113,17 @@ impl<'a> Session<'a> {
         self.print(&format!("{text}\n"))
     }
 
-    /// Text that says all is well.
+    /// Styles text as a success (green).
     pub(super) fn good(&self, text: &str) -> String {
         self.painted(Style::GREEN, text)
     }
 
-    /// Text that asks for attention.
+    /// Styles text as a problem (red).
     pub(super) fn bad(&self, text: &str) -> String {
         self.painted(Style::RED, text)
     }
 
-    /// Text that stands out.
+    /// Styles text as bold.
     pub(super) fn strong(&self, text: &str) -> String {
         self.painted(Style::BOLD, text)
     }
@@ -136,9 +137,9 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Whether output has colours: as asked, else on a terminal that can and where nobody objects.
-pub(super) fn colours(wish: Color) -> bool {
-    match wish {
+/// Whether to colour the output. `Auto` requires a capable terminal and no `NO_COLOR`.
+pub(super) fn colours(choice: Color) -> bool {
+    match choice {
         Color::Always => true,
         Color::Never => false,
         Color::Auto => {
@@ -148,7 +149,7 @@ pub(super) fn colours(wish: Color) -> bool {
     }
 }
 
-/// Whether the terminal can only print lines.
+/// Whether `TERM` is `dumb`, meaning no colours or cursor movement.
 fn dumb() -> bool {
     std::env::var_os("TERM").is_some_and(|term| term == "dumb")
 }

@@ -1,4 +1,4 @@
-//! `host cluster plan` and `commit`: what the staged changes would do, and doing it.
+//! `host cluster plan` and `commit`: previews and applies the staged changes.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::report::Exit;
 use super::table::{Table, percent, size};
 use super::{changes, safety, wait};
 
-/// The plan that the node has shown last.
-const SHOWN: &str = "shown";
-/// Pairs of nodes in one line.
-const PAIRS: usize = 6;
+/// The plan id that refers to the plan that the node showed last.
+const LAST_SHOWN_PLAN: &str = "shown";
+/// Node pairs per line in the list of transfers.
+const PAIRS_PER_LINE: usize = 6;
 
-/// Before and after, what moves, and how safe it is.
+/// Prints the plan: ring shares before and after, transfers, and replica safety.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/plan")?;
@@ -30,10 +30,10 @@ pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Commits a plan, and waits if asked to until it is carried out.
+/// Commits a plan and, with `--wait`, waits until the cluster is settled.
 pub(super) fn commit(session: &mut Session<'_>, args: &Commit) -> anyhow::Result<Exit> {
     let client = session.client()?;
-    let plan = args.plan.as_deref().unwrap_or(SHOWN);
+    let plan = args.plan.as_deref().unwrap_or(LAST_SHOWN_PLAN);
     let body = client.post(&format!("/v1/plan/{plan}/commit"), &json!({}))?;
     if session.wants_json() {
         session.print_json(&body)?;
@@ -104,7 +104,7 @@ fn members(members: &[PlannedMember]) -> Table {
     table
 }
 
-/// `a -> b 21 (1.2 MiB)`; without the size when nothing is held, or nobody says.
+/// Formats a transfer, such as `a -> b 21 (1.2 MiB)`. Omits a size that is zero or unknown.
 fn pair_text(pair: &PlannedTransfer) -> String {
     let text = format!("{} -> {} {}", pair.from, pair.to, pair.partitions);
     match pair.bytes {
@@ -127,7 +127,7 @@ fn total_text(total: &PlanTotal) -> String {
     let mut text = match total.bytes {
         0 => String::new(),
         bytes => {
-            // To whole seconds, up: nobody plans in less.
+            // Round the estimate up to whole seconds.
             let seconds = Duration::from_secs_f64(total.estimated_seconds.clamp(0.0, 1e9));
             let seconds = seconds.as_millis().div_ceil(1000).max(1);
             let time = Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX));
@@ -141,19 +141,19 @@ fn total_text(total: &PlanTotal) -> String {
     };
     if total.unknown_partitions > 0 {
         text.push_str(&format!(
-            "  Unknown:   what {} of them hold, as their owners do not answer\n",
+            "  Unknown:   the size of {} partitions, whose owners do not answer\n",
             total.unknown_partitions
         ));
     }
     text
 }
 
-/// What is copied from node to node, then what is given up.
+/// Lists the transfers that copy data, then the lossy ones that discard replicas.
 fn transfers(session: &Session<'_>, pairs: &[PlannedTransfer]) -> String {
     let (lossy, copied): (Vec<_>, Vec<_>) = pairs.iter().partition(|pair| pair.lossy);
     let total: usize = copied.iter().map(|pair| pair.partitions).sum();
     let lines: Vec<String> = copied
-        .chunks(PAIRS)
+        .chunks(PAIRS_PER_LINE)
         .map(|line| {
             let line: Vec<String> = line.iter().map(|pair| pair_text(pair)).collect();
             line.join(", ")
@@ -163,7 +163,7 @@ fn transfers(session: &Session<'_>, pairs: &[PlannedTransfer]) -> String {
     let mut text = format!("{}\n", text.trim_end());
     for pair in lossy {
         text.push_str(&format!(
-            "  {} {} -> {} {}: at once and without data, the replicas on {} are given up\n",
+            "  {} {} -> {} {}: moved at once without data; the replicas on {} are discarded\n",
             session.bad("!"),
             pair.from,
             pair.to,
@@ -201,7 +201,7 @@ mod tests {
         })
     }
 
-    /// The text of a plan that differs in some keys.
+    /// Returns the output of `host cluster plan` for the sample plan after `change` is applied.
     fn changed(change: impl FnOnce(&mut Value)) -> String {
         let mut plan = grown();
         change(&mut plan);
@@ -209,10 +209,10 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_shows_before_and_after_and_what_stays_unsafe() {
-        let (exit, output, asked) = FakeNode::with(&[grown()]).run("host cluster plan");
+    fn plan_shows_ring_shares_transfers_and_unsafe_partitions() {
+        let (exit, output, requests) = FakeNode::with(&[grown()]).run("host cluster plan");
         assert_eq!(exit.unwrap(), Exit::Ok);
-        assert_eq!(asked, [("GET /v1/plan".into(), String::new())]);
+        assert_eq!(requests, [("GET /v1/plan".into(), String::new())]);
         assert_eq!(
             output,
             "\
@@ -239,7 +239,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn what_is_given_up_is_marked() {
+    fn lossy_transfers_are_marked() {
         let text = changed(|plan| {
             plan["changes"] = json!([{"action": "force-replace", "node": "a", "by": "d"}]);
             plan["members"][0]["status"] = Value::Null;
@@ -249,13 +249,13 @@ Commit with:  host cluster commit 1a2b3c4d
         assert!(text.contains("\n  ~ force-replace a by d\n"), "{text}");
         assert!(text.contains("  64 -> 22    gone\n"), "{text}");
         assert!(
-            text.contains("  Transfers: 0\n  ! a -> d 64: at once and without data, the replicas on a are given up\n"),
+            text.contains("  Transfers: 0\n  ! a -> d 64: moved at once without data; the replicas on a are discarded\n"),
             "{text}"
         );
     }
 
     #[test]
-    fn what_nobody_says_is_said_to_be_unknown() {
+    fn unreported_partition_sizes_are_shown_as_unknown() {
         let text = changed(|plan| {
             plan["transfers"][1]["unknown_partitions"] = json!(20);
             plan["total"]["unknown_partitions"] = json!(20);
@@ -264,7 +264,7 @@ Commit with:  host cluster commit 1a2b3c4d
             text.contains("a -> b 21 (2.0 MiB), a -> c 21 (over 2.0 MiB)\n"),
             "{text}"
         );
-        let unknown = "  Unknown:   what 20 of them hold, as their owners do not answer\n";
+        let unknown = "  Unknown:   the size of 20 partitions, whose owners do not answer\n";
         assert!(text.contains(unknown), "{text}");
         let none = changed(|plan| plan["total"] = json!({"bytes": 0, "unknown_partitions": 0}));
         assert!(
@@ -274,7 +274,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn many_pairs_take_many_lines() {
+    fn long_transfer_list_wraps() {
         let pairs = vec![json!({"from": "a", "to": "b", "partitions": 1}); 7];
         let text = changed(|plan| plan["transfers"] = json!(pairs));
         let line = "a -> b 1, ".repeat(6);
@@ -286,15 +286,15 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn a_commit_names_its_plan() {
+    fn commit_sends_the_plan_id() {
         let answer = json!({"id": "1a2b3c4d", "epoch": 8});
         for (line, path) in [("commit 1a2b3c4d", "1a2b3c4d"), ("commit", "shown")] {
             let node = FakeNode::with(std::slice::from_ref(&answer));
-            let (exit, output, asked) = node.run(&format!("host cluster {line}"));
+            let (exit, output, requests) = node.run(&format!("host cluster {line}"));
             assert_eq!(exit.unwrap(), Exit::Ok);
             assert_eq!(output, "committed plan 1a2b3c4d at ring v8\n");
             assert_eq!(
-                asked,
+                requests,
                 [(format!("POST /v1/plan/{path}/commit"), "{}".into())]
             );
         }
@@ -304,7 +304,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn a_commit_waits_if_asked_to() {
+    fn commit_with_wait_blocks_until_settled() {
         let answer = json!({"id": "1a2b3c4d", "epoch": 8});
         let cluster = |ready: bool| json!({"ring_size": 64, "ready": ready, "members": []});
         let moves = |count: usize| json!({"transfers": vec![json!({"kind": "ownership", "from": "a", "to": "b"}); count]});

@@ -12,9 +12,9 @@ use super::output::Session;
 use crate::text::{entry, one_line};
 
 const SPINNER: &str = "{spinner} {wide_msg} {elapsed}";
-/// For a number of things, such as partitions.
+/// Template for a count of items, such as partitions.
 const COUNT: &str = "{spinner} {bar:22} {pos}/{len}  {wide_msg} {elapsed}";
-/// For a known duration; the message says how much of it has passed.
+/// Template for a known duration; the message shows the elapsed time.
 const TIME: &str = "{bar:12} {wide_msg}";
 const TICK: Duration = Duration::from_millis(100);
 
@@ -24,7 +24,7 @@ pub(super) struct Bar(ProgressBar);
 impl Bar {
     /// Starts as a spinner with a message.
     pub(super) fn new(session: &Session<'_>, message: &str) -> Self {
-        // With standard output in a pipe, the reader's output would run into the bar.
+        // If stdout is piped, the output of the next program would overwrite the bar.
         if !session.is_live() || session.wants_json() || !std::io::stderr().is_terminal() {
             return Self(ProgressBar::hidden());
         }
@@ -39,7 +39,7 @@ impl Bar {
         Self(bar.with_finish(ProgressFinish::AndClear))
     }
 
-    /// Whether the user sees it.
+    /// Whether the bar is drawn.
     pub(super) fn is_visible(&self) -> bool {
         !self.0.is_hidden()
     }
@@ -95,7 +95,7 @@ mod tests {
 
     use super::*;
 
-    /// A terminal of one line.
+    /// A fake terminal with one line.
     #[derive(Clone, Debug, Default)]
     struct Screen(Arc<Mutex<String>>);
 
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_terminal_gets_a_bar_that_goes() {
+    fn bar_is_drawn_on_a_terminal_and_erased_on_drop() {
         let screen = Screen::default();
         let bar = Bar::on(ProgressDrawTarget::term_like(Box::new(screen.clone())), "");
         let shows = |part: &str| assert!(screen.text().contains(part), "{}", screen.text());

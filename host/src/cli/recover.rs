@@ -1,5 +1,5 @@
-//! `host recover`: goes on with one stopped node when the majority of the voters is lost for good, or the cluster that it was
-//! joining.
+//! `host recover`: makes a stopped node usable after the permanent loss of most voters, or of the
+//! cluster that it was joining.
 
 use serde_json::json;
 use vnode_cluster::recovery::{Recovered, recover};
@@ -20,13 +20,13 @@ recovery makes this node the only voter, with the cluster map that it last saw.
   - A node stops instead if this map does not list it, or if it has seen a resize or a rollout
     that this node missed.";
 
-/// Makes the node of that data directory the only voter.
+/// Makes the node in the given data directory the only voter.
 pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<Exit> {
     let path = &args.data;
     let Some(name) = DataDir::name_of(path)? else {
         return Err(
-            Failure::new(format!("{} is no data directory of a node", path.display()))
-                .next("give the directory that the node runs with, as --data")
+            Failure::new(format!("{} is not a node's data directory", path.display()))
+                .next("pass the same --data that the node is started with")
                 .into(),
         );
     };
@@ -35,7 +35,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
             .next("if the majority is lost for good, run it again with --force")
             .into());
     }
-    // Nobody may be using it.
+    // Opening locks the directory, so this fails if the node is running.
     let directory = DataDir::open(path, &name)?;
     let recovered = match recover(&directory.cluster_path(), &NodeName::new(&name)?, now_ms())? {
         Recovered::Voter(recovered) => recovered,
@@ -55,7 +55,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
     Ok(Exit::Ok)
 }
 
-/// The node had only asked to join.
+/// Reports that a node with an uncommitted join will restart as its own cluster.
 fn alone(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     if session.wants_json() {
         session.print_json(&json!({ "node": name, "alone": true }))?;

@@ -1,6 +1,7 @@
-//! A reply in JSON, printed as redis-cli prints replies.
+//! Formats a JSON reply the way redis-cli prints replies.
 //!
-//! On a terminal strings are quoted and types named; in a pipe there are the bytes alone, one item a line.
+//! On a terminal, strings are quoted and types are labelled. A pipe gets the raw bytes, one item
+//! per line.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +20,7 @@ pub(super) fn encode(bytes: &[u8]) -> Argument {
     }
 }
 
-/// What a JSON value of a reply stands for.
+/// The RESP type that a JSON reply value represents.
 enum Item<'a> {
     Nil,
     Bytes(Vec<u8>),
@@ -50,7 +51,7 @@ fn single<'a>(map: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     map.get(key).filter(|_| map.len() == 1)
 }
 
-/// `ERR no`, from `{"code": "ERR", "message": "no"}`.
+/// Formats `{"code": "ERR", "message": "no"}` as `ERR no`.
 fn error(value: &Value) -> Option<String> {
     let (code, message) = (value["code"].as_str()?, value["message"].as_str()?);
     Some(format!("{code} {message}"))
@@ -61,7 +62,7 @@ pub(super) fn is_error(value: &Value) -> bool {
     matches!(item(value), Item::Error(_))
 }
 
-/// For people.
+/// Formats a reply for a terminal.
 pub(super) fn pretty(value: &Value) -> String {
     let mut text = String::new();
     write_pretty(&mut text, value, 0);
@@ -71,7 +72,7 @@ pub(super) fn pretty(value: &Value) -> String {
 fn write_pretty(text: &mut String, value: &Value, indent: usize) {
     match item(value) {
         Item::Nil => text.push_str("(nil)\n"),
-        // JSON does not tell a status from a string, and OK is what a status says.
+        // JSON cannot distinguish a status reply from a string, so treat OK as a status.
         Item::Bytes(bytes) if bytes == b"OK" => text.push_str("OK\n"),
         Item::Bytes(bytes) => text.push_str(&format!("{}\n", quoted(&bytes))),
         Item::Error(error) => text.push_str(&format!("(error) {}\n", entry(&error))),
@@ -98,7 +99,7 @@ fn write_pretty(text: &mut String, value: &Value, indent: usize) {
     }
 }
 
-/// In double quotes, with what is not printable escaped: bytes of a user never steer the terminal.
+/// Quotes bytes and escapes the unprintable ones, so that user data cannot control the terminal.
 pub(super) fn quoted(bytes: &[u8]) -> String {
     let mut text = String::from("\"");
     for byte in bytes {
@@ -116,7 +117,7 @@ pub(super) fn quoted(bytes: &[u8]) -> String {
     text
 }
 
-/// For pipes: bytes as they are.
+/// Formats a reply for a pipe, as raw bytes.
 pub(super) fn raw(value: &Value) -> Vec<u8> {
     let mut bytes = Vec::new();
     write_raw(&mut bytes, value);
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_gets_the_bytes_alone() {
+    fn piped_replies_are_raw_bytes() {
         let cases: [(Value, &[u8]); 6] = [
             (json!("a"), b"a\n"),
             (json!(null), b"\n"),
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_survive_json() {
+    fn binary_arguments_are_encoded_as_base64() {
         assert_eq!(json!(encode(b"plain")), json!("plain"));
         assert_eq!(json!(encode(b"\xff\x00")), json!({"base64": "/wA="}));
         assert!(

@@ -1,4 +1,4 @@
-//! How an error looks: what, where, next; and which exit code it gives.
+//! Formats errors (the problem, an `in:` line and a `next:` line) and maps them to exit codes.
 
 use std::fmt;
 
@@ -6,20 +6,20 @@ use vnode_config::ConfigError;
 
 use super::client::ClientError;
 
-/// What the process says with its exit code.
+/// The exit code of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// All is well.
+    /// The command succeeded.
     Ok = 0,
-    /// It did not work.
+    /// The command failed.
     Failed = 1,
-    /// It was asked wrongly.
+    /// The arguments or settings are invalid.
     Usage = 2,
-    /// The node or cluster is not well.
+    /// The node or cluster is unhealthy.
     Unhealthy = 3,
-    /// `--wait` ran out.
+    /// `--wait` timed out.
     WaitRanOut = 4,
-    /// Refused as things are, such as a stale plan.
+    /// The command was refused in the current state, for example because its plan is stale.
     Refused = 5,
 }
 
@@ -29,7 +29,7 @@ impl From<Exit> for std::process::ExitCode {
     }
 }
 
-/// An error of the command line itself.
+/// An error raised by the CLI itself rather than by a node.
 #[derive(Debug)]
 pub struct Failure {
     exit: Exit,
@@ -39,7 +39,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// It did not work.
+    /// A general failure, with exit code [`Exit::Failed`].
     pub fn new(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Failed,
@@ -49,7 +49,7 @@ impl Failure {
         }
     }
 
-    /// It was asked wrongly.
+    /// A usage error, with exit code [`Exit::Usage`].
     pub fn usage(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Usage,
@@ -57,7 +57,7 @@ impl Failure {
         }
     }
 
-    /// It is not done without more.
+    /// A refusal, such as for a missing confirmation, with exit code [`Exit::Refused`].
     pub fn refused(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Refused,
@@ -65,7 +65,7 @@ impl Failure {
         }
     }
 
-    /// It did not happen in time.
+    /// A wait that timed out, with exit code [`Exit::WaitRanOut`].
     pub fn ran_out(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::WaitRanOut,
@@ -73,7 +73,7 @@ impl Failure {
         }
     }
 
-    /// Where: a file, an address.
+    /// Sets the `in:` line: the file or address that the error concerns.
     #[must_use]
     pub fn place(self, place: impl fmt::Display) -> Self {
         Self {
@@ -82,7 +82,7 @@ impl Failure {
         }
     }
 
-    /// What to do now.
+    /// Sets the `next:` line: what the user should do.
     #[must_use]
     pub fn next(self, next: impl Into<String>) -> Self {
         Self {
@@ -106,15 +106,15 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// An error taken apart: what went wrong with all its causes, where, and what to do next.
+/// The parts of an error: its message with all causes, its location, and the suggested next step.
 pub(super) struct Explanation {
     pub(super) what: String,
     pub(super) place: Option<String>,
     pub(super) next: Option<String>,
 }
 
-/// Any error of the chain may end its message with the lines `  in: …` and `  next: …`. Of several,
-/// the innermost `in` and the outermost `next` are kept.
+/// Splits an error into its parts. Any error in the chain may end its message with `in:` and
+/// `next:` lines; the innermost `in` and the outermost `next` are kept.
 pub(super) fn explain(error: &anyhow::Error) -> Explanation {
     let (mut what, mut place, mut next): (Vec<String>, _, _) = (Vec::new(), None, None);
     for cause in error.chain() {
@@ -143,7 +143,7 @@ pub(super) fn explain(error: &anyhow::Error) -> Explanation {
     }
 }
 
-/// An error as text: what went wrong with all its causes, then where, then what to do next.
+/// Formats an error as its message with all causes, followed by the `in:` and `next:` lines.
 pub fn render(error: &anyhow::Error) -> String {
     let Explanation { what, place, next } = explain(error);
     let exit = exit_of(error);

@@ -1,4 +1,4 @@
-//! `host ring`: owners as letters, the replicas of a key, one partition.
+//! `host ring`: shows partition owners as letters, a key's preference list, or one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +10,12 @@ use super::report::{Exit, Failure};
 use super::table::{Table, banner, percent};
 use super::{args, vnode};
 
-/// Width of the tutorials' banners.
+/// Width of the banners, as in riak_core's output.
 const WIDTH: usize = 79;
 /// Partitions in one line of letters: sixteen groups of four.
 const LINE: usize = 64;
 
-/// Owner of each partition.
+/// Prints the owner of each partition.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/ring")?;
@@ -28,7 +28,7 @@ pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// The legend, then all partitions in groups of four, then what moves.
+/// Formats the legend, the partitions in groups of four, and the pending moves.
 pub(super) fn text(ring: &Ring) -> String {
     let letters = letters(ring);
     let letter = |owner: &String| letters.get(owner).map_or("?", String::as_str);
@@ -49,7 +49,7 @@ pub(super) fn text(ring: &Ring) -> String {
         ));
     }
     text.push_str(&banner("Ring", WIDTH));
-    // One letter needs no room around it; where there are two, words must stay apart.
+    // Two-letter labels need a separator; single letters do not.
     let between = if width > 1 { " " } else { "" };
     for line in ring.owners.chunks(LINE) {
         for group in line.chunks(4) {
@@ -76,10 +76,11 @@ pub(super) fn text(ring: &Ring) -> String {
     text
 }
 
-/// A letter for each owner, and for who is to be one: the node's choice where it has one, else the next that is free.
+/// Assigns a letter to each current and future owner: the one that the node reports, or else the
+/// next free one.
 fn letters(ring: &Ring) -> BTreeMap<String, String> {
-    let heirs = ring.pending.iter().map(|pending| &pending.to);
-    let names: BTreeSet<&String> = ring.owners.iter().chain(heirs).collect();
+    let next_owners = ring.pending.iter().map(|pending| &pending.to);
+    let names: BTreeSet<&String> = ring.owners.iter().chain(next_owners).collect();
     let taken: BTreeSet<&String> = names
         .iter()
         .filter_map(|name| ring.letters.get(*name))
@@ -102,10 +103,10 @@ fn letters(ring: &Ring) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// The replicas of one key.
+/// Prints the preference list of one key.
 pub(super) fn preflist(session: &mut Session<'_>, args: &args::Preflist) -> anyhow::Result<Exit> {
     let Some(key) = args.key.to_str() else {
-        // A query string is text; the contract has no form for other bytes there.
+        // The API takes the key in a query string, which cannot carry arbitrary bytes.
         return Err(Failure::usage("the key is not UTF-8")
             .next("use VNODE.PREFLIST in a Redis client for binary keys")
             .into());
@@ -161,7 +162,7 @@ fn preflist_text(session: &Session<'_>, key: &str, found: &Preflist) -> String {
     text
 }
 
-/// One partition: who owns it, which hashes it holds, and its vnodes at the asked node.
+/// Prints a partition's owner, its hash range, and its vnodes on the queried node.
 pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let ring: Ring = client.fetch("/v1/ring")?;
@@ -209,7 +210,7 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
     Ok(Exit::Ok)
 }
 
-/// The place of a partition on the ring of 2^160, in hexadecimal: `id * 2^160 / size`.
+/// A partition's position on the 2^160 ring, in hexadecimal: `id * 2^160 / size`.
 fn index(id: usize, size: usize) -> String {
     // The size is a power of two of at most 2^12, so everything below the top 128 bits is zero.
     let bits = size.max(1).ilog2();
@@ -235,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_are_those_of_the_tutorial() {
+    fn ring_text_matches_the_riak_core_layout() {
         let owners = format!("{}{}{}", "1233".repeat(10), "12231221", "1221".repeat(4));
         assert_eq!(
             text(&ring(&owners)),
@@ -263,7 +264,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn the_nodes_own_letters_win_and_heirs_get_one() {
+    fn reported_letters_are_kept_and_future_owners_get_one() {
         let mut ring = ring("12121212");
         ring.letters = BTreeMap::from([("rc_example2@127.0.0.1".into(), "a".into())]);
         ring.pending = vec![PendingMove {
@@ -280,7 +281,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn more_nodes_than_letters_stay_apart() {
+    fn two_letter_labels_are_separated_by_spaces() {
         let mut many = ring("1");
         many.owners = (0..28).map(|n| format!("{n:03}")).collect();
         let text = text(&many);
@@ -291,7 +292,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn indices_are_exact() {
+    fn partition_ring_positions_are_exact() {
         assert_eq!(index(0, 64), "0".repeat(40));
         // riak_core's 1438665674247607560106752257205091097473808596992 is 63 * 2^154.
         assert_eq!(index(63, 64), format!("fc{}", "0".repeat(38)));

@@ -1,4 +1,5 @@
-//! `host guest upgrade`, `plan`, `pause`, `advance`, `finalize` and `rollback`: another version of a guest on a serving cluster.
+//! `host guest upgrade`, `plan`, `pause`, `advance`, `finalize` and `rollback`: rolls out a new
+//! guest version on a running cluster.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -21,23 +22,23 @@ use super::report::{Exit, Failure};
 use super::writes;
 use crate::text::entry;
 
-/// Time for the node to compile a component, or for all nodes to apply a change.
-const TAKE_IN: Duration = Duration::from_secs(600);
-/// Shown during that time.
+/// Timeout for the node to compile a component, or for all nodes to apply a change.
+const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
+/// The spinner's message during an upload.
 pub(super) const UPLOADING: &str = "uploading and compiling the component";
-/// How often the node is asked how far it is.
-const EVERY: Duration = Duration::from_millis(100);
-/// How long `--wait` waits at most when nobody says.
-const LIMIT: Duration = Duration::from_secs(24 * 60 * 60);
+/// How often the rollout's status is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The default time limit of `--wait`.
+const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A client for requests that take long: compiling a component, or changing every node.
-pub(super) fn patient_client(session: &Session<'_>) -> Result<Client, ClientError> {
-    session.client_within(session.timeout().unwrap_or(TAKE_IN))
+pub(super) fn long_timeout_client(session: &Session<'_>) -> Result<Client, ClientError> {
+    session.client_within(session.timeout().unwrap_or(SLOW_REQUEST_TIMEOUT))
 }
 
 /// `host guest plan`.
 pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> anyhow::Result<Exit> {
-    let client = patient_client(session)?;
+    let client = long_timeout_client(session)?;
     let body = spin_while(session, UPLOADING, || send_file(&client, file, terms, true))?;
     if session.wants_json() {
         session.print_json(&body)?;
@@ -51,7 +52,7 @@ pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> any
 
 /// `host guest upgrade`.
 pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::Result<Exit> {
-    let client = patient_client(session)?;
+    let client = long_timeout_client(session)?;
     let body = spin_while(session, UPLOADING, || {
         send_file(&client, &upgrade.file, &upgrade.terms, false)
     })?;
@@ -73,12 +74,12 @@ pub(super) fn act(
     restore: bool,
 ) -> anyhow::Result<Exit> {
     let client = match restore {
-        true => patient_client(session)?,
+        true => long_timeout_client(session)?,
         false => session.client()?,
     };
     let service = match service {
         Some(service) => service.to_owned(),
-        None => moving(&client, restore)?,
+        None => service_with_open_rollout(&client, restore)?,
     };
     let query = if restore { "?restore=true" } else { "" };
     let path = format!("/v1/services/{service}/rollouts/current/{action}{query}");
@@ -94,9 +95,9 @@ pub(super) fn act(
     Ok(Exit::Ok)
 }
 
-/// The service with a rollout that is not over, or the only service. A restore also applies to a
-/// rollout that is rolled back.
-fn moving(client: &Client, restore: bool) -> anyhow::Result<String> {
+/// Returns the service with an open rollout, or else the only service. With `restore`, a
+/// rolled-back rollout also counts as open.
+fn service_with_open_rollout(client: &Client, restore: bool) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     let open = body
         .services
@@ -172,7 +173,7 @@ pub(super) fn send(
     client.post_bytes(&path, &query, bytes)
 }
 
-/// The only service of the node, else the one that the component says it is.
+/// Returns the node's only service, or else the service name that the component declares.
 pub(super) fn service_of(client: &Client, file: &Path) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     match body.services.as_slice() {
@@ -190,26 +191,27 @@ fn print(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow::
     Ok(Exit::Ok)
 }
 
-/// Shows how far a rollout is until it is done or back. One that is paused is waited for: somebody may let it go on.
+/// Shows a rollout's progress until it is done or rolled back. Keeps waiting on a paused rollout,
+/// which an operator may resume.
 pub(super) fn follow(
     session: &mut Session<'_>,
     client: &Client,
     begun: &Rollout,
 ) -> anyhow::Result<Exit> {
-    let limit = session.timeout().unwrap_or(LIMIT);
+    let limit = session.timeout().unwrap_or(DEFAULT_WAIT);
     let begin = Instant::now();
     let bar = Bar::new(session, "starting the rollout");
     let mut shown = String::new();
-    let mut unjudged: Vec<String> = Vec::new();
+    let mut unverified: Vec<String> = Vec::new();
     let path = format!("/v1/services/{}/rollouts/current", begun.service);
     loop {
-        let (body, rollout) = match look(client, &path) {
+        let (body, rollout) = match fetch_rollout(client, &path) {
             Ok(found) => found,
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 if begin.elapsed() >= limit {
                     return Err(ran_out(limit, &error.to_string()));
                 }
-                std::thread::sleep(EVERY);
+                std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
             Err(error) => return Err(error.into()),
@@ -225,16 +227,16 @@ pub(super) fn follow(
             bar.println(session, &line)?;
             shown.clone_from(&line);
         }
-        if is_idle(&rollout) && !unjudged.contains(&rollout.stage) {
-            unjudged.push(rollout.stage.clone());
+        if is_idle(&rollout) && !unverified.contains(&rollout.stage) {
+            unverified.push(rollout.stage.clone());
         }
         let settled = rollout.waits_for.is_empty();
         match rollout.state {
             RolloutState::Done | RolloutState::Finalized if settled => {
                 drop(bar);
-                if !unjudged.is_empty() && rollout.guard == GuardState::Off && !session.wants_json()
+                if !unverified.is_empty() && rollout.guard == GuardState::Off && !session.wants_json()
                 {
-                    let stages = unjudged.join(", ");
+                    let stages = unverified.join(", ");
                     session.print(&format!("the new version is unverified in stages where too few commands came to judge it: {stages}\n"))?;
                 }
                 return finish(session, &rollout, &body);
@@ -250,7 +252,7 @@ pub(super) fn follow(
                 }
                 effects::check(client);
                 let why = rollout.why.unwrap_or_default();
-                let what = format!("the rollout went back: {why}");
+                let what = format!("the rollout was rolled back: {why}");
                 return Err(Failure::new(what)
                     .next("all partitions run the old version; `GET /v1/events` has the rollout's history")
                     .into());
@@ -260,7 +262,7 @@ pub(super) fn follow(
         if begin.elapsed() >= limit {
             return Err(ran_out(limit, &line));
         }
-        std::thread::sleep(EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -271,7 +273,7 @@ fn ran_out(limit: Duration, last: &str) -> anyhow::Error {
         .into()
 }
 
-fn look(client: &Client, path: &str) -> Result<(Value, Rollout), ClientError> {
+fn fetch_rollout(client: &Client, path: &str) -> Result<(Value, Rollout), ClientError> {
     let body = client.get(path)?;
     let rollout = client.view(&body)?;
     Ok((body, rollout))
@@ -291,7 +293,7 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
     Ok(Exit::Ok)
 }
 
-/// Whether the present stage is about to end unjudged.
+/// Whether the current stage has too little traffic to evaluate the new version.
 fn is_idle(rollout: &Rollout) -> bool {
     rollout
         .gate
@@ -299,7 +301,7 @@ fn is_idle(rollout: &Rollout) -> bool {
         .is_some_and(|gate| gate.state == GateState::TooLittleTraffic)
 }
 
-/// One line on how far it is, the same as long as nothing happens.
+/// Formats the progress line, which changes only when the rollout's state does.
 fn progress(rollout: &Rollout) -> String {
     let Rollout {
         service,
@@ -410,12 +412,12 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     list("canaries", &canaries);
     let soak = humantime::format_duration(Duration::from_millis(plan.soak_milliseconds));
     let back = match plan.way_back {
-        true => "any time before it is finalized, without loss",
+        true => "any time before it is finalized, without data loss",
         false => "none: the old version cannot read what the new one writes",
     };
     text.push_str(&format!("soak       {soak} each\nway back   {back}\n"));
     if plan.guarded {
-        text.push_str("guard      the old version checks every command before it counts\n");
+        text.push_str("guard      the old version checks every command before its result is used\n");
     }
     for warning in &plan.warnings {
         text.push_str(&format!("note       {warning}\n"));
@@ -439,28 +441,28 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_steers_the_rollout_under_way() {
+    fn pause_applies_to_the_service_with_a_running_rollout() {
         let services = json!({ "services": [
             {"name": "kv", "versions": {"rollout": {"state": "running"}}},
             {"name": "ping", "versions": null},
         ]});
         let node = FakeNode::with(&[services, rollout("canary", "paused", 3)]);
-        let (exit, output, asked) = node.run("host guest pause");
+        let (exit, output, requests) = node.run("host guest pause");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(
             output,
             "rollout    kv 0.1.0 -> 0.2.0   canary   3/64 partitions   paused\n"
         );
         assert!(
-            asked[1]
+            requests[1]
                 .0
                 .contains("/v1/services/kv/rollouts/current/pause"),
-            "{asked:?}"
+            "{requests:?}"
         );
     }
 
     #[test]
-    fn waiting_shows_each_stage_once_and_fails_when_it_goes_back() {
+    fn wait_prints_each_stage_once_and_fails_on_rollback() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut back = rollout("rolled-back", "rolled-back", 0);
         back["why"] = json!("canary: 1 of 5 commands trapped");

@@ -1,6 +1,7 @@
-//! The flags that start a node, made from the table of settings.
+//! The flags that start a node, generated from the table of settings.
 //!
-//! Values stay text here; `config` parses them, so that a flag, a variable and a line of the file are refused alike.
+//! Values stay unparsed here. `vnode_config` parses them, so that flags, variables and the file get
+//! the same validation and errors.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -13,7 +14,7 @@ use vnode_config::{Config, ConfigError, FileContents, Kind, Layers, SETTINGS, Se
 
 const FILE: &str = "config";
 
-/// Flags and variables as they were given.
+/// The unparsed flags and environment variables of a node.
 #[derive(Clone, Debug, Default)]
 pub struct RunArgs {
     file: Option<PathBuf>,
@@ -24,10 +25,10 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    /// The effective settings.
+    /// Returns the effective settings.
     ///
     /// # Errors
-    /// When the file cannot be used or a setting is wrong.
+    /// Fails if the settings file is unusable or a setting is invalid.
     pub(super) fn resolve(&self) -> Result<Config, ConfigError> {
         let file = match &self.file {
             Some(path) => FileContents::read(expand_home(path).as_ref().unwrap_or(path))?,
@@ -59,7 +60,7 @@ impl Args for RunArgs {
             .env("VNODE_CONFIG")
             .hide_env_values(true)
             .value_name("FILE")
-            // The parser of paths would refuse an empty variable, which counts as unset.
+            // Clap's path parser would reject an empty variable, which must count as unset.
             .value_parser(value_parser!(OsString))
             .value_hint(clap::ValueHint::FilePath)
             .help("TOML file with any of these settings; flags and VNODE_… variables override it")
@@ -101,7 +102,7 @@ fn arg(setting: &Setting) -> Arg {
         .help_heading(if limit { "Limits of a node" } else { "Node" })
         .hide_short_help(limit)
         .hide_env(true)
-        // A negative number is a wrong value, which the settings explain, and not an unknown flag.
+        // Report a negative number as an invalid value rather than as an unknown flag.
         .allow_negative_numbers(true)
         .action(if list {
             ArgAction::Append

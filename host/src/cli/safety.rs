@@ -1,14 +1,15 @@
-//! How safe a plan is: which replicas share a node or a location, whether that can be helped, and how.
+//! Formats a plan's safety: which replicas share a node or location, whether that is avoidable, and
+//! how to fix it.
 
 use vnode_api::plan::{Safety, Spread};
 
 use super::output::Session;
 use super::table::count;
 
-/// As many partitions are named one by one.
-const NAMED: usize = 12;
+/// Up to this many partitions are listed individually.
+const LISTED_MAX: usize = 12;
 
-/// The lines about replicas, for a ring of so many partitions.
+/// Formats the replica placement lines for a ring of `all` partitions.
 pub(super) fn text(safety: &Safety, session: &Session<'_>, all: usize) -> String {
     let good = all.saturating_sub(safety.nodes.bad.len());
     let mut text = format!(
@@ -29,14 +30,15 @@ pub(super) fn text(safety: &Safety, session: &Session<'_>, all: usize) -> String
             "             in {} distinct locations for {good} of {all} partitions\n",
             spread.wanted
         ));
-        let told = !safety.nodes.bad.is_empty();
-        let cures = if told { &[][..] } else { &safety.cures };
+        let cures_shown = !safety.nodes.bad.is_empty();
+        let cures = if cures_shown { &[][..] } else { &safety.cures };
         text.push_str(&bad(session, spread, "in one location", all, cures));
     }
     text
 }
 
-/// A node without a location counts as one, so that what is said of nodes is mostly all that there is to say.
+/// Whether the spread over locations adds to the spread over nodes. A node without a location
+/// counts as its own location, so the two are usually the same.
 fn locations_matter(safety: &Safety) -> bool {
     let Spread { wanted, bad, .. } = &safety.locations;
     let fewer = (2..safety.nodes.wanted).contains(wanted);
@@ -44,7 +46,7 @@ fn locations_matter(safety: &Safety) -> bool {
     worse || (fewer && safety.nodes.bad.is_empty())
 }
 
-/// A line about the partitions that are not spread well, if there are any.
+/// Formats a warning about partitions with co-located replicas, or nothing if there are none.
 fn bad(
     session: &Session<'_>,
     spread: &Spread,
@@ -73,12 +75,13 @@ fn bad(
     )
 }
 
-/// `partition 3`, `partitions 62, 63`, `all 64 partitions`, and only how many when naming them would be long.
+/// Formats `partition 3`, `partitions 62, 63` or `all 64 partitions`, or only a count if the list
+/// is long.
 fn partitions(bad: &[u16], all: usize) -> String {
     if bad.len() == all && all > 1 {
         return format!("all {all} partitions");
     }
-    if bad.len() > NAMED {
+    if bad.len() > LISTED_MAX {
         return count(bad.len(), "partition");
     }
     let names: Vec<String> = bad.iter().map(u16::to_string).collect();
@@ -94,7 +97,7 @@ mod tests {
     use super::super::Cli;
     use super::*;
 
-    /// The lines for 64 partitions where at least one list has to be bad.
+    /// Formats the safety lines for 64 partitions, with one unavoidable violation.
     fn text(nodes: (usize, Vec<u16>), locations: (usize, Vec<u16>)) -> String {
         let spread = |(wanted, bad)| Spread {
             wanted,
@@ -131,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn locations_are_told_where_they_say_more_than_nodes() {
+    fn location_spread_is_shown_only_if_it_differs_from_node_spread() {
         let safe = "  Replicas:  n=3 on distinct nodes for 64 of 64 partitions\n";
         assert_eq!(text((3, vec![]), (3, vec![])), safe);
         assert_eq!(text((3, vec![]), (1, vec![])), safe);
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_helped_is_not_called_unavoidable() {
+    fn avoidable_violation_is_not_called_unavoidable() {
         let safety: Safety = serde_json::from_value(
             json!({"n": 3, "nodes": {"wanted": 3, "bad": [1], "unavoidable": 0}}),
         )

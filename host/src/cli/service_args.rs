@@ -11,7 +11,7 @@ use vnode_protocol::descriptor::check_service_name;
 use super::args::duration;
 use super::rollout::milliseconds;
 
-/// Commands about the services of a cluster.
+/// Subcommands of `host service`.
 #[derive(Debug, Subcommand)]
 pub enum Service {
     /// Add a service, or bring a removed one back; returns when every node that is up serves it
@@ -21,7 +21,7 @@ pub enum Service {
         /// Name of the service [default: the name that the component declares]
         #[arg(long = "as", value_name = "NAME", value_parser = name)]
         name: Option<String>,
-        /// Its settings.
+        /// The settings of the service.
         #[command(flatten)]
         settings: ServiceSettings,
     },
@@ -98,10 +98,10 @@ pub struct ServiceSettings {
     /// Replicas that a write waits for
     #[arg(long)]
     w: Option<u32>,
-    /// Primaries among the replicas of a read
+    /// How many replicas of a read must be owners rather than fallbacks
     #[arg(long)]
     pr: Option<u32>,
-    /// Primaries among the replicas of a write
+    /// How many replicas of a write must be owners rather than fallbacks
     #[arg(long)]
     pw: Option<u32>,
     /// Replicas that must have a write on disk
@@ -134,9 +134,9 @@ pub struct ServiceSettings {
 }
 
 impl ServiceSettings {
-    /// The request that makes these settings.
+    /// Builds the request that applies these settings.
     pub(super) fn change(&self) -> ServiceChange {
-        // 0 has a meaning of its own, so less than a millisecond is rounded up.
+        // 0 resets a limit, so round a nonzero duration up to at least 1 ms.
         let limit = |time: Duration| milliseconds(time).max(u64::from(!time.is_zero()));
         ServiceChange {
             consistency: self.consistency.as_deref().map(Into::into),
@@ -161,13 +161,13 @@ impl ServiceSettings {
     }
 }
 
-/// A name becomes part of a URL, so it is checked here too.
+/// Validates a service name on the client too, because the name becomes part of a URL.
 pub(super) fn name(text: &str) -> Result<String, String> {
     check_service_name(text).map_err(|error| error.to_string())?;
     Ok(text.to_owned())
 }
 
-/// The same for the id of a dead letter.
+/// Validates a dead letter's id, because the id becomes part of a URL.
 fn id(text: &str) -> Result<String, String> {
     let is_part = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric());
     match text.split('-').all(is_part) {

@@ -9,7 +9,7 @@ use super::report::Exit;
 use super::rollout::rollout_text;
 use super::table::{Table, optional, size};
 
-/// All guests of the node.
+/// Prints all services of the node.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/services")?;
@@ -26,7 +26,7 @@ pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// All that is known about a service.
+/// Formats a service's guest, settings, commands, in-sync sets and versions.
 pub(super) fn full_text(
     session: &Session<'_>,
     client: &Client,
@@ -42,7 +42,7 @@ pub(super) fn full_text(
     for set in &service.in_sync {
         let members = match set.members.split_first() {
             Some((primary, [])) => format!("{primary} (primary)"),
-            Some((primary, backups)) => format!("{primary} (primary), {}", backups.join(", ")),
+            Some((primary, followers)) => format!("{primary} (primary), {}", followers.join(", ")),
             None => "no node".into(),
         };
         text.push_str(&format!(
@@ -56,7 +56,7 @@ pub(super) fn full_text(
     Ok(text)
 }
 
-/// What runs where, and how far the last rollout is.
+/// Formats the running and past versions of a service, and its last rollout.
 fn versions_text(client: &Client, service: &str, versions: &Versions) -> anyhow::Result<String> {
     let running = versions.running.iter();
     let running: Vec<String> = running
@@ -152,7 +152,8 @@ pub(super) fn settings_text(service: &Service) -> String {
     text
 }
 
-/// One line for each command; a number that is not the command's own is `-`.
+/// Builds a table with one row per command. An n, r or w that the command does not set is shown as
+/// `-`.
 pub(super) fn commands(commands: &[Command]) -> Table {
     let mut table = Table::new(&[
         "COMMAND", ">ARITY", "KIND", "KEY", ">N", ">R", ">W", "SUMMARY",
@@ -177,7 +178,7 @@ pub(super) fn commands(commands: &[Command]) -> Table {
     table
 }
 
-/// `1`, `1..-1`, or `1..-1/2` when keys and values take turns.
+/// Formats key positions: `1`, `1..-1`, or `1..-1/2` when keys and values alternate.
 fn keys_text(keys: &KeyRange) -> String {
     let single = i64::from(keys.first) == i64::from(keys.last);
     match (single, keys.step) {
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_line_up() {
+    fn command_table_columns_are_aligned() {
         let json = serde_json::json!([
             {"name": "GET", "arity": 2, "kind": "read", "keys": {"first": 1, "last": 1, "step": 1, "prefix": ""},
              "r": 2, "summary": "Value of key", "syntax": "key"},

@@ -1,4 +1,5 @@
-//! `host config`: every setting with its default, the check of a file, and what is in force and why.
+//! `host config`: prints the default settings, validates a file, or shows the effective settings
+//! and their origins.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use super::report::Exit;
 use super::run_args::RunArgs;
 use super::table::Table;
 
-/// A file with every setting, each as a comment.
+/// Prints a settings file with every setting commented out.
 pub(super) fn default(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     if session.wants_json() {
         return values(session, &Config::default());
@@ -39,7 +40,7 @@ fn default_file() -> String {
          # [service.kv]\n# consistency = \"causal\"   # or \"strong\"; applies when it is first deployed\n\
          # placement = \"sharded\"   # or \"single\": strong, with all keys in one range; likewise\n\
          # n = 3\n# r = 2\n# w = 2\n\
-         # pr = 0   # how many of the r replies must come from primaries; pw likewise for w\n# pw = 0\n\
+         # pr = 0   # how many of the r replies must come from owners, not fallbacks; pw likewise for w\n# pw = 0\n\
          # dw = 0   # how many of the w replicas must have the write on disk\n\
          # node_confirms = 0   # distinct nodes that must confirm a write; 0 means w, or all reachable ones if fewer\n\
          # request_timeout = \"1s\"\n\
@@ -58,7 +59,7 @@ fn entry(setting: &Setting, name: &str) -> String {
     format!("\n# {}\n#{name} = {value}\n", setting.help)
 }
 
-/// Reads a file as a node would.
+/// Validates a settings file as a starting node would.
 pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
     let contents = FileContents::read(file)?;
     let config = Config::resolve(&Layers {
@@ -83,7 +84,7 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
     Ok(Exit::Ok)
 }
 
-/// Effective values and where each came from.
+/// Prints the effective settings and the origin of each.
 pub(super) fn show(session: &mut Session<'_>, run: &RunArgs) -> anyhow::Result<Exit> {
     let config = run.resolve()?;
     config.warnings().iter().for_each(|warning| warn(warning));
@@ -141,11 +142,11 @@ pub(super) fn show(session: &mut Session<'_>, run: &RunArgs) -> anyhow::Result<E
     Ok(Exit::Ok)
 }
 
-/// The value in force; what follows from other settings is shown, not left out.
+/// Formats a setting's effective value, including defaults derived from other settings.
 fn effective(setting: &Setting, config: &Config) -> String {
     let shown = (setting.show)(config);
     match setting.key {
-        // With port 0 the system has yet to pick.
+        // With port 0, the peer port is not known until the node starts.
         "name" if shown.is_empty() => match config.peer.port() {
             0 => "node@<peer address>".into(),
             _ => config.node_name(config.peer),
@@ -194,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_file_is_the_defaults_commented_or_not() {
+    fn default_file_gives_the_defaults_even_when_uncommented() {
         let file = default_file();
         let parse = |text: &str| {
             let contents = FileContents::parse(Path::new("default.toml"), text).unwrap();
@@ -205,7 +206,7 @@ mod tests {
             .unwrap()
         };
         assert_eq!(parse(&file), Config::default());
-        // What has no default is an empty text there, which only stands for its place.
+        // Uncomment every setting except those without a default, whose `""` is only a placeholder.
         let live = |line: &str| {
             line.starts_with('#') && !line.starts_with("# ") && !line.ends_with(" = \"\"")
         };

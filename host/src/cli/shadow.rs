@@ -1,4 +1,5 @@
-//! `host guest shadow`: a version on live commands whose effects are thrown away, and how it compares.
+//! `host guest shadow`: runs a new version on copies of live commands, discards its writes and
+//! reports the differences.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,25 +15,26 @@ use super::client::Client;
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{UPLOADING, component, milliseconds, patient_client, service_of};
+use super::rollout::{UPLOADING, component, milliseconds, long_timeout_client, service_of};
 use super::table::{Table, size};
 use crate::text::entry;
 
-/// How often the node is asked what was seen.
-const EVERY: Duration = Duration::from_millis(200);
+/// How often the shadow report is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Begins a shadow and waits for its end; without a file shows what runs, or ran last.
-pub(super) fn shadow(session: &mut Session<'_>, wish: &args::Shadow) -> anyhow::Result<Exit> {
-    let client = patient_client(session)?;
-    let service = match (&wish.service, &wish.file) {
+/// Starts a shadow run and waits for it to finish. Without a file, shows or stops the current or
+/// last run.
+pub(super) fn shadow(session: &mut Session<'_>, options: &args::Shadow) -> anyhow::Result<Exit> {
+    let client = long_timeout_client(session)?;
+    let service = match (&options.service, &options.file) {
         (Some(service), _) => service.clone(),
         (None, Some(file)) => service_of(&client, file)?,
-        (None, None) => tried_service(&client)?,
+        (None, None) => shadowed_service(&client)?,
     };
     let path = path_of(&service);
-    let body = match &wish.file {
-        Some(file) => tried(session, &client, &path, file, wish)?,
-        None if wish.stop => client.delete(&path)?,
+    let body = match &options.file {
+        Some(file) => run_shadow(session, &client, &path, file, options)?,
+        None if options.stop => client.delete(&path)?,
         None => client.get(&path)?,
     };
     let report: ShadowReport = client.view(&body)?;
@@ -42,25 +44,25 @@ pub(super) fn shadow(session: &mut Session<'_>, wish: &args::Shadow) -> anyhow::
         let text = text(session, &report);
         session.print(&text)?;
     }
-    verdict(&report, wish.file.is_some())
+    verdict(&report, options.file.is_some())
 }
 
-/// Has the node try the component in a file, and waits until it has.
-fn tried(
+/// Uploads a component for a shadow run, and returns the final report.
+fn run_shadow(
     session: &mut Session<'_>,
     client: &Client,
     path: &str,
     file: &Path,
-    wish: &args::Shadow,
+    options: &args::Shadow,
 ) -> anyhow::Result<Value> {
-    let partitions = wish.partitions.as_ref().map(|partitions| {
+    let partitions = options.partitions.as_ref().map(|partitions| {
         let words: Vec<String> = partitions.iter().map(u16::to_string).collect();
         words.join(",")
     });
     let query = ShadowQuery {
         partitions,
-        share: wish.share,
-        for_ms: wish.within.map(milliseconds),
+        share: options.share,
+        for_ms: options.within.map(milliseconds),
     };
     let bytes = component(file)?;
     let mut body = spin_while(session, UPLOADING, || {
@@ -71,14 +73,14 @@ fn tried(
         session.print(&format!("{}\n", head(&begun)))?;
     }
     while client.view::<ShadowReport>(&body)?.state == ShadowState::Running {
-        std::thread::sleep(EVERY);
+        std::thread::sleep(POLL_INTERVAL);
         body = client.get(path)?;
     }
     Ok(body)
 }
 
-/// The only service of the node, else the only one of which a version was tried.
-fn tried_service(client: &Client) -> anyhow::Result<String> {
+/// Returns the node's only service, or else the only service with a shadow report.
+fn shadowed_service(client: &Client) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     let mut names: Vec<String> = body.services.into_iter().map(|one| one.name).collect();
     if names.len() > 1 {
@@ -86,14 +88,14 @@ fn tried_service(client: &Client) -> anyhow::Result<String> {
     }
     match names.as_slice() {
         [only] => Ok(only.clone()),
-        [] => Err(Failure::new("no version was tried on this node")
+        [] => Err(Failure::new("this node has no shadow run")
             .next("start a shadow run with `host guest shadow FILE`")
             .into()),
         several => Err(Failure::usage(format!(
-            "versions of several services were tried: {}",
+            "several services have a shadow run: {}",
             several.join(", ")
         ))
-        .next("say --service NAME")
+        .next("select one with --service NAME")
         .into()),
     }
 }
@@ -102,7 +104,8 @@ fn path_of(service: &str) -> String {
     format!("/v1/services/{service}/shadow")
 }
 
-/// Scripts go by the exit code, so a version that does something else, or was not seen to do anything, is a failure.
+/// Chooses the exit code, for scripts. Any difference, trap or overrun fails, and so does a
+/// finished run that compared nothing.
 fn verdict(report: &ShadowReport, is_over: bool) -> anyhow::Result<Exit> {
     let Tally {
         compared,
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_tried_until_its_time_is_over_and_what_differs_is_an_exit_code() {
+    fn shadow_waits_for_the_report_and_fails_on_differences() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut ended = report("ended", 4);
         ended["why"] = json!("its time is over");
@@ -266,7 +269,7 @@ mod tests {
             "host guest shadow {} --service kv --partitions 3,7 --for 30s",
             file.path().display()
         );
-        let (exit, output, asked) = node.run(&line);
+        let (exit, output, requests) = node.run(&line);
         assert_eq!(exit.unwrap(), Exit::Failed);
         assert_eq!(
             output,
@@ -283,11 +286,11 @@ memory     largest instance: 1.0 KiB in the running version, 2.0 KiB in the shad
 "
         );
         let path = "/v1/services/kv/shadow?partitions=3%2C7&for_ms=30000";
-        assert!(asked[0].0.contains(path), "{asked:?}");
+        assert!(requests[0].0.contains(path), "{requests:?}");
     }
 
     #[test]
-    fn a_version_that_nobody_asked_anything_has_not_passed() {
+    fn shadow_run_without_commands_fails() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let node = FakeNode::with(&[json!({"state": "ended"})]);
         let line = format!("host guest shadow {} --service kv", file.path().display());

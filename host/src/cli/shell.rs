@@ -19,7 +19,7 @@ pub(super) fn completions(
     program: &str,
     shell: Shell,
 ) -> anyhow::Result<Exit> {
-    // Into memory first: the generator panics if its writer fails, as a closed pipe does.
+    // Generate into memory first: the generator panics if its writer fails, as a closed pipe does.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), program, &mut script);
     session
@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn completions_are_for_the_name_of_the_program() {
+    fn completions_use_the_invoked_program_name() {
         let script = run(&["/usr/bin/vnode-host", "completions", "zsh"]);
         assert!(script.starts_with("#compdef vnode-host\n"), "{script}");
     }

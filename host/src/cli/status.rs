@@ -1,4 +1,4 @@
-//! `host status` and `host node drain`: how the node is, and asking it to stop taking work.
+//! `host status` and `host node drain`: shows a node's health, or makes it stop taking work.
 
 use serde_json::json;
 use vnode_api::node::{Status, Verdict};
@@ -7,24 +7,24 @@ use super::output::Session;
 use super::report::Exit;
 use crate::text::entry;
 
-/// Verdict and problems; the exit code says whether all is well.
+/// Prints the node's health and problems. Exits 3 if the node is unhealthy.
 pub(super) fn status(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/status")?;
     let status: Status = client.view(&body)?;
-    let well = status.verdict == Verdict::Ok;
+    let healthy = status.verdict == Verdict::Ok;
     if session.wants_json() {
         session.print_json(&body)?;
     } else {
-        let text = text(session, &status, well);
+        let text = text(session, &status, healthy);
         session.print(&text)?;
     }
-    Ok(if well { Exit::Ok } else { Exit::Unhealthy })
+    Ok(if healthy { Exit::Ok } else { Exit::Unhealthy })
 }
 
-fn text(session: &Session<'_>, status: &Status, well: bool) -> String {
+fn text(session: &Session<'_>, status: &Status, healthy: bool) -> String {
     let verdict = status.verdict.as_str().to_uppercase();
-    let verdict = if well {
+    let verdict = if healthy {
         session.good(&verdict)
     } else {
         session.bad(&verdict)
@@ -59,7 +59,7 @@ fn text(session: &Session<'_>, status: &Status, well: bool) -> String {
     text
 }
 
-/// Asks the node to drain.
+/// Makes the node drain.
 pub(super) fn drain(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let body = session.client()?.post("/v1/node/drain", &json!({}))?;
     if session.wants_json() {

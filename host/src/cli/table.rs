@@ -1,6 +1,7 @@
-//! Aligned columns for people and for awk.
+//! Aligned text tables that are easy to read and to parse with awk.
 //!
-//! Two spaces between columns, `-` for an empty cell, nothing behind the last one. No lines, no colours inside cells.
+//! Columns are two spaces apart, an empty cell is `-`, and lines have no trailing spaces. There are
+//! no borders or colours.
 
 use std::fmt;
 
@@ -9,7 +10,7 @@ use comfy_table::{CellAlignment, presets};
 
 use crate::text;
 
-/// A table in the making.
+/// A text table under construction.
 pub(super) struct Table {
     table: comfy_table::Table,
     columns: usize,
@@ -40,7 +41,7 @@ impl Table {
         Self { indent, ..self }
     }
 
-    /// Adds a line. Cells beyond the columns are dropped, missing ones are empty.
+    /// Adds a row. Extra cells are dropped, and missing cells are empty.
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
         // A line break in a cell would be two rows to awk.
         let tidy = |cell: String| {
@@ -66,28 +67,29 @@ impl fmt::Display for Table {
     }
 }
 
-/// `71.2 KiB`, as people read sizes.
+/// Formats a size in binary units, such as `71.2 KiB`.
 pub(super) fn size(bytes: u64) -> String {
     ByteSize(bytes).display().iec().to_string()
 }
 
-/// The text of a number that may be missing.
+/// Formats an optional value; `None` gives an empty string.
 pub(super) fn optional(value: Option<impl fmt::Display>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-/// `1 change`, `2 changes`.
+/// Formats a count with its noun: `1 change`, `2 changes`.
 pub(super) fn count(number: usize, what: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {what}{plural}")
 }
 
-/// A share of one as ` 31.3`: five columns, a half rounded up as the tutorials do.
+/// Formats a fraction as a five-character percentage, such as `31.3`. Rounds halves up, as
+/// riak_core does.
 pub(super) fn percent(share: f64) -> String {
     format!("{:5.1}", (share * 1000.0).round() / 10.0)
 }
 
-/// A title centred in a line of `=`, as in the tutorials.
+/// Centres a title in a line of `=`, as riak_core does.
 pub(super) fn banner(title: &str, width: usize) -> String {
     let sides = width.saturating_sub(title.chars().count() + 2);
     let left = sides / 2;
@@ -103,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_line_up_and_nothing_trails() {
+    fn columns_are_aligned_without_trailing_spaces() {
         let mut table = Table::new(&["NODE", ">OBJECTS", "STATE"]).indented(1);
         table.row(["a".into(), "12".into(), "ready".into()]);
         table.row(["a-long-näme".into(), "12345678".into(), String::new()]);
@@ -128,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn banners_are_those_of_the_tutorials() {
+    fn banners_match_the_riak_core_layout() {
         let membership =
             "================================= Membership ==================================\n";
         assert_eq!(banner("Membership", 79), membership);

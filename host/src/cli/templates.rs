@@ -1,18 +1,18 @@
-//! The projects that `host new` starts from, and the SDK that it puts into them, built into the binary.
+//! The project templates and SDKs for `host new`, embedded in the binary.
 //!
-//! The files of the projects are in `host/templates`, one directory each, with `{{name}}`, `{{crate}}` and `{{sdk}}` where
-//! the project's own go.
+//! Each template is a directory in `host/templates`, whose files use the placeholders `{{name}}`,
+//! `{{crate}}` and `{{sdk}}`.
 
 use clap::ValueEnum;
 
-/// What a Rust project starts from.
+/// The template of a new Rust project.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Template {
     /// A key-value store: SET, GET, DEL and KEYS.
     Kv,
     /// Counters: the shortest guest that stores data.
     Counter,
-    /// Replies with where it runs; stores no data.
+    /// Replies with its node and partition; stores no data.
     Ping,
     /// A skeleton with one command.
     Empty,
@@ -21,9 +21,9 @@ pub enum Template {
 /// One file of a project.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct File {
-    /// Where it goes in the project.
+    /// The file's path within the project.
     pub(super) path: &'static str,
-    /// With placeholders, if it is one of a template.
+    /// The file's contents. Template files contain placeholders.
     pub(super) text: &'static str,
 }
 
@@ -34,21 +34,22 @@ macro_rules! embedded {
     };
 }
 
-/// `guest-sdk/`, and `wit/` which it is made from.
+/// The Rust SDK: `guest-sdk/`, and the `wit/` that its bindings are generated from.
 pub(super) const SDK: &[File] = embedded!("sdk");
 pub(super) const PYTHON: &[File] = embedded!("python");
-/// `sdk/`, with `wit/` inside.
+/// The Python SDK: `sdk/`, with `wit/` inside.
 pub(super) const PYTHON_SDK: &[File] = embedded!("python-sdk");
 pub(super) const TYPESCRIPT: &[File] = embedded!("typescript");
-/// `sdk/`, with `wit/` inside.
+/// The TypeScript SDK: `sdk/`, with `wit/` inside.
 pub(super) const TYPESCRIPT_SDK: &[File] = embedded!("typescript-sdk");
 
 macro_rules! files {
     ($template:literal) => {
         &[
-            // `cargo install --git` parses every Cargo.toml in the repository.
+            // Stored under another name, because `cargo install --git` parses every Cargo.toml in
+            // the repository.
             files!($template, "Cargo.toml", "Cargo.toml.in"),
-            // Without its dot in the repository, where it would hide what is beside it.
+            // Stored without the dot, so that it does not apply to this repository.
             files!($template, ".gitignore", "gitignore"),
             files!($template, "README.md", "README.md"),
             files!($template, "rustfmt.toml", "rustfmt.toml"),
@@ -65,7 +66,7 @@ macro_rules! files {
 }
 
 impl Template {
-    /// Its files.
+    /// Returns the template's files.
     pub(super) fn files(self) -> &'static [File] {
         match self {
             Self::Kv => files!("kv"),
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_file_of_a_template_is_left_out() {
+    fn every_template_file_is_embedded() {
         for template in Template::value_variants() {
             let name = template.to_possible_value().unwrap().get_name().to_owned();
             let root = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_are_known() {
+    fn templates_use_only_known_placeholders() {
         for file in Template::value_variants()
             .iter()
             .flat_map(|template| template.files())

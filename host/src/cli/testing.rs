@@ -1,4 +1,4 @@
-//! What tests of the command line share: whole lines, and a node that gives canned answers.
+//! Helpers for CLI tests: running command lines, and a fake node with canned responses.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -9,12 +9,13 @@ use serde_json::Value;
 
 use super::{Exit, Invocation, parse};
 
-/// Parses a line as a shell without quotes would split it.
+/// Splits a command line at whitespace and parses it.
 pub(super) fn parse_line(line: &str) -> Result<Invocation, clap::Error> {
     parse(line.split_whitespace().map(OsString::from))
 }
 
-/// Runs a command: exit code and output. Plain output, even if the tests run on a terminal, unless the line has a wish.
+/// Runs a command line and returns its exit code and output. Colours are off unless the line has
+/// `--color`.
 pub(super) fn execute(line: &str) -> (anyhow::Result<Exit>, String) {
     let mut out = Vec::new();
     let line = if line.contains("--color") {
@@ -26,7 +27,7 @@ pub(super) fn execute(line: &str) -> (anyhow::Result<Exit>, String) {
     (exit, String::from_utf8(out).unwrap())
 }
 
-/// A node that gives one canned answer to each request, and remembers what was asked.
+/// A fake node that returns one canned response per request and records the requests.
 pub(super) struct FakeNode {
     url: String,
     thread: JoinHandle<Vec<(String, String)>>,
@@ -53,15 +54,16 @@ impl FakeNode {
         &self.url
     }
 
-    /// The requests to a node that was asked by way of another.
-    pub(super) fn asked(self) -> Vec<(String, String)> {
+    /// Waits until all responses are used, and returns each request's method and path, and its
+    /// body.
+    pub(super) fn requests(self) -> Vec<(String, String)> {
         self.thread.join().unwrap()
     }
 
     /// Runs a command against the node: exit code, output, and the requests that it made.
     pub(super) fn run(self, line: &str) -> (anyhow::Result<Exit>, String, Vec<(String, String)>) {
         let (exit, output) = execute(&line.replacen("host", &format!("host -e {}", self.url), 1));
-        (exit, output, self.asked())
+        (exit, output, self.requests())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Whole command lines: what parses, what is refused, and what is printed for the answers of a node.
+//! Tests of whole command lines: parsing, errors, and the output for a node's responses.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -15,12 +15,12 @@ fn node_of(line: &str) -> Config {
 }
 
 #[test]
-fn the_tree_of_commands_is_sound() {
+fn clap_command_definitions_are_valid() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn a_node_starts_with_or_without_its_command() {
+fn run_subcommand_is_optional_for_starting_a_node() {
     for line in [
         "host --vnode kv --port 7389",
         "host run --vnode kv --port 7389",
@@ -71,7 +71,7 @@ fn a_node_needs_a_guest() {
 }
 
 #[test]
-fn wrong_settings_are_three_lines() {
+fn invalid_setting_error_has_message_origin_and_hint() {
     for (line, key) in [
         ("host --vnode kv --port 70000", "port"),
         ("host --vnode kv --port -1", "port"),
@@ -203,7 +203,7 @@ fn every_documented_command_parses() {
 }
 
 #[test]
-fn help_says_what_there_is() {
+fn short_help_omits_limits_and_long_help_lists_every_setting() {
     let help = |line: &str| parse_line(line).unwrap_err().to_string();
     let short = help("host -h");
     for word in [
@@ -219,7 +219,7 @@ fn help_says_what_there_is() {
     assert!(!short.contains("--stack-bytes-max"), "{short}");
     let long = help("host run --help");
     for setting in SETTINGS {
-        // A switch may stand without its value.
+        // A switch's value is optional.
         let flag = |end: &str| long.contains(&format!("--{}{end}", setting.flag));
         assert!(flag(" ") || flag("[=<"), "{}", setting.flag);
     }
@@ -227,7 +227,7 @@ fn help_says_what_there_is() {
         long.contains("Limits of a node:") && long.contains("[default: 64MiB]"),
         "{long}"
     );
-    // Commands that there are not yet are not promised.
+    // The top-level help does not mention nested commands.
     for word in ["resize", "upgrade"] {
         assert!(!short.contains(word), "{word}");
     }
@@ -246,12 +246,12 @@ fn completions_are_written() {
 }
 
 #[test]
-fn status_decides_the_exit_code() {
+fn status_exit_code_reflects_node_health() {
     let ok = json!({"verdict": "ok", "problems": [], "as_seen_by": "a", "epoch": 9});
-    let (exit, output, asked) = FakeNode::with(&[ok]).run("host status");
+    let (exit, output, requests) = FakeNode::with(&[ok]).run("host status");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(output, "OK  serving, no problems   as seen by a, ring v9\n");
-    assert_eq!(asked, [("GET /v1/status".into(), String::new())]);
+    assert_eq!(requests, [("GET /v1/status".into(), String::new())]);
 
     let problem =
         json!({"code": "x", "text": "c is away", "since": "2026-01-01T00:00:00Z", "hint": "wait"});
@@ -274,17 +274,17 @@ fn status_decides_the_exit_code() {
 }
 
 #[test]
-fn a_call_goes_to_its_service() {
+fn call_posts_to_the_service_that_has_the_command() {
     let services = json!({"services": [{"name": "kv", "commands": [{"name": "SET"}]}]});
     let node = FakeNode::with(&[services.clone(), json!({"value": "OK"})]);
-    let (exit, output, asked) = node.run("host --format json call kv.set k -v");
+    let (exit, output, requests) = node.run("host --format json call kv.set k -v");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(
         serde_json::from_str::<Value>(&output).unwrap(),
         json!({"value": "OK"})
     );
-    let sent: Value = serde_json::from_str(&asked[1].1).unwrap();
-    assert_eq!(asked[1].0, "POST /v1/services/kv/commands/SET");
+    let sent: Value = serde_json::from_str(&requests[1].1).unwrap();
+    assert_eq!(requests[1].0, "POST /v1/services/kv/commands/SET");
     assert_eq!(sent, json!({"args": ["k", "-v"]}));
 
     let node = FakeNode::with(&[
@@ -305,18 +305,18 @@ fn a_call_goes_to_its_service() {
 }
 
 #[test]
-fn preference_lists_and_partitions_are_tables() {
+fn preflist_partition_and_vnode_are_printed_as_tables() {
     let body = json!({"key": "user:42", "service": "kv", "hash": "3b9f00112233445566778899aabbccddeeff0011", "partition": 14,
         "replicas": [{"partition": 14, "node": "b", "kind": "primary", "up": true},
                      {"partition": 15, "node": "c", "kind": "primary", "up": false}]});
-    let (_, output, asked) = FakeNode::with(&[body]).run("host ring preflist user:42 --n 2");
+    let (_, output, requests) = FakeNode::with(&[body]).run("host ring preflist user:42 --n 2");
     assert_eq!(
         output,
         "key \"user:42\" of kv -> hash 3b9f00112233…, partition 14\n  1  14  b  primary  up\n  2  15  c  primary  DOWN\n"
     );
     assert!(
-        asked[0].0.starts_with("GET /v1/ring/preflist?key=user") && asked[0].0.ends_with("42&n=2"),
-        "{asked:?}"
+        requests[0].0.starts_with("GET /v1/ring/preflist?key=user") && requests[0].0.ends_with("42&n=2"),
+        "{requests:?}"
     );
 
     let ring = json!({"size": 8, "epoch": 2, "owners": vec!["a"; 8], "pending": [], "letters": {"a": "a"}});
@@ -354,7 +354,7 @@ fn preference_lists_and_partitions_are_tables() {
 }
 
 #[test]
-fn whoever_wants_json_gets_the_refusal_as_json_too() {
+fn refusal_is_printed_as_json_under_format_json() {
     let problem = json!({"status": 409, "detail": "the plan is stale", "hint": "plan again"});
     let (exit, output, _) =
         FakeNode::answering(vec![(409, problem.to_string())]).run("host --format json node drain");
@@ -383,9 +383,9 @@ fn whoever_wants_json_gets_the_refusal_as_json_too() {
 }
 
 #[test]
-fn a_refusal_is_the_nodes_own_words() {
+fn refusal_shows_the_nodes_detail_code_and_hint() {
     let problem = json!({"title": "Conflict", "status": 409, "detail": "the plan is stale", "hint": "plan again"});
-    let (exit, _, asked) =
+    let (exit, _, requests) =
         FakeNode::answering(vec![(409, problem.to_string())]).run("host node drain");
     let error = exit.unwrap_err();
     assert_eq!(
@@ -393,7 +393,7 @@ fn a_refusal_is_the_nodes_own_words() {
         "error: the plan is stale\n  next: plan again"
     );
     assert_eq!(exit_of(&error), Exit::Refused);
-    assert_eq!(asked, [("POST /v1/node/drain".into(), "{}".into())]);
+    assert_eq!(requests, [("POST /v1/node/drain".into(), "{}".into())]);
     let busy = json!({"detail": "vnode 3 has 10000 commands queued", "code": "BUSY", "hint": null});
     let (exit, _, _) = FakeNode::answering(vec![(503, busy.to_string())]).run("host status");
     let text = render(&exit.unwrap_err());
@@ -408,7 +408,7 @@ fn a_refusal_is_the_nodes_own_words() {
 }
 
 #[test]
-fn nobody_there_says_how_to_start_a_node() {
+fn connection_refused_error_suggests_starting_a_node() {
     let free = TcpListener::bind("127.0.0.1:0")
         .unwrap()
         .local_addr()
@@ -428,7 +428,7 @@ fn nobody_there_says_how_to_start_a_node() {
 }
 
 #[test]
-fn a_silent_or_foreign_server_is_told_apart() {
+fn timeout_and_non_node_server_give_distinct_errors() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let (exit, _) = execute(&format!("host status -e {address} --timeout 50ms"));
@@ -437,7 +437,7 @@ fn a_silent_or_foreign_server_is_told_apart() {
     let (exit, _, _) = FakeNode::answering(vec![(200, "<html>".into())]).run("host status");
     let text = render(&exit.unwrap_err());
     assert!(
-        text.starts_with("error: the answer is not that of a node: "),
+        text.starts_with("error: the response is not from a node's HTTP API: "),
         "{text}"
     );
 
@@ -465,7 +465,7 @@ fn a_silent_or_foreign_server_is_told_apart() {
 }
 
 #[test]
-fn errors_gather_where_and_next_behind_all_causes() {
+fn in_and_next_lines_follow_the_whole_error_chain() {
     let inner = anyhow::anyhow!("inner\n  in: file.wasm\n  next: rebuild it");
     let error = inner
         .context("middle")
@@ -479,7 +479,7 @@ fn errors_gather_where_and_next_behind_all_causes() {
 }
 
 #[test]
-fn settings_in_force_show_their_origin() {
+fn config_show_lists_each_setting_with_its_origin() {
     let (exit, output) = execute("host config show --port 7389 --n 5");
     assert_eq!(exit.unwrap(), Exit::Ok);
     let words = |key: &str| {
@@ -505,7 +505,7 @@ fn settings_in_force_show_their_origin() {
 }
 
 #[test]
-fn a_file_is_checked() {
+fn config_check_validates_a_settings_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("node.toml");
     std::fs::write(&file, "n = 1\n[service.kv]\nn = 2\n").unwrap();

@@ -1,4 +1,5 @@
-//! `host tls dev`: a throw-away CA with certificates, to try TLS between nodes and with clients.
+//! `host tls dev`: creates a throwaway CA and certificates for testing TLS between nodes and with
+//! clients.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -26,19 +27,19 @@ use super::report::{Exit, Failure};
 /// The key of the CA. No node needs it.
 const CA_KEY_FILE: &str = "ca-key.pem";
 
-/// What every CA of this kind is called, so that its key is enough to go on with it.
+/// The fixed subject name of the test CA, so that the issuer can be rebuilt from its key alone.
 const CA_NAME: &str = "vnode host: CA to try TLS";
 
-/// How long a new CA is valid, and a certificate at most.
+/// The validity of a new CA, which is also the maximum for a certificate.
 const CA_VALID: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 
-/// Every certificate for clients is valid for these.
+/// Host names that every client-facing certificate includes.
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// Clocks may differ by so much.
+/// Certificates are backdated by this much to allow for clock skew.
 const SKEW: Duration = Duration::from_secs(60 * 60);
 
-/// Makes a CA unless there is one, and certificates: one for every node, or one for each that is named.
+/// Creates a CA if there is none, then one certificate per `--node`, or a single one for all nodes.
 pub(super) fn dev(session: &mut Session<'_>, args: &TlsDev) -> anyhow::Result<Exit> {
     let names = args.nodes.iter().map(|name| directory_name(name));
     let names = names.collect::<Result<Vec<NodeName>, _>>()?;
@@ -125,7 +126,7 @@ fn report(
     Ok(Exit::Ok)
 }
 
-/// The names for which clients' certificates are valid.
+/// Returns the host names of the client-facing certificate: loopback and those given with `--host`.
 fn hosts(given: &[String]) -> Result<Vec<String>, Failure> {
     let mut hosts = Vec::from(LOOPBACK.map(String::from));
     for host in given {
@@ -146,11 +147,11 @@ fn hosts(given: &[String]) -> Result<Vec<String>, Failure> {
     Ok(hosts)
 }
 
-/// A node whose certificate gets a directory of its name.
+/// Validates a node name that will also be used as a directory name.
 fn directory_name(name: &str) -> Result<NodeName, Failure> {
     if matches!(name, "." | "..") {
-        return Err(Failure::usage(format!("{name:?} cannot name a directory"))
-            .next("give the name that the node is started with, as --name"));
+        return Err(Failure::usage(format!("{name:?} is not a valid directory name"))
+            .next("give the node's name as passed to --name"));
     }
     NodeName::new(name).map_err(|error| Failure::usage(error.to_string()))
 }
@@ -161,7 +162,7 @@ struct Ca {
 }
 
 impl Ca {
-    /// The CA of a directory, which is made if there is none. Says whether it was.
+    /// Opens the CA in `dir`, or creates one. The flag is true if the CA was created.
     fn open(dir: &Path) -> anyhow::Result<(Ca, bool)> {
         let (path, key_path) = (dir.join(CA_FILE), dir.join(CA_KEY_FILE));
         let found = found(&path)?.zip(found(&key_path)?);
@@ -194,7 +195,7 @@ impl Ca {
         Ok((Ca { issuer, pem }, made))
     }
 
-    /// Writes a certificate for a node, or for any, with a new key, and sees whether a node could use them.
+    /// Writes a new key and certificate for one node, or for any node, and checks that they load.
     fn certify(&self, directory: &Path, node: &str, valid: Duration) -> anyhow::Result<()> {
         let mut params = params(&format!("vnode {node}"), valid)?;
         params.subject_alt_names = vec![SanType::URI(format!("{URI_SCHEME}{node}").try_into()?)];
@@ -209,8 +210,8 @@ impl Ca {
         Ok(())
     }
 
-    /// Writes the certificate that clients see. It is separate, because peers would take its DNS
-    /// names for node names.
+    /// Writes the client-facing certificate. It is separate because peers would treat its DNS names
+    /// as node names.
     fn certify_hosts(
         &self,
         directory: &Path,
@@ -259,7 +260,7 @@ fn params(name: &str, valid: Duration) -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-/// A file's text, if it is there.
+/// Reads a text file, or returns `None` if it does not exist.
 fn found(path: &Path) -> anyhow::Result<Option<String>> {
     match vnode_config::text_file::read(path) {
         Ok(text) => Ok(Some(text)),
@@ -268,7 +269,7 @@ fn found(path: &Path) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// Writes a key that nobody else may read, from its first byte on.
+/// Writes a private key to a new file that only its owner can ever read.
 fn write_key(path: &Path, key: &KeyPair) -> anyhow::Result<()> {
     let write = || -> std::io::Result<()> {
         match fs::remove_file(path) {
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn one_certificate_is_good_for_any_node() {
+    fn default_certificate_is_valid_for_any_node() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path().join("new");
         let text = make(&dir, "");
@@ -330,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_named_node_gets_a_certificate_of_its_own_from_the_ca_that_is_there() {
+    fn named_node_gets_its_own_certificate_from_the_existing_ca() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path();
         make(dir, "--node a");
@@ -351,19 +352,19 @@ mod tests {
     }
 
     #[test]
-    fn a_ca_of_somebody_else_is_left_alone() {
+    fn foreign_or_incomplete_ca_is_rejected_and_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path();
-        fs::write(dir.join(CA_FILE), "somebody's").unwrap();
+        fs::write(dir.join(CA_FILE), "existing").unwrap();
         let error = refusal(dir, "");
         assert!(
             error.contains("has one of ca.pem and ca-key.pem without the other"),
             "{error}"
         );
-        assert_eq!(fs::read(dir.join(CA_FILE)).unwrap(), b"somebody's");
+        assert_eq!(fs::read(dir.join(CA_FILE)).unwrap(), b"existing");
         fs::write(dir.join(CA_KEY_FILE), "no key").unwrap();
         assert!(refusal(dir, "").contains("ca-key.pem is not a valid signing key"));
-        // Its key is good, and belongs to another certificate.
+        // A valid CA key that belongs to a different CA certificate.
         let other = dir.join("other");
         make(&other, "");
         fs::copy(other.join(CA_KEY_FILE), dir.join(CA_KEY_FILE)).unwrap();
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_never_leads_out_of_the_directory() {
+    fn node_name_cannot_escape_the_directory() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path().join("new");
         for name in ["..", ".", "a/b", "../x"] {

@@ -1,4 +1,4 @@
-//! `host transfers`: the partitions that are on their way, and why they are not there yet.
+//! `host transfers`: lists partition transfers with the reasons for delays, and controls them.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::output::Session;
 use super::report::Exit;
 use super::table::{Table, count, optional, size};
 
-/// How often a list that is watched is asked for.
-const EVERY: Duration = Duration::from_millis(500);
+/// How often `--watch` polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// `limit 2 in, 2 out, 20.0 MiB/s`
+/// Formats limits, such as `limit 2 in, 2 out, 20.0 MiB/s`.
 fn limits_text(limits: &Limits) -> String {
     let rate = match limits.bytes_per_second {
         0 => String::new(),
@@ -24,14 +24,14 @@ fn limits_text(limits: &Limits) -> String {
     format!("limit {} in, {} out{rate}", limits.r#in, limits.out)
 }
 
-/// Lists the transfers, and if they are watched, again whenever the list changes, until none is left.
+/// Lists the transfers. With `watch`, prints the list again on every change until none is left.
 pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let mut shown = None;
     loop {
         let body = client.get("/v1/transfers")?;
         let list: Transfers = client.view(&body)?;
-        // One that says nothing may move something.
+        // A node that does not respond may still have transfers.
         let left = list.transfers.len() + list.silent.len();
         if shown.as_ref() != Some(&body) {
             if session.wants_json() {
@@ -50,12 +50,12 @@ pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Resul
         if left == 0 || !watch {
             return Ok(Exit::Ok);
         }
-        std::thread::sleep(EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Limits, holds or repairs.
-pub(super) fn say(session: &mut Session<'_>, command: &args::Transfers) -> anyhow::Result<Exit> {
+/// Runs `host transfers limit`, `pause`, `resume` or `repair`.
+pub(super) fn control(session: &mut Session<'_>, command: &args::Transfers) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = match *command {
         args::Transfers::Limit {
@@ -134,7 +134,7 @@ fn text(list: &Transfers) -> String {
             _ => transfer.state.to_string(),
         };
         let rate = Some(transfer.rate_bytes_per_second).filter(|rate| *rate >= 1.0);
-        let next_try = transfer.next_try.as_deref().map(clock);
+        let next_try = transfer.next_try.as_deref().map(time_of_day);
         table.row([
             transfer.kind.to_string(),
             transfer.service.clone().unwrap_or_else(|| "all".into()),
@@ -146,7 +146,7 @@ fn text(list: &Transfers) -> String {
             rate.map(|rate| format!("{}/s", size(whole(rate))))
                 .unwrap_or_default(),
             optional(transfer.eta_seconds.map(|eta| format!("{eta:.0}s"))),
-            transfer.since.as_deref().map(clock).unwrap_or_default(),
+            transfer.since.as_deref().map(time_of_day).unwrap_or_default(),
             match (&transfer.reason, next_try) {
                 (Some(reason), Some(next)) => format!("{reason}; next try at {next}"),
                 (reason, _) => reason.clone().unwrap_or_default(),
@@ -167,14 +167,14 @@ fn text(list: &Transfers) -> String {
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a rate is at least one, and for people"
+    reason = "the rate is at least 1 and only for display"
 )]
 fn whole(rate: f64) -> u64 {
     rate as u64
 }
 
-/// The time of day in a time as RFC 3339 has it, to the second.
-fn clock(time: &str) -> String {
+/// Extracts `HH:MM:SS` from an RFC 3339 timestamp.
+fn time_of_day(time: &str) -> String {
     let day = time.split_once('T').map_or(time, |(_, day)| day);
     day.split(['.', 'Z']).next().unwrap_or(day).to_owned()
 }
@@ -208,39 +208,39 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
 ";
 
     #[test]
-    fn what_an_operator_says_is_sent_and_what_holds_then_is_shown() {
+    fn control_commands_are_sent_and_their_result_is_printed() {
         let limits = json!({"limits": {"in": 4, "out": 2, "bytes_per_second": 0, "paused": false}});
         let node = FakeNode::with(std::slice::from_ref(&limits));
-        let (exit, output, asked) = node.run("host transfers limit --in 4 --rate 0 --here");
+        let (exit, output, requests) = node.run("host transfers limit --in 4 --rate 0 --here");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(output, "transfers go on, limit 4 in, 2 out\n");
-        assert_eq!(asked[0].0, "POST /v1/transfers/limit");
-        let sent: Value = serde_json::from_str(&asked[0].1).unwrap();
+        assert_eq!(requests[0].0, "POST /v1/transfers/limit");
+        let sent: Value = serde_json::from_str(&requests[0].1).unwrap();
         assert_eq!(
             sent,
             json!({"in": 4, "out": null, "bytes_per_second": 0, "here": true})
         );
         let paused = json!({"limits": {"paused": true}});
-        let (_, output, asked) = FakeNode::with(&[paused]).run("host transfers pause");
+        let (_, output, requests) = FakeNode::with(&[paused]).run("host transfers pause");
         assert_eq!(output, "transfers are paused\n");
-        assert_eq!(asked[0].0, "POST /v1/transfers/pause");
+        assert_eq!(requests[0].0, "POST /v1/transfers/pause");
         let (_, output, _) =
             FakeNode::with(&[json!({"node": "b"})]).run("host transfers repair 17");
         assert!(output.starts_with("b repairs partition 17"), "{output}");
     }
 
     #[test]
-    fn they_are_listed_once() {
-        let (exit, output, asked) = FakeNode::with(&[three()]).run("host transfers");
+    fn transfers_are_listed_once_without_watch() {
+        let (exit, output, requests) = FakeNode::with(&[three()]).run("host transfers");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(output, THREE);
-        assert_eq!(asked, [("GET /v1/transfers".into(), String::new())]);
+        assert_eq!(requests, [("GET /v1/transfers".into(), String::new())]);
         let (_, output, _) = FakeNode::with(&[three()]).run("host transfers --format json");
         assert_eq!(serde_json::from_str::<Value>(&output).unwrap(), three());
     }
 
     #[test]
-    fn watching_ends_when_none_is_left() {
+    fn watch_stops_when_no_transfer_is_left() {
         let none = json!({"running": 0, "transfers": [], "limits": {}});
         let node = FakeNode::with(&[three(), three(), none.clone()]);
         let (exit, output, _) = node.run("host transfers --watch");

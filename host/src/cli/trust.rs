@@ -14,7 +14,8 @@ pub(super) use self::members::resp_tls;
 
 const ARG: &str = "ca_cert";
 
-/// The option. It is no field of `Global`, which is released with all its fields public.
+/// Defines `--ca-cert`. It is not a field of `Global`, because that struct is released and cannot
+/// gain fields.
 pub(super) fn arg() -> Arg {
     Arg::new(ARG)
         .long("ca-cert")
@@ -22,14 +23,14 @@ pub(super) fn arg() -> Arg {
         .env("VNODE_CA_CERT")
         .hide_env_values(true)
         .value_name("FILE")
-        // The parser of paths would refuse an empty variable, which counts as unset.
+        // Clap's path parser would reject an empty variable, which must count as unset.
         .value_parser(value_parser!(OsString))
         .value_hint(ValueHint::FilePath)
         .help("PEM file with the CA of an https:// endpoint [default: the public CAs]")
         .help_heading("Common options")
 }
 
-/// The file that the option names.
+/// The file given with `--ca-cert`, if any.
 pub(super) fn ca_file(matches: &ArgMatches) -> Option<PathBuf> {
     let file = matches
         .get_one::<OsString>(ARG)
@@ -61,7 +62,7 @@ fn read_pem(file: &Path) -> Result<Vec<Certificate<'static>>, String> {
     let text = text.replace('\u{feff}', "");
     let mut certificates = Vec::new();
     for item in ureq::tls::parse_pem(text.as_bytes()) {
-        if let PemItem::Certificate(certificate) = item.map_err(|_| "it is not PEM".to_owned())? {
+        if let PemItem::Certificate(certificate) = item.map_err(|_| "the file is not PEM".to_owned())? {
             certificates.push(certificate);
         }
     }
@@ -71,7 +72,7 @@ fn read_pem(file: &Path) -> Result<Vec<Certificate<'static>>, String> {
     Ok(certificates)
 }
 
-/// The TLS error behind a failed request, if that is what it was.
+/// Returns the TLS error that caused a request to fail, if any.
 pub(super) fn handshake_error(error: &ureq::Error) -> Option<&rustls::Error> {
     match error {
         ureq::Error::Rustls(error) => Some(error),
@@ -80,7 +81,7 @@ pub(super) fn handshake_error(error: &ureq::Error) -> Option<&rustls::Error> {
     }
 }
 
-/// What to do about a failed handshake.
+/// Returns the `next:` hint for a failed handshake.
 pub(super) fn advice(error: &rustls::Error) -> &'static str {
     use rustls::CertificateError::{
         BadSignature, NotValidForName, NotValidForNameContext, UnknownIssuer,

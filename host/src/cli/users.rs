@@ -15,7 +15,7 @@ use super::output::{Session, warn};
 use super::report::{Exit, Failure};
 use super::table::Table;
 
-/// Commands about users.
+/// Subcommands of `host user`.
 #[derive(Debug, Subcommand)]
 pub enum User {
     /// Add a user; the first one must be an admin and turns access control on
@@ -29,25 +29,25 @@ pub enum User {
     Set(UserArgs),
     /// Remove a user and close its connections
     Remove {
-        /// The user
+        /// Name of the user
         #[arg(value_parser = name)]
         name: String,
-        /// Remove the last user too, which lets anybody do anything
+        /// Allow removing the last user, which turns access control off
         #[arg(long)]
         disable_access_control: bool,
     },
     /// Print a new token that has the rights of a user
     Token {
-        /// The user
+        /// Name of the user
         #[arg(value_parser = name)]
         name: String,
     },
     /// Revoke a user's tokens and close their connections
     Revoke {
-        /// The user
+        /// Name of the user
         #[arg(value_parser = name)]
         name: String,
-        /// Keep so many of the newest tokens
+        /// Number of newest tokens to keep
         #[arg(long, value_name = "N", default_value_t = 0)]
         keep: u8,
     },
@@ -56,19 +56,19 @@ pub enum User {
 /// A user and its rights.
 #[derive(Args, Debug)]
 pub struct UserArgs {
-    /// The user
+    /// Name of the user
     #[arg(value_parser = name)]
     name: String,
-    /// What it may do; each role includes the ones before it
+    /// Role of the user; each role includes the ones before it
     #[arg(long, value_parser = PossibleValuesParser::new(Role::ALL.map(Role::name)))]
     role: Option<String>,
-    /// Limit it to this service; may be repeated
+    /// Limit the user to this service; repeatable
     #[arg(long, value_name = "NAME", requires = "role")]
     service: Vec<String>,
-    /// Limit it to keys that start with this; may be repeated
+    /// Limit the user to keys with this prefix; repeatable
     #[arg(long, requires = "role")]
     prefix: Vec<String>,
-    /// Limit it to channels that start with this; may be repeated [default: its key prefixes]
+    /// Limit the user to channels with this prefix; repeatable [default: the user's key prefixes]
     #[arg(long, value_name = "PREFIX", requires = "role")]
     channel: Vec<String>,
     /// Read the password from the first line of standard input
@@ -152,7 +152,7 @@ fn read_password() -> anyhow::Result<Secret> {
     Ok(Secret(password.to_owned()))
 }
 
-/// A token is printed alone, so that a script can capture it.
+/// Prints the outcome of a change. A token is printed alone, so that a script can capture it.
 fn report(
     session: &mut Session<'_>,
     client: &Client,
@@ -164,7 +164,7 @@ fn report(
     if !changed.unconfirmed.is_empty() {
         let members = changed.unconfirmed.join(", ");
         warn(&format!(
-            "not confirmed by {members}; a member applies it once it is back in touch"
+            "not confirmed by {members}; each member applies the change once it is reachable again"
         ));
     }
     let state = if changed.access_control { "on" } else { "off" };

@@ -15,7 +15,7 @@ pub(super) struct Body {
     pub(super) vnodes: Vec<Value>,
 }
 
-/// All vnodes of the node.
+/// Lists all vnodes of the node.
 pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/vnodes")?;
@@ -28,7 +28,7 @@ pub(super) fn list(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// One vnode as `SERVICE/PARTITION`, or all of a partition.
+/// Shows one vnode, given as `SERVICE/PARTITION`, or all vnodes of a partition.
 pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> {
     let (service, number) = match id.rsplit_once('/') {
         Some((service, number)) => (Some(service), number),
@@ -53,7 +53,7 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
     if found.is_empty() {
         return Err(Failure::new(format!("this node has no vnode {id}"))
             .next(
-                "`host vnode list` shows those it has; `host ring partition ID` shows who owns one",
+                "`host vnode list` shows its vnodes; `host ring partition ID` shows a partition's owner",
             )
             .into());
     }

@@ -1,4 +1,4 @@
-//! Waiting for the cluster: until no partition moves, or until the node is ready.
+//! Waits until the cluster is settled or the node is ready.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,24 +10,25 @@ use vnode_cluster::raft::voters::VOTERS_MAX;
 
 use super::args::Goal;
 use super::client::{Client, ClientError};
-use super::output::{ANSWER, Session};
+use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
 
-/// How often the node is asked.
-const EVERY: Duration = Duration::from_millis(100);
-/// How long `cluster wait` waits when nobody says.
-const LIMIT: Duration = Duration::from_secs(60);
-/// What the node gets for an answer even if less time is left.
-const ANSWER_LEAST: Duration = Duration::from_secs(1);
-/// What has the same words as before and other numbers is written again after this time, unless it is drawn over.
-const AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// How often the node is polled.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The default time limit of `cluster wait`.
+const DEFAULT_WAIT: Duration = Duration::from_secs(60);
+/// The minimum timeout of one request, even if the wait's limit is shorter.
+const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// Without a progress bar, a line that differs only in its numbers is printed at most this often.
+const REPRINT_AFTER: Duration = Duration::from_secs(5);
 
-/// What was found at one look.
-enum Look {
-    /// It is as it should be; the node's answer.
+/// The result of one poll.
+enum Check {
+    /// The goal is reached. Holds the node's response.
     Done(Value),
-    /// Not yet: why, how many partitions still move, and who else may be asked when the node is gone because it leaves.
+    /// The goal is not reached. Holds the reason, the number of partitions still moving, and the
+    /// addresses to poll instead if this node leaves the cluster.
     Open {
         why: String,
         moving: usize,
@@ -37,8 +38,8 @@ enum Look {
 
 /// `host cluster wait`.
 pub(super) fn wait(session: &mut Session<'_>, goal: Goal) -> anyhow::Result<Exit> {
-    let limit = session.timeout().unwrap_or(LIMIT);
-    let client = session.client_within(limit.clamp(ANSWER_LEAST, ANSWER))?;
+    let limit = session.timeout().unwrap_or(DEFAULT_WAIT);
+    let client = session.client_within(limit.clamp(REQUEST_TIMEOUT_MIN, DEFAULT_TIMEOUT))?;
     let body = until(session, client, goal, limit)?;
     if session.wants_json() {
         session.print_json(&body)?;
@@ -48,7 +49,7 @@ pub(super) fn wait(session: &mut Session<'_>, goal: Goal) -> anyhow::Result<Exit
     Ok(Exit::Ok)
 }
 
-/// Asks again and again until the goal is reached. Shows how far it is, unless JSON is wanted.
+/// Polls until the goal is reached. Shows progress unless the output is JSON.
 pub(super) fn until(
     session: &mut Session<'_>,
     mut client: Client,
@@ -59,9 +60,9 @@ pub(super) fn until(
     let mut progress = Progress::new(session);
     let mut others = Vec::new();
     loop {
-        let (why, moving) = match look(&client, goal) {
-            Ok(Look::Done(body)) => return Ok(body),
-            Ok(Look::Open {
+        let (why, moving) = match check(&client, goal) {
+            Ok(Check::Done(body)) => return Ok(body),
+            Ok(Check::Open {
                 why,
                 moving,
                 others: more,
@@ -69,7 +70,7 @@ pub(super) fn until(
                 others = more;
                 (why, moving)
             }
-            Err(error) if error.is_passing() => match others.pop() {
+            Err(error) if error.is_transient() => match others.pop() {
                 Some(other) => {
                     client = client.elsewhere(&other)?;
                     (format!("the node has left; asking {other} instead"), 0)
@@ -88,17 +89,17 @@ pub(super) fn until(
                     .into(),
             );
         }
-        std::thread::sleep(EVERY.min(left));
+        std::thread::sleep(POLL_INTERVAL.min(left));
     }
 }
 
-/// Waits until so many nodes are members, which they are when their joins are committed.
+/// Waits until `count` nodes are valid members, which means that their joins are committed.
 pub(super) fn members(client: &Client, count: usize, limit: Duration) -> anyhow::Result<()> {
     let begin = Instant::now();
     loop {
         let view = match client.fetch("/v1/cluster") {
             Ok(view) => view,
-            Err(error) if error.is_passing() => Cluster::default(),
+            Err(error) if error.is_transient() => Cluster::default(),
             Err(error) => return Err(error.into()),
         };
         let valid = view
@@ -112,10 +113,10 @@ pub(super) fn members(client: &Client, count: usize, limit: Duration) -> anyhow:
         if begin.elapsed() >= limit {
             let limit = humantime::format_duration(limit);
             let what = format!("{found} of {count} nodes are members after {limit}");
-            let next = "`host cluster status` and `host cluster plan` tell what is staged";
+            let next = "`host cluster status` and `host cluster plan` show the staged changes";
             return Err(Failure::ran_out(what).next(next).into());
         }
-        std::thread::sleep(EVERY);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -129,7 +130,7 @@ impl Goal {
 
     fn next(self) -> &'static str {
         match self {
-            Goal::Ready => "`host status` says what is wrong with the node",
+            Goal::Ready => "`host status` shows the node's problems",
             Goal::Settled => {
                 "`host transfers` shows what delays the transfers; `host cluster wait` waits again"
             }
@@ -137,17 +138,17 @@ impl Goal {
     }
 }
 
-fn look(client: &Client, goal: Goal) -> Result<Look, ClientError> {
+fn check(client: &Client, goal: Goal) -> Result<Check, ClientError> {
     match goal {
         Goal::Ready => ready(client),
         Goal::Settled => settled(client),
     }
 }
 
-fn ready(client: &Client) -> Result<Look, ClientError> {
+fn ready(client: &Client) -> Result<Check, ClientError> {
     let (ready, words) = client.readiness()?;
     if ready {
-        return Ok(Look::Done(json!({ "ready": true })));
+        return Ok(Check::Done(json!({ "ready": true })));
     }
     let failed: Vec<&str> = words
         .lines()
@@ -158,27 +159,27 @@ fn ready(client: &Client) -> Result<Look, ClientError> {
     } else {
         failed.join(", ")
     };
-    Ok(Look::Open {
+    Ok(Check::Open {
         why,
         moving: 0,
         others: Vec::new(),
     })
 }
 
-/// Settled is: nothing moves, nobody is on the way out, and all vote who are to. So whoever goes on with the next step, and be it to
-/// stop a node, finds the majority and the replicas that he expects. Changes that are only staged do not matter, nor members that an
-/// operator has called down.
-fn settled(client: &Client) -> Result<Look, ClientError> {
+/// Checks that no data is moving, no member is leaving and all intended voters vote. The operator's
+/// next step, even stopping a node, then finds the expected majority and replicas. Ignores staged
+/// changes and members marked as down.
+fn settled(client: &Client) -> Result<Check, ClientError> {
     let body = client.get("/v1/cluster")?;
     let view: Cluster = client.view(&body)?;
     let all: Transfers = client.fetch("/v1/transfers")?;
     let of = |kind: TransferKind| all.transfers.iter().filter(move |one| one.kind == kind);
     let moves: Vec<&Transfer> = of(TransferKind::Ownership).collect();
     let resizes = of(TransferKind::Resize).count() > 0;
-    let held = of(TransferKind::Hinted);
+    let hinted = of(TransferKind::Hinted);
     let fills = of(TransferKind::Repair).count();
-    // What is held for somebody who is down waits for as long as he is, and he is named himself.
-    let held: Vec<&Transfer> = held.filter(|one| is_up(&view, &one.to)).collect();
+    // Ignore hinted handoff to a node that is down, since it cannot finish until the node returns.
+    let hinted: Vec<&Transfer> = hinted.filter(|one| is_up(&view, &one.to)).collect();
     let mut open = Vec::new();
     if !moves.is_empty() {
         let (count, all) = (moves.len(), view.ring_size);
@@ -190,7 +191,7 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
     if fills > 0 {
         let all = view.ring_size;
         open.push(format!(
-            "{fills} of {all} partitions are still filled from other replicas"
+            "{fills} of {all} partitions are still being refilled from other replicas"
         ));
     }
     if view.moving_ranges > 0 {
@@ -202,31 +203,31 @@ fn settled(client: &Client) -> Result<Look, ClientError> {
     if resizes {
         open.push("the ring is being resized".into());
     }
-    if !held.is_empty() {
-        open.push(format!("hinted handoff is still running: {}", pairs(&held)));
+    if !hinted.is_empty() {
+        open.push(format!("hinted handoff is still running: {}", pairs(&hinted)));
     }
     open.extend(
         all.silent
             .iter()
             .map(|node| format!("{node} does not answer")),
     );
-    open.extend(members_on_their_way(&view.members));
-    open.extend(silent_voters(&view.members));
+    open.extend(unsettled_members(&view.members));
+    open.extend(pending_voters(&view.members));
     if open.is_empty() {
         if view.ready == Some(true) {
-            return Ok(Look::Done(body));
+            return Ok(Check::Done(body));
         }
         open.push("the last cluster change has not reached every member yet".into());
     }
-    Ok(Look::Open {
+    Ok(Check::Open {
         why: open.join("; "),
         moving: moves.len(),
         others: others(&view),
     })
 }
 
-/// Those who go, those who are gone, and those of whom that is not known.
-fn members_on_their_way(members: &[Member]) -> impl Iterator<Item = String> {
+/// Describes the members that are leaving, unreachable, or not yet heard from.
+fn unsettled_members(members: &[Member]) -> impl Iterator<Item = String> {
     members.iter().filter_map(|member| {
         let (name, status) = (&member.name, &member.status);
         match status {
@@ -244,7 +245,7 @@ fn is_up(view: &Cluster, node: &str) -> bool {
         .any(|one| one.name == node && one.is_up())
 }
 
-/// The addresses of those who stay, if the node that was asked does not.
+/// If the polled node is leaving, returns the HTTP addresses of the members that stay.
 fn others(view: &Cluster) -> Vec<String> {
     let mut members = view.members.iter();
     if !members
@@ -259,8 +260,9 @@ fn others(view: &Cluster) -> Vec<String> {
     others.map(|member| member.addresses.http.clone()).collect()
 }
 
-/// Who is still to vote: everybody who is valid and up, until the most vote that may. One that is lost keeps its vote for a while.
-fn silent_voters(members: &[Member]) -> Option<String> {
+/// Names the valid, reachable members that are not voters yet, unless there are already
+/// `VOTERS_MAX` voters. An unreachable voter keeps its vote for a while.
+fn pending_voters(members: &[Member]) -> Option<String> {
     let valid = || {
         members
             .iter()
@@ -282,7 +284,7 @@ fn silent_voters(members: &[Member]) -> Option<String> {
     }
 }
 
-/// `a -> b 12, a -> c 9`.
+/// Formats transfer counts per pair of nodes, such as `a -> b 12, a -> c 9`.
 fn pairs(moves: &[&Transfer]) -> String {
     let mut pairs: BTreeMap<(&str, &str), usize> = BTreeMap::new();
     for transfer in moves {
@@ -295,13 +297,13 @@ fn pairs(moves: &[&Transfer]) -> String {
     pairs.join(", ")
 }
 
-/// What is wrong, without where and what next: the error of the wait has its own.
+/// An error's message without its `in:` and `next:` lines, since the wait's error adds its own.
 fn first_line(error: &ClientError) -> String {
     let text = error.to_string();
     text.lines().next().unwrap_or_default().to_owned()
 }
 
-/// Shows how far a wait is: as a bar on a terminal, else as a line whenever something has changed.
+/// Shows the progress of a wait: a bar on a terminal, or else a line whenever the status changes.
 struct Progress {
     bar: Bar,
     /// The most partitions that moved at once.
@@ -310,8 +312,8 @@ struct Progress {
     printed: Option<(String, Instant)>,
 }
 
-/// All but the numbers.
-fn words(line: &str) -> String {
+/// Removes the digits from a line.
+fn without_digits(line: &str) -> String {
     line.chars().filter(|one| !one.is_ascii_digit()).collect()
 }
 
@@ -337,10 +339,10 @@ impl Progress {
         self.bar.println(session, why)
     }
 
-    /// Whether `line` adds too little to the last one: a log need not have every number.
+    /// Whether `line` repeats the last printed line, or changes only its numbers too soon after it.
     fn repeats(&self, line: &str) -> bool {
         self.printed.as_ref().is_some_and(|(last, when)| {
-            line == last || (when.elapsed() < AGAIN_AFTER && words(line) == words(last))
+            line == last || (when.elapsed() < REPRINT_AFTER && without_digits(line) == without_digits(last))
         })
     }
 }

@@ -4,11 +4,11 @@ use vnode_api::rollout::{Key, Writes};
 
 use super::table::count;
 
-/// Keys of one kind that the text shows; `--format json` has all.
+/// Maximum keys per list in text output; `--format json` has all.
 const SHOWN_MAX: usize = 50;
 
-/// The keys and what to do about them; empty if there are none. `restored` says whether a restore
-/// has just run.
+/// Formats the written keys and how to restore them; empty if there are none. `restored` is true if
+/// a restore has just run.
 pub(super) fn text(writes: &Writes, restored: bool) -> String {
     let kept = match restored {
         true => "not restored; they were written since, or have moved to another node",

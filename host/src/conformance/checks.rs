@@ -1,4 +1,4 @@
-//! The checks that play a script and look at what comes back.
+//! The conformance checks that run a script of calls and examine the replies.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,24 +10,24 @@ use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
 use vnode_wasm::Guest;
 
 use super::Verdict;
-use super::rig::{Heard, Plan, Rig, Values};
+use super::rig::{StepResult, Plan, Rig, Values};
 use super::script::{Commands, Step, preview};
 
-/// A refusal that the host gives to a write where the descriptor says that there is none.
+/// Part of the host's error when a command that is declared read-only tries to write.
 const READ_ONLY: &[u8] = b"declared as one that does not write";
-/// Rows of the check with many of them: more than a page of any guest here.
-const MANY: usize = 2500;
-/// Rows of the check with large ones.
-const LARGE: usize = 12;
-/// Most reads that the handoff check compares, over all writes.
+/// Number of rows in the many-rows check; more than one page of any built-in guest.
+const MANY_ROWS: usize = 2500;
+/// Number of rows in the large-rows check.
+const LARGE_ROWS: usize = 12;
+/// Maximum reads that the handoff check compares, over all writes.
 const HANDOFF_READS_MAX: usize = 6000;
-/// Orders of hash maps that are tried. A map of two entries has the same order in half of them.
+/// Number of hash seeds tried. A map with two entries has the same order under half of all seeds.
 const HASH_SEEDS: u64 = 4;
 
-/// One run over one guest.
+/// A conformance run for one guest.
 pub(super) struct Run<'a> {
     guest: &'a Arc<Guest>,
-    nothing: BTreeSet<u16>,
+    none_left_out: BTreeSet<u16>,
     /// Commands that the later checks leave out, because they fail on their own.
     broken: RefCell<BTreeSet<u16>>,
 }
@@ -44,22 +44,22 @@ impl<'a> Run<'a> {
         Rig::new(guest, Plan::USUAL).map_err(Verdict::Failed)?;
         Ok(Run {
             guest,
-            nothing: BTreeSet::new(),
+            none_left_out: BTreeSet::new(),
             broken: RefCell::default(),
         })
     }
 
     /// Whether no command is left for the other checks.
-    pub(super) fn is_useless(&self) -> bool {
+    pub(super) fn all_commands_broken(&self) -> bool {
         self.broken.borrow().len() == self.guest.descriptor().commands.len()
     }
 
-    /// The commands that work, for checks elsewhere.
-    pub(super) fn commands(&self) -> BTreeSet<u16> {
+    /// The commands that failed the arguments check, which later checks leave out.
+    pub(super) fn broken_commands(&self) -> BTreeSet<u16> {
         self.broken.borrow().clone()
     }
 
-    /// What was checked when the guest was loaded.
+    /// Validates the descriptor, and notes command names that clash with built-in commands or HTTP.
     pub(super) fn descriptor(&self) -> Verdict {
         let descriptor = self.guest.descriptor();
         let writes = descriptor
@@ -96,16 +96,16 @@ impl<'a> Run<'a> {
         ))
     }
 
-    /// Every command answers or refuses, whatever it is called with.
+    /// Checks that every command returns a reply or an error, whatever its arguments.
     pub(super) fn arguments(&self) -> Verdict {
         verdict(self.try_arguments())
     }
 
     fn try_arguments(&self) -> Checked {
-        let commands = Commands::new(self.guest.descriptor(), self.guest.limits(), &self.nothing);
+        let commands = Commands::new(self.guest.descriptor(), self.guest.limits(), &self.none_left_out);
         let mut broken: BTreeMap<u16, String> = BTreeMap::new();
         let (mut calls, mut refused, mut largest) = (0, 0, 0);
-        // On nothing, on what writes before each call have left, and at the size limits.
+        // Call each command without prior data, after each write command, and at the size limits.
         let scripts: [&mut dyn Iterator<Item = Step>; 3] = [
             &mut commands.shapes().into_iter(),
             &mut commands.pairs().into_iter(),
@@ -122,14 +122,14 @@ impl<'a> Run<'a> {
                 refused += usize::from(heard.reply.starts_with(b"-"));
                 largest = largest.max(heard.reply.len());
                 if let Some(trouble) = heard.trouble {
-                    let told = format!("{}: {trouble}", commands.show(&step));
-                    broken.insert(step.command, told);
+                    let problems = format!("{}: {trouble}", commands.show(&step));
+                    broken.insert(step.command, problems);
                 }
             }
         }
         let count = self.guest.descriptor().commands.len();
-        let told: Vec<&str> = broken.values().map(String::as_str).collect();
-        let failed = told.join("; ");
+        let problems: Vec<&str> = broken.values().map(String::as_str).collect();
+        let failed = problems.join("; ");
         *self.broken.borrow_mut() = broken.into_keys().collect();
         if failed.is_empty() {
             return Ok(Verdict::Passed(format!(
@@ -139,7 +139,7 @@ impl<'a> Run<'a> {
         Err(failed)
     }
 
-    /// Replies that the host has to join have the shape that joining needs.
+    /// Checks that replies which the host aggregates have the type that their aggregate requires.
     pub(super) fn aggregates(&self) -> Verdict {
         verdict(self.play(Plan::USUAL, |commands, rig| {
             let mut calls = 0;
@@ -169,20 +169,20 @@ impl<'a> Run<'a> {
                 }
             }
             Ok(match calls {
-                0 => Verdict::Skipped("no command has replies that are joined".into()),
+                0 => Verdict::Skipped("no command has aggregated replies".into()),
                 _ => Verdict::Passed(format!("{calls} calls")),
             })
         }))
     }
 
-    /// The packed door and the typed one answer the same and write the same.
-    pub(super) fn doors(&self) -> Verdict {
+    /// Checks that the batch interface and the typed interface give the same replies and writes.
+    pub(super) fn interfaces(&self) -> Verdict {
         if !self.guest.has_batch() {
-            return Verdict::Skipped("the guest has only the typed door".into());
+            return Verdict::Skipped("the guest has only the typed interface".into());
         }
         verdict(self.play(Plan::USUAL, |commands, packed| {
             let steps = commands.pairs();
-            let alone = |plan| -> Result<(Rig, Vec<Heard>), String> {
+            let alone = |plan| -> Result<(Rig, Vec<StepResult>), String> {
                 let mut rig = Rig::new(self.guest, plan)?;
                 let heard = steps.iter().map(|step| rig.play(step)).collect();
                 Ok((rig, heard))
@@ -192,10 +192,11 @@ impl<'a> Run<'a> {
                 ..Plan::USUAL
             })?;
             let (other, again) = alone(Plan::USUAL)?;
-            let names = ["the typed door", "the packed door"];
+            let names = ["the typed interface", "the batch interface"];
             same_replies(commands, &steps, &one_by_one, &again, names)?;
             same_values(&typed.values()?, &other.values()?, names)?;
-            // Several in one call number their writes otherwise, which only a causal context shows.
+            // Batching changes the sequence numbers of writes, so skip replies that expose them in
+            // a causal context.
             let (_, renumbered) = alone(Plan {
                 writes_from: 7,
                 ..Plan::USUAL
@@ -207,22 +208,22 @@ impl<'a> Run<'a> {
                 .filter(|(_, (a, b))| a.reply != b.reply)
                 .map(|(step, _)| step.command)
                 .collect();
-            let names = ["the typed door", "the packed door with several at once"];
+            let names = ["the typed interface", "the batch interface with several commands"];
             let comparable = |step: &Step| !shows_context.contains(&step.command);
             same_replies_where(comparable, commands, &steps, &one_by_one, &together, names)?;
             same_values(&typed.values()?, &packed.values()?, names)?;
             let count = packed.packed();
             Ok(match count {
-                0 => Verdict::Skipped("the packed door defers every command".into()),
+                0 => Verdict::Skipped("the batch interface defers every command".into()),
                 _ => Verdict::Passed(format!(
-                    "{count} commands packed, {} calls each way",
+                    "{count} commands batched, {} calls each way",
                     steps.len()
                 )),
             })
         }))
     }
 
-    /// The same input gives the same bytes.
+    /// Checks that the same commands give the same replies and stored bytes.
     pub(super) fn determinism(&self) -> Verdict {
         verdict(self.play(Plan::USUAL, |commands, first| {
             let mut second = Rig::new(self.guest, Plan::USUAL)?;
@@ -232,7 +233,7 @@ impl<'a> Run<'a> {
             same_replies(commands, &steps, &once, &again, ["first", "second"])?;
             let (rows, others) = (first.bytes(), second.bytes());
             if rows != others {
-                return Err("the same commands left other bytes in the store".into());
+                return Err("the same commands stored different bytes".into());
             }
             self.hash_map_orders(commands, &steps).map_err(|why| {
                 format!(
@@ -248,10 +249,11 @@ impl<'a> Run<'a> {
         }))
     }
 
-    /// Replies and values do not depend on the iteration order of the guest's hash maps.
+    /// Checks that replies and values do not depend on the iteration order of the guest's hash
+    /// maps.
     fn hash_map_orders(&self, commands: &Commands<'_>, steps: &[Step]) -> Result<(), String> {
-        let play = |hash_seed| -> Result<(Vec<Heard>, Values), String> {
-            // The seed is that of a vnode's own instance, which runs the typed commands.
+        let play = |hash_seed| -> Result<(Vec<StepResult>, Values), String> {
+            // The seed applies to a vnode's own instance, which runs only typed commands.
             let plan = Plan {
                 hash_seed,
                 typed: true,
@@ -269,7 +271,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Nothing hangs on what an instance remembers.
+    /// Checks that results do not depend on an instance's memory, by restarting it before every
+    /// call.
     pub(super) fn restart(&self) -> Verdict {
         verdict(self.play(Plan::USUAL, |commands, lasting| {
             let mut fresh = Rig::new(
@@ -280,10 +283,11 @@ impl<'a> Run<'a> {
                 },
             )?;
             let steps = commands.pairs();
-            let once: Vec<Heard> = steps.iter().map(|step| lasting.play(step)).collect();
-            let again: Vec<Heard> = steps.iter().map(|step| fresh.play(step)).collect();
+            let once: Vec<StepResult> = steps.iter().map(|step| lasting.play(step)).collect();
+            let again: Vec<StepResult> = steps.iter().map(|step| fresh.play(step)).collect();
             let names = ["one instance", "an instance for each call"];
-            // `any` names no place, so its reply may speak of the instance that it met.
+            // An `any` command is not tied to a partition, so its reply may depend on the instance
+            // that ran it.
             let placed = |step: &Step| {
                 commands
                     .spec(step.command)
@@ -298,7 +302,7 @@ impl<'a> Run<'a> {
         }))
     }
 
-    /// Another node with the same rows reads the same.
+    /// Checks that another node with the same rows gives the same replies to reads.
     pub(super) fn handoff(&self) -> Verdict {
         verdict(self.play(Plan::USUAL, |commands, from| {
             let reads = commands.reads();
@@ -306,7 +310,7 @@ impl<'a> Run<'a> {
                 return Ok(Verdict::Skipped("no command reads".into()));
             }
             let (mut rows, mut compared) = (0, 0);
-            // By each writing command on its own, since another may take its rows away.
+            // Test each write command separately, since another command may delete its rows.
             let writes = commands.writes();
             let every = (writes.len() * reads.len()).div_ceil(HANDOFF_READS_MAX);
             for (nth, write) in writes.iter().enumerate() {
@@ -322,27 +326,27 @@ impl<'a> Run<'a> {
                     ..Plan::USUAL
                 };
                 let mut to = from.handed_over(other)?;
-                // With many commands, each write is followed by another share of the reads.
+                // With many commands, each write is followed by a different sample of the reads.
                 let share = reads.iter().skip(nth % every).step_by(every);
                 let reads: Vec<Step> = share.cloned().collect();
-                let here: Vec<Heard> = reads.iter().map(|step| from.play(step)).collect();
-                let there: Vec<Heard> = reads.iter().map(|step| to.play(step)).collect();
+                let here: Vec<StepResult> = reads.iter().map(|step| from.play(step)).collect();
+                let there: Vec<StepResult> = reads.iter().map(|step| to.play(step)).collect();
                 same_replies(commands, &reads, &here, &there, ["before", "after"])?;
                 rows += written;
                 compared += reads.len();
             }
             Ok(match rows {
-                0 => Verdict::Skipped("no command left a row".into()),
+                0 => Verdict::Skipped("no command stored a row".into()),
                 _ => Verdict::Passed(format!("{rows} rows, {compared} reads before and after")),
             })
         }))
     }
 
-    /// Commands that are declared not to write do not try to.
+    /// Checks that commands declared read-only do not try to write.
     pub(super) fn reads(&self) -> Verdict {
         verdict(self.play(Plan::USUAL, |commands, rig| {
             let mut calls = 0;
-            let mut packed = Rig::new(
+            let mut typed = Rig::new(
                 self.guest,
                 Plan {
                     typed: true,
@@ -350,12 +354,12 @@ impl<'a> Run<'a> {
                 },
             )?;
             for step in commands.pairs() {
-                let heard = [rig.play(&step), packed.play(&step)];
+                let heard = [rig.play(&step), typed.play(&step)];
                 if commands.spec(step.command).is_none_or(CommandSpec::writes) {
                     continue;
                 }
                 calls += 2;
-                let tried = |heard: &Heard| {
+                let tried = |heard: &StepResult| {
                     heard
                         .reply
                         .windows(READ_ONLY.len())
@@ -372,7 +376,7 @@ impl<'a> Run<'a> {
         }))
     }
 
-    /// Coverage commands come to an end over many rows and over large ones, inside the limits of a page.
+    /// Checks that coverage commands finish within the page limits on many rows and on large rows.
     pub(super) fn many_rows(&self) -> Verdict {
         let large = self.guest.limits().value_bytes_max / 2;
         verdict(self.play(Plan::USUAL, |commands, rig| {
@@ -381,7 +385,7 @@ impl<'a> Run<'a> {
                 return Ok(Verdict::Skipped("no coverage command".into()));
             }
             let mut most = 0;
-            for (count, bytes) in [(MANY, 64), (LARGE, large)] {
+            for (count, bytes) in [(MANY_ROWS, 64), (LARGE_ROWS, large)] {
                 *rig = Rig::new(self.guest, Plan::USUAL)?;
                 rig.play_together(&commands.rows(count, bytes));
                 let rows = rig.values()?.len();
@@ -403,7 +407,7 @@ impl<'a> Run<'a> {
         }))
     }
 
-    /// Hands a check the commands that work and a fresh node.
+    /// Runs a check with the working commands and a fresh node.
     fn play(&self, plan: Plan, check: impl FnOnce(&Commands<'_>, &mut Rig) -> Checked) -> Checked {
         let broken = self.broken.borrow();
         let commands = Commands::new(self.guest.descriptor(), self.guest.limits(), &broken);
@@ -415,8 +419,8 @@ impl<'a> Run<'a> {
 fn same_replies(
     commands: &Commands<'_>,
     steps: &[Step],
-    one: &[Heard],
-    other: &[Heard],
+    one: &[StepResult],
+    other: &[StepResult],
     names: [&str; 2],
 ) -> Result<(), String> {
     same_replies_where(|_| true, commands, steps, one, other, names)
@@ -426,8 +430,8 @@ fn same_replies_where(
     comparable: impl Fn(&Step) -> bool,
     commands: &Commands<'_>,
     steps: &[Step],
-    one: &[Heard],
-    other: &[Heard],
+    one: &[StepResult],
+    other: &[StepResult],
     names: [&str; 2],
 ) -> Result<(), String> {
     for (step, (a, b)) in steps.iter().zip(one.iter().zip(other)) {

@@ -66,7 +66,7 @@ fn depends_on(guest: &Arc<Guest>, earlier: &Step, step: &Step) -> Result<bool, S
         .any(|(key, values)| second.get(key) != Some(values)))
 }
 
-/// Whether `step` writes, or is refused, a key whose tag does not hash to `tag`.
+/// Whether `step` writes, or tries to write, a key whose tag does not hash to `tag`.
 fn writes_outside(guest: &Arc<Guest>, step: &Step, tag: u64) -> Result<bool, String> {
     let mut rig = Rig::new(guest, Plan::USUAL)?;
     let is_refused = String::from_utf8_lossy(&rig.play(step).reply).contains(MISPLACED);

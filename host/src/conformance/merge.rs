@@ -1,4 +1,4 @@
-//! The laws of `merge`, over values that the guest itself wrote under different actors.
+//! Checks the algebraic laws of `merge`, on values that the guest wrote under different actors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use super::Verdict;
 use super::rig::{Plan, Rig};
 use super::script::{Commands, preview};
 
-/// Values of one key that are joined with each other.
+/// Maximum sample values per key.
 const VALUES_MAX: usize = 6;
-/// Nodes that write on their own.
+/// Number of nodes that write concurrently.
 const WRITERS: u64 = 3;
 
-/// Checks that neither order nor grouping nor repetition matters.
+/// Checks that `merge` is commutative, associative and idempotent.
 pub(super) fn laws(guest: &Arc<Guest>, left_out: BTreeSet<u16>) -> Verdict {
     if guest.descriptor().merge != MergePolicy::Custom {
         return Verdict::Skipped("concurrent values are not merged by the guest".into());
@@ -26,7 +26,7 @@ pub(super) fn laws(guest: &Arc<Guest>, left_out: BTreeSet<u16>) -> Verdict {
     }
 }
 
-/// What nodes that do not know of each other wrote under each key.
+/// Collects the values that independent nodes write under each key.
 fn samples(
     guest: &Arc<Guest>,
     left_out: &BTreeSet<u16>,
@@ -40,12 +40,12 @@ fn samples(
         };
         let mut rig = Rig::new(guest, plan)?;
         let mut steps = commands.writes_of(writer);
-        // Each writer takes the commands in an order of its own.
+        // Each writer runs the commands in a different order.
         let middle = steps.len() * usize::try_from(writer).unwrap_or(0) / 3;
         steps.rotate_left(middle);
         for (nth, step) in steps.iter().enumerate() {
             rig.play(step);
-            // The first writer's every state, of the others some.
+            // Sample every state of the first writer, and every other state of the rest.
             if nth % 2 == 0 || writer == 0 || nth + 1 == steps.len() {
                 for ((_, key), values) in rig.values()? {
                     let known = samples.entry(key).or_default();
@@ -61,7 +61,7 @@ fn samples(
     Ok(samples)
 }
 
-/// Room for the values of this writer and those before it.
+/// The cumulative quota of samples for this writer and the earlier ones.
 fn per_writer(writer: u64) -> usize {
     VALUES_MAX * usize::try_from(writer + 1).unwrap_or(1) / 3
 }
@@ -107,7 +107,7 @@ fn check(guest: &Guest, samples: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>) -> Result<Ver
         }
     }
     Ok(match values {
-        0 => Verdict::Skipped("no command left a value".into()),
+        0 => Verdict::Skipped("no command stored a value".into()),
         _ => Verdict::Passed(format!(
             "{values} values of {} keys, {laws} equations",
             samples.len()
@@ -120,7 +120,7 @@ fn equal(one: &[u8], other: &[u8], values: &[&[u8]], otherwise: &str) -> Result<
         return Ok(());
     }
     Err(format!(
-        "{otherwise}: of {} it makes {} or {}",
+        "{otherwise}: merging {} gives {} or {}",
         shown(values),
         preview(one),
         preview(other)

@@ -1,7 +1,8 @@
-//! A node in memory for one guest: a vnode for each partition, and rows that outlive the instances on them.
+//! An in-memory node for one guest, with one vnode per partition and rows that outlive the
+//! instances.
 //!
-//! Everything that a node leaves to chance is fixed here: the actor, the clock and the names of commands. So two rigs
-//! that play the same steps have the same bytes, unless the guest sees to something else.
+//! The actor, the clock and the command ids are fixed. Two rigs that run the same steps therefore
+//! store the same bytes, unless the guest is nondeterministic.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,34 +22,34 @@ use vnode_wasm::{Guest, Placement, Scope, TypedCommand, VnodeState};
 use super::rows::{Rows, Stored};
 use super::script::Step;
 
-/// Partitions of the ring.
-const RING: u32 = 8;
-/// The clock of the first step, milliseconds.
+/// The ring size.
+const RING_SIZE: u32 = 8;
+/// The timestamp of step 0, in Unix milliseconds.
 const START_MS: u64 = 1_700_000_000_000;
-/// Pages of one command on one vnode; no script has so many rows.
+/// Maximum pages of one coverage command on one vnode; no script writes enough rows to reach it.
 const PAGES_MAX: usize = 4096;
-/// A busy machine must not look like a slow guest.
-const PATIENCE: u32 = 10;
+/// Multiplies the command budget, so that a busy machine is not mistaken for a slow guest.
+const BUDGET_FACTOR: u32 = 10;
 
-/// How a rig differs from another.
+/// The configuration of a rig.
 #[derive(Clone, Copy)]
 pub(super) struct Plan {
-    /// Name under which every vnode writes.
+    /// The base actor id; each vnode adds its partition number.
     pub(super) actor: u64,
     /// Name of the node.
     pub(super) node: &'static str,
-    /// Whether the packed door stays shut.
+    /// Whether to use only the typed interface, and never the batch interface.
     pub(super) typed: bool,
-    /// Whether every step finds a fresh instance.
+    /// Whether every step runs in a fresh instance.
     pub(super) restarts: bool,
-    /// Where the numbers of writes start. Guests see them in causal contexts and nowhere else.
+    /// The offset of write sequence numbers, which guests see only in causal contexts.
     pub(super) writes_from: u64,
     /// Selects the iteration order of hash maps in the guest.
     pub(super) hash_seed: u64,
 }
 
 impl Plan {
-    /// The usual node.
+    /// The default configuration.
     pub(super) const USUAL: Plan = Plan {
         actor: 11,
         node: "a@conformance",
@@ -59,35 +60,35 @@ impl Plan {
     };
 }
 
-/// What a step led to.
-pub(super) struct Heard {
+/// The result of one step.
+pub(super) struct StepResult {
     /// The reply: one RESP3 value, or for coverage the items of all pages.
     pub(super) reply: Vec<u8>,
-    /// What no guest should do, if it did.
+    /// The contract violation, such as a trap or timeout, if there was one.
     pub(super) trouble: Option<String>,
 }
 
 /// Values under a key, latest first, by partition and key.
 pub(super) type Values = BTreeMap<(PartitionId, Vec<u8>), Vec<Vec<u8>>>;
 
-/// The node.
+/// An in-memory node that runs one guest.
 pub(super) struct Rig {
     service: Arc<Service>,
     size: RingSize,
     plan: Plan,
     engine: Engine,
-    seats: BTreeMap<PartitionId, Seat>,
+    cells: BTreeMap<PartitionId, Cell>,
     stats: Vec<CommandStats>,
     budget: Duration,
 }
 
-struct Seat {
+struct Cell {
     rows: Rows,
     vnode: Vnode,
 }
 
 impl Rig {
-    /// A node without rows.
+    /// Starts a node with no rows.
     pub(super) fn new(guest: &Arc<Guest>, plan: Plan) -> Result<Rig, String> {
         let placement = Placement {
             service: guest.descriptor().name.as_str().into(),
@@ -113,14 +114,14 @@ impl Rig {
         }
         let mut rig = Rig {
             service: Arc::new(service),
-            size: RingSize::new(RING).map_err(|error| error.to_string())?,
+            size: RingSize::new(RING_SIZE).map_err(|error| error.to_string())?,
             plan,
             engine: Engine::memory(),
-            seats: BTreeMap::new(),
+            cells: BTreeMap::new(),
             stats: std::iter::repeat_with(CommandStats::default)
                 .take(commands)
                 .collect(),
-            budget: guest.limits().command_budget * PATIENCE,
+            budget: guest.limits().command_budget * BUDGET_FACTOR,
         };
         for partition in rig.size.partitions() {
             let store = rig
@@ -129,7 +130,7 @@ impl Rig {
                 .map_err(text)?;
             let rows = Rows::new(store, plan.actor + u64::from(partition.id()));
             let vnode = rig.start(partition, rows.clone())?;
-            rig.seats.insert(partition, Seat { rows, vnode });
+            rig.cells.insert(partition, Cell { rows, vnode });
         }
         Ok(rig)
     }
@@ -137,8 +138,8 @@ impl Rig {
     /// Another node with the same rows, as after a handoff.
     pub(super) fn handed_over(&self, plan: Plan) -> Result<Rig, String> {
         let mut rig = Rig::new(&self.service.first().guest, plan)?;
-        for (partition, seat) in &mut rig.seats {
-            let Some(from) = self.seats.get(partition) else {
+        for (partition, cell) in &mut rig.cells {
+            let Some(from) = self.cells.get(partition) else {
                 continue;
             };
             let mut batch = Batch::default();
@@ -151,23 +152,24 @@ impl Rig {
                     .put(RowKey { hash, key: &key }, &object, live)
                     .map_err(text)?;
             }
-            seat.rows.apply(&batch).map_err(text)?;
+            cell.rows.apply(&batch).map_err(text)?;
         }
         Ok(rig)
     }
 
     /// Runs one step.
-    pub(super) fn play(&mut self, step: &Step) -> Heard {
+    pub(super) fn play(&mut self, step: &Step) -> StepResult {
         let heard = self.play_together(std::slice::from_ref(step));
-        heard.into_iter().next().unwrap_or_else(|| Heard {
+        heard.into_iter().next().unwrap_or_else(|| StepResult {
             reply: Vec::new(),
-            trouble: Some("it was not answered".into()),
+            trouble: Some("the command got no reply".into()),
         })
     }
 
-    /// Runs steps that wait together, so that the packed door gets several at once.
-    pub(super) fn play_together(&mut self, steps: &[Step]) -> Vec<Heard> {
-        let mut heard: Vec<Option<Heard>> = steps.iter().map(|_| None).collect();
+    /// Queues all steps before running them, so that the batch interface gets several per guest
+    /// call.
+    pub(super) fn play_together(&mut self, steps: &[Step]) -> Vec<StepResult> {
+        let mut heard: Vec<Option<StepResult>> = steps.iter().map(|_| None).collect();
         let mut waiting: BTreeMap<PartitionId, VecDeque<Box<Request>>> = BTreeMap::new();
         for (nth, step) in steps.iter().enumerate() {
             let Some(spec) = self.service.first().command(step.command).cloned() else {
@@ -189,9 +191,9 @@ impl Rig {
             }
         }
         self.drain(&mut waiting, &mut heard);
-        let missing = || Heard {
+        let missing = || StepResult {
             reply: Vec::new(),
-            trouble: Some("it was not answered".into()),
+            trouble: Some("the command got no reply".into()),
         };
         heard
             .into_iter()
@@ -202,8 +204,8 @@ impl Rig {
     /// Every value of every key.
     pub(super) fn values(&self) -> Result<Values, String> {
         let mut values = Values::new();
-        for (partition, seat) in &self.seats {
-            for ((_, key), object) in seat.rows.all() {
+        for (partition, cell) in &self.cells {
+            for ((_, key), object) in cell.rows.all() {
                 let object = ObjectRef::parse(&object).map_err(text)?.to_object();
                 let live: Vec<Vec<u8>> = object.live().map(<[u8]>::to_vec).collect();
                 if !live.is_empty() {
@@ -216,13 +218,13 @@ impl Rig {
 
     /// Every row as it is stored.
     pub(super) fn bytes(&self) -> Vec<Stored> {
-        self.seats
+        self.cells
             .values()
-            .flat_map(|seat| seat.rows.all())
+            .flat_map(|cell| cell.rows.all())
             .collect()
     }
 
-    /// Commands that are still answered by the packed door.
+    /// The number of commands that still run through the batch interface.
     pub(super) fn packed(&self) -> usize {
         let commands = self
             .service
@@ -254,11 +256,11 @@ impl Rig {
         )
         .map_err(text)?;
         state.set_hash_seed(self.plan.hash_seed);
-        let edition = Arc::clone(self.service.first());
-        let mut vnode = Vnode::start(Arc::clone(&self.service), edition, state);
+        let guest_version = Arc::clone(self.service.first());
+        let mut vnode = Vnode::start(Arc::clone(&self.service), guest_version, state);
         match vnode.figures().down {
             None => Ok(vnode),
-            Some(why) => Err(format!("a vnode does not start: {why}")),
+            Some(why) => Err(format!("a vnode failed to start: {why}")),
         }
     }
 
@@ -308,7 +310,7 @@ impl Rig {
     fn drain(
         &mut self,
         waiting: &mut BTreeMap<PartitionId, VecDeque<Box<Request>>>,
-        heard: &mut [Option<Heard>],
+        heard: &mut [Option<StepResult>],
     ) {
         for (partition, mut mailbox) in std::mem::take(waiting) {
             if self.plan.restarts
@@ -320,14 +322,14 @@ impl Rig {
                 continue;
             }
             self.number_writes(partition, mailbox.front().map_or(0, |first| first.id));
-            let Some(seat) = self.seats.get_mut(&partition) else {
+            let Some(cell) = self.cells.get_mut(&partition) else {
                 continue;
             };
             let mut replies = Replies::default();
             let mut call = Call::default();
             while !mailbox.is_empty() {
-                let traps = seat.vnode.figures().traps;
-                let left = match seat.vnode.run(
+                let traps = cell.vnode.figures().traps;
+                let left = match cell.vnode.run(
                     &mut call,
                     &mut mailbox,
                     &mut replies,
@@ -337,12 +339,12 @@ impl Rig {
                     Ran::All => Vec::new(),
                     Ran::Left(left) | Ran::Overran(left) => left,
                 };
-                let failed = (seat.vnode.figures().traps > traps).then(|| {
-                    "the guest trapped or broke the contract of the packed door".to_owned()
+                let failed = (cell.vnode.figures().traps > traps).then(|| {
+                    "the guest trapped or broke the contract of the batch interface".to_owned()
                 });
                 collect(&mut replies, heard, None);
                 for request in left {
-                    seat.vnode
+                    cell.vnode
                         .run_one(request, &mut replies, &self.stats, self.budget);
                     collect(&mut replies, heard, failed.as_ref());
                 }
@@ -351,20 +353,20 @@ impl Rig {
     }
 
     /// Runs a coverage command on every vnode, page by page.
-    fn cover(&mut self, spec: &CommandSpec, step: &Step) -> Heard {
+    fn cover(&mut self, spec: &CommandSpec, step: &Step) -> StepResult {
         let mut reply = Vec::new();
-        let partitions: Vec<PartitionId> = self.seats.keys().copied().collect();
+        let partitions: Vec<PartitionId> = self.cells.keys().copied().collect();
         for range in partitions {
             if self.plan.restarts
                 && let Err(why) = self.restart(range)
             {
-                return Heard {
+                return StepResult {
                     reply,
                     trouble: Some(why),
                 };
             }
             self.number_writes(range, step.number);
-            let Some(seat) = self.seats.get_mut(&range) else {
+            let Some(cell) = self.cells.get_mut(&range) else {
                 continue;
             };
             let command = TypedCommand {
@@ -381,7 +383,7 @@ impl Rig {
             };
             let mut cursor: Option<Vec<u8>> = None;
             for page in 0.. {
-                match seat.vnode.cover(
+                match cell.vnode.cover(
                     &command,
                     cursor.as_deref(),
                     self.budget,
@@ -393,8 +395,8 @@ impl Rig {
                             break;
                         }
                         if page > PAGES_MAX || covered.next == cursor {
-                            let trouble = Some("its pages do not come to an end".into());
-                            return Heard { reply, trouble };
+                            let trouble = Some("its pagination does not terminate".into());
+                            return StepResult { reply, trouble };
                         }
                         cursor = covered.next;
                     }
@@ -402,57 +404,58 @@ impl Rig {
                         let mut reply = Vec::new();
                         failure.write(&mut reply);
                         let trouble = trouble(&reply);
-                        return Heard { reply, trouble };
+                        return StepResult { reply, trouble };
                     }
                 }
             }
         }
-        Heard {
+        StepResult {
             reply,
             trouble: None,
         }
     }
 
-    /// Gives the writes of a step numbers that do not hang on how many there were before.
+    /// Derives a step's write sequence numbers from its number, so that they do not depend on
+    /// earlier writes.
     fn number_writes(&mut self, partition: PartitionId, step: u64) {
-        if let Some(seat) = self.seats.get(&partition) {
-            seat.rows.number_from(self.plan.writes_from + (step << 20));
+        if let Some(cell) = self.cells.get(&partition) {
+            cell.rows.number_from(self.plan.writes_from + (step << 20));
         }
     }
 
     fn restart(&mut self, partition: PartitionId) -> Result<(), String> {
-        let Some(rows) = self.seats.get(&partition).map(|seat| seat.rows.clone()) else {
+        let Some(rows) = self.cells.get(&partition).map(|cell| cell.rows.clone()) else {
             return Ok(());
         };
         let vnode = self.start(partition, rows)?;
-        if let Some(seat) = self.seats.get_mut(&partition) {
-            seat.vnode = vnode;
+        if let Some(cell) = self.cells.get_mut(&partition) {
+            cell.vnode = vnode;
         }
         Ok(())
     }
 }
 
-/// Puts replies where their steps stand.
-fn collect(replies: &mut Replies, heard: &mut [Option<Heard>], failed: Option<&String>) {
+/// Stores each reply at the index of its step.
+fn collect(replies: &mut Replies, heard: &mut [Option<StepResult>], failed: Option<&String>) {
     replies.drain(|reply, bytes| {
         let trouble = trouble(bytes).or_else(|| failed.cloned());
         answer(heard, &reply.to, bytes.to_vec(), trouble);
     });
 }
 
-fn answer(heard: &mut [Option<Heard>], to: &ReplyTo, reply: Vec<u8>, trouble: Option<String>) {
+fn answer(heard: &mut [Option<StepResult>], to: &ReplyTo, reply: Vec<u8>, trouble: Option<String>) {
     if let ReplyTo::Connection { seq, .. } = to {
-        put(heard, *seq as usize, Heard { reply, trouble });
+        put(heard, *seq as usize, StepResult { reply, trouble });
     }
 }
 
-fn put(heard: &mut [Option<Heard>], nth: usize, new: Heard) {
+fn put(heard: &mut [Option<StepResult>], nth: usize, new: StepResult) {
     if let Some(place) = heard.get_mut(nth) {
         *place = Some(new);
     }
 }
 
-/// What a reply says that no command should lead to.
+/// Returns the error text if the reply reports a trap, a timeout or a vnode failure.
 fn trouble(reply: &[u8]) -> Option<String> {
     let bad = [&b"-GUESTTRAP "[..], b"-TIMEOUT ", b"-ERR vnode "];
     bad.iter().any(|start| reply.starts_with(start)).then(|| {
@@ -465,7 +468,7 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// The position of a command; a descriptor has far fewer than this holds.
+/// Converts a command's position to `u16`, which is ample for any descriptor.
 pub(super) fn number(position: usize) -> u16 {
     u16::try_from(position).unwrap_or(u16::MAX)
 }

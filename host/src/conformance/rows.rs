@@ -1,4 +1,4 @@
-//! Rows that outlive the vnodes on them, with names for writes that leave nothing to chance.
+//! Rows that outlive their vnodes, with deterministic write identities.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use vnode_store::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, S
 /// Hash and key of a row, and its encoded object.
 pub(super) type Stored = ((u64, Vec<u8>), Vec<u8>);
 
-/// Rows of one partition, shared by the vnodes that come and go on them.
+/// The rows of one partition, shared by its successive vnodes.
 #[derive(Clone)]
 pub(super) struct Rows {
     inner: Arc<Mutex<Inner>>,
@@ -22,7 +22,7 @@ struct Inner {
 }
 
 impl Rows {
-    /// The rows of a store; whoever writes them is called `actor`.
+    /// Wraps a store so that all its writes use `actor`.
     pub(super) fn new(store: Box<dyn Store>, actor: u64) -> Rows {
         let dot = Dot { actor, seq: 0 };
         Rows {
@@ -31,7 +31,7 @@ impl Rows {
         }
     }
 
-    /// The next writes have the numbers after this one.
+    /// Makes the next write use sequence number `seq + 1`.
     pub(super) fn number_from(&self, seq: u64) {
         self.lock().dot.seq = seq;
     }
@@ -56,7 +56,7 @@ impl Rows {
             }
             ControlFlow::Continue(())
         });
-        // Rows in memory can always be read.
+        // Scanning the memory store cannot fail.
         drop(visited);
         rows
     }

@@ -1,4 +1,4 @@
-//! Calls of everything that a descriptor declares, made without knowing what any of it means.
+//! Generates calls for every command in a descriptor, without knowing what the commands mean.
 
 use std::collections::BTreeSet;
 
@@ -7,27 +7,28 @@ use vnode_wasm::Limits;
 
 use super::rig::number;
 
-/// Most steps of one script. A guest with very many commands has only some of its pairs played.
+/// Maximum steps per script. A guest with many commands gets only a sample of its command pairs.
 const STEPS_MAX: usize = 6000;
-/// Most calls with words of the largest size in one script. Each holds megabytes.
+/// Maximum calls with maximum-size arguments per script, since each holds megabytes.
 const HUGE_CALLS_MAX: usize = 24;
-/// Most commands that write each row of [`Commands::rows`].
+/// Maximum commands that write each row in [`Commands::rows`].
 const ROW_WRITERS_MAX: usize = 4;
 
-/// One call.
+/// One command call in a script.
 #[derive(Clone)]
 pub(super) struct Step {
-    /// Position in the descriptor.
+    /// The command's position in the descriptor.
     pub(super) command: u16,
-    /// The words after the name.
+    /// The arguments after the command name.
     pub(super) args: Vec<Vec<u8>>,
-    /// Place in the script: its time, its chance and its name in the cluster.
+    /// The step's position in the script, which determines its timestamp, random seed and command
+    /// id.
     pub(super) number: u64,
 }
 
-/// What the words of a call look like.
+/// The kind of arguments to generate for a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Words {
+enum ArgKind {
     Text,
     Integer,
     Binary,
@@ -36,17 +37,17 @@ enum Words {
     Huge,
 }
 
-const USUAL: [Words; 4] = [Words::Text, Words::Integer, Words::Binary, Words::Tagged];
-const ALL: [Words; 6] = [
-    Words::Text,
-    Words::Integer,
-    Words::Binary,
-    Words::Tagged,
-    Words::Empty,
-    Words::Huge,
+const COMMON_KINDS: [ArgKind; 4] = [ArgKind::Text, ArgKind::Integer, ArgKind::Binary, ArgKind::Tagged];
+const ALL_KINDS: [ArgKind; 6] = [
+    ArgKind::Text,
+    ArgKind::Integer,
+    ArgKind::Binary,
+    ArgKind::Tagged,
+    ArgKind::Empty,
+    ArgKind::Huge,
 ];
 
-/// The commands that a script calls, and the limits that its words stay in.
+/// Generates scripts for a guest's commands, with arguments within its size limits.
 pub(super) struct Commands<'a> {
     descriptor: &'a Descriptor,
     limits: &'a Limits,
@@ -75,17 +76,17 @@ impl<'a> Commands<'a> {
             .filter(move |(position, _)| !left_out.contains(position))
     }
 
-    /// Each command with the fewest words and with more, of every kind, and with the keywords of its syntax.
-    /// Of the calls with huge words, a guest with many commands gets a sample.
+    /// Calls each command with several argument counts, every kind of argument, and the keywords in
+    /// its syntax. A guest with many commands gets only a sample of the maximum-size calls.
     pub(super) fn shapes(&self) -> Vec<Step> {
         let huge_calls: usize = self.iter().map(|(_, spec)| counts(spec).count()).sum();
         let every = huge_calls.div_ceil(HUGE_CALLS_MAX).max(1);
         let mut is_sampled = (0..every).cycle().map(|nth| nth == 0);
         let mut calls = Vec::new();
         for (command, spec) in self.iter() {
-            for words in ALL {
+            for words in ALL_KINDS {
                 for count in counts(spec) {
-                    if words != Words::Huge || is_sampled.next() == Some(true) {
+                    if words != ArgKind::Huge || is_sampled.next() == Some(true) {
                         calls.push((command, self.args(spec, count, words)));
                     }
                 }
@@ -99,20 +100,21 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
-    /// The shortest call of every command with huge words, made one at a time.
+    /// Lazily generates the shortest call of every command with maximum-size arguments.
     pub(super) fn huge(&self) -> impl Iterator<Item = Step> {
         (1..)
             .zip(self.iter())
             .filter_map(|(number, (command, spec))| {
                 Some(Step {
                     command,
-                    args: self.args(spec, counts(spec).next()?, Words::Huge),
+                    args: self.args(spec, counts(spec).next()?, ArgKind::Huge),
                     number,
                 })
             })
     }
 
-    /// Every command after every command that writes, on the same key, and then every shape.
+    /// Calls every command after every write command on the same key, followed by all of
+    /// [`Self::shapes`].
     pub(super) fn pairs(&self) -> Vec<Step> {
         let (mut firsts, mut seconds) = (Vec::new(), Vec::new());
         for (command, spec) in self.iter() {
@@ -120,11 +122,11 @@ impl<'a> Commands<'a> {
             firsts.extend(calls().take(usize::from(spec.writes())));
             seconds.extend(calls().take(2));
         }
-        let pairs = USUAL.len() * firsts.len() * seconds.len();
+        let pairs = COMMON_KINDS.len() * firsts.len() * seconds.len();
         let every = (2 * pairs).div_ceil(STEPS_MAX).max(1);
         let mut is_sampled = (0..every).cycle().map(|nth| nth == 0);
         let mut calls = Vec::new();
-        for words in USUAL {
+        for words in COMMON_KINDS {
             for first in &firsts {
                 for second in seconds.iter().filter(|_| is_sampled.next() == Some(true)) {
                     for &(command, spec, count) in [first, second] {
@@ -141,19 +143,19 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
-    /// Reads of all that the scripts above may have written.
+    /// Reads every key that the other scripts may have written.
     pub(super) fn reads(&self) -> Vec<Step> {
-        let looks = |kind| matches!(kind, CommandKind::Read | CommandKind::Coverage);
+        let is_read = |kind| matches!(kind, CommandKind::Read | CommandKind::Coverage);
         let steps = self.shapes().into_iter();
         let reads =
-            steps.filter(|step| self.spec(step.command).is_some_and(|spec| looks(spec.kind)));
+            steps.filter(|step| self.spec(step.command).is_some_and(|spec| is_read(spec.kind)));
         numbered(reads.map(|step| (step.command, step.args)).collect())
     }
 
-    /// One call of every command that writes a single key, with words of one kind.
+    /// Calls every keyed write command once each with text, integer and binary arguments.
     pub(super) fn writes(&self) -> Vec<Step> {
         let mut calls = Vec::new();
-        for words in [Words::Text, Words::Integer, Words::Binary] {
+        for words in [ArgKind::Text, ArgKind::Integer, ArgKind::Binary] {
             for (command, spec) in self.iter() {
                 let keyed = matches!(spec.kind, CommandKind::Write | CommandKind::Each);
                 if let (true, Some(least)) = (keyed, counts(spec).next()) {
@@ -164,16 +166,16 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
-    /// The same with values that differ from one writer to the next.
+    /// Like [`Self::writes`], but with values that differ for each `writer`.
     pub(super) fn writes_of(&self, writer: u64) -> Vec<Step> {
         let mut steps = self.writes();
         for step in &mut steps {
             for word in &mut step.args {
-                if *word == self.value(Words::Text) {
+                if *word == self.value(ArgKind::Text) {
                     word.extend_from_slice(writer.to_string().as_bytes());
-                } else if *word == self.value(Words::Integer) {
+                } else if *word == self.value(ArgKind::Integer) {
                     *word = (3 + writer).to_string().into_bytes();
-                } else if *word == self.value(Words::Binary) {
+                } else if *word == self.value(ArgKind::Binary) {
                     word.push(u8::try_from(writer).unwrap_or(0));
                 }
             }
@@ -220,7 +222,7 @@ impl<'a> Commands<'a> {
         let both = of(CommandKind::Coverage).chain(of(CommandKind::CoverageWrite));
         let calls = both.filter_map(|(command, spec)| {
             let least = counts(spec).next()?;
-            Some((command, self.args(spec, least, Words::Integer)))
+            Some((command, self.args(spec, least, ArgKind::Integer)))
         });
         numbered(calls.collect())
     }
@@ -230,7 +232,7 @@ impl<'a> Commands<'a> {
         self.descriptor.commands.get(usize::from(command))
     }
 
-    /// A call for people to read.
+    /// Formats a call for an error message.
     pub(super) fn show(&self, step: &Step) -> String {
         let name = self
             .spec(step.command)
@@ -242,7 +244,7 @@ impl<'a> Commands<'a> {
             .join(" ")
     }
 
-    fn args(&self, spec: &CommandSpec, count: usize, words: Words) -> Vec<Vec<u8>> {
+    fn args(&self, spec: &CommandSpec, count: usize, words: ArgKind) -> Vec<Vec<u8>> {
         let keys: Vec<usize> = spec.key_positions(count).collect();
         let word = |position: usize| match keys.iter().position(|key| *key == position) {
             Some(nth) => self.key(words, nth),
@@ -253,34 +255,36 @@ impl<'a> Commands<'a> {
         (1..count).map(word).collect()
     }
 
-    /// Several keys of one command live together, so they are one key or share a tag.
-    fn key(&self, words: Words, nth: usize) -> Vec<u8> {
+    /// Generates the `nth` key of a call. All keys of a call are equal or share a tag, so that they
+    /// are in one partition.
+    fn key(&self, words: ArgKind, nth: usize) -> Vec<u8> {
         match words {
-            Words::Text => b"key".to_vec(),
-            Words::Integer => b"17".to_vec(),
-            Words::Binary => b"\0\xff\r\n{}key".to_vec(),
-            Words::Tagged => format!("{{tag}}{nth}").into_bytes(),
-            Words::Empty => Vec::new(),
-            Words::Huge => vec![b'k'; self.limits.key_bytes_max],
+            ArgKind::Text => b"key".to_vec(),
+            ArgKind::Integer => b"17".to_vec(),
+            ArgKind::Binary => b"\0\xff\r\n{}key".to_vec(),
+            ArgKind::Tagged => format!("{{tag}}{nth}").into_bytes(),
+            ArgKind::Empty => Vec::new(),
+            ArgKind::Huge => vec![b'k'; self.limits.key_bytes_max],
         }
     }
 
-    fn value(&self, words: Words) -> Vec<u8> {
+    fn value(&self, words: ArgKind) -> Vec<u8> {
         match words {
-            Words::Text | Words::Tagged => b"some value".to_vec(),
-            Words::Integer => b"3".to_vec(),
-            Words::Binary => (0..=255).collect(),
-            Words::Empty => Vec::new(),
-            Words::Huge => vec![b'v'; self.limits.value_bytes_max],
+            ArgKind::Text | ArgKind::Tagged => b"some value".to_vec(),
+            ArgKind::Integer => b"3".to_vec(),
+            ArgKind::Binary => (0..=255).collect(),
+            ArgKind::Empty => Vec::new(),
+            ArgKind::Huge => vec![b'v'; self.limits.value_bytes_max],
         }
     }
 
-    /// Options by the words in capitals that the syntax names.
+    /// Generates calls with options, taking the upper-case words in the command's syntax as
+    /// keywords.
     fn with_keywords(&self, spec: &CommandSpec) -> Vec<Vec<Vec<u8>>> {
         let Some(least) = counts(spec).next() else {
             return Vec::new();
         };
-        let start = self.args(spec, least, Words::Integer);
+        let start = self.args(spec, least, ArgKind::Integer);
         let keyword =
             |word: &&str| word.len() > 1 && word.bytes().all(|byte| byte.is_ascii_uppercase());
         let words = spec.syntax.split(|c: char| !c.is_ascii_alphanumeric());
@@ -299,7 +303,7 @@ impl<'a> Commands<'a> {
     }
 }
 
-/// Numbers of words to call a command with, the name included; the least first.
+/// The argument counts to call a command with, including its name, smallest first.
 fn counts(spec: &CommandSpec) -> impl Iterator<Item = usize> {
     let least = spec.arity.unsigned_abs() as usize;
     let more: &[usize] = if spec.arity < 0 { &[0, 1, 2, 6] } else { &[0] };
@@ -310,7 +314,8 @@ fn counts(spec: &CommandSpec) -> impl Iterator<Item = usize> {
         .into_iter()
 }
 
-/// Whether a vnode sees a call of so many words as it is. One with several keys and an aggregate is taken apart.
+/// Whether a call with `count` arguments reaches one vnode unsplit. A multi-key call with an
+/// aggregate is split by key.
 fn is_one_call(spec: &CommandSpec, count: usize) -> bool {
     spec.aggregate == Aggregate::Single || spec.key_positions(count).nth(1).is_none()
 }
@@ -326,7 +331,7 @@ fn numbered(calls: Vec<(u16, Vec<Vec<u8>>)>) -> Vec<Step> {
         .collect()
 }
 
-/// Some of the bytes, as text in a line.
+/// Formats a prefix of the bytes as one line of escaped text.
 pub(super) fn preview(bytes: &[u8]) -> String {
     const LONGEST: usize = 48;
     let start = bytes.get(..LONGEST).unwrap_or(bytes);

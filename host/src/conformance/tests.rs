@@ -26,7 +26,7 @@ fn load(name: &str) -> Arc<Guest> {
 }
 
 #[test]
-fn guests_that_are_built_in_keep_the_contract_and_each_part_is_checked_on_one() {
+fn built_in_guests_pass_and_every_check_applies_to_at_least_one() {
     let mut passed = BTreeSet::new();
     let mut skipped = BTreeSet::new();
     for (name, _) in BUILT_IN {

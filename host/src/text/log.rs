@@ -9,7 +9,8 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 use super::{entry, escape};
 
-/// Formats the message and the fields of a line in a text log. Any of them may quote a user.
+/// Formats and escapes the message and fields of a text log line, any of which may contain user
+/// input.
 pub struct TextFields;
 
 impl<'a> FormatFields<'a> for TextFields {
@@ -20,8 +21,8 @@ impl<'a> FormatFields<'a> for TextFields {
     }
 }
 
-/// The destination of a JSON log, which gets one whole line with each write. JSON alone leaves some
-/// control characters as they are.
+/// Escapes the control characters that JSON encoding leaves in a log line. Each write must be one
+/// whole line.
 pub struct JsonLog<W>(pub W);
 
 impl<W: Write> Write for JsonLog<W> {
@@ -44,7 +45,8 @@ mod tests {
 
     const HOSTILE: &str = "needle\x1b[2J\u{9b}\x07\r\nFORGED";
 
-    /// What a subscriber writes to a file for one event that quotes a user everywhere.
+    /// Returns what a subscriber logs for an event with hostile input in its span, field and
+    /// message.
     fn logged(subscriber: impl FnOnce(std::fs::File) -> tracing::Dispatch) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         tracing::dispatcher::with_default(&subscriber(file.reopen().unwrap()), || {

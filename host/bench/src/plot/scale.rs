@@ -1,4 +1,4 @@
-//! Axes: where a value stands, and which places are named.
+//! Chart axes: their ranges, scales and tick labels.
 
 use std::ops::Range;
 
@@ -13,12 +13,12 @@ pub(crate) struct Axis {
     pub(crate) label: String,
     from: f64,
     to: f64,
-    /// Places that are named.
+    /// The position and label of each tick.
     ticks: Vec<(f64, String)>,
 }
 
 impl Axis {
-    /// Seconds from the start of a run.
+    /// A time axis, in seconds from the start of the run.
     pub(crate) fn seconds(end: f64) -> Self {
         let end = end.max(0.001);
         let step = step(end / 9.0);
@@ -31,7 +31,7 @@ impl Axis {
         }
     }
 
-    /// Zero to something round above the largest value.
+    /// A linear axis from zero to a round number at or above `largest`.
     pub(crate) fn from_zero(label: &str, largest: f64) -> Self {
         let largest = if largest > 0.0 { largest } else { 1.0 };
         let step = step(largest / 5.0);
@@ -45,7 +45,8 @@ impl Axis {
         }
     }
 
-    /// Microseconds by their powers of ten, from something round below the smallest to something round above the largest.
+    /// A logarithmic latency axis between round bounds that enclose `smallest` and `largest`
+    /// microseconds.
     pub(crate) fn latency(smallest: f64, largest: f64) -> Self {
         let round = |log: f64, up: bool| {
             let (decade, rest) = (log.floor(), log - log.floor());
@@ -61,7 +62,7 @@ impl Axis {
             round(smallest, false),
             round(log(largest.max(1.0)).max(smallest + 0.01), true),
         );
-        // Twos and fives are named where there is room for them.
+        // Also label the multiples 2 and 5 if the axis spans about three decades or fewer.
         let fine = to - from < 3.1;
         let mut ticks = Vec::new();
         let mut decade = from.floor();
@@ -86,7 +87,7 @@ impl Axis {
         }
     }
 
-    /// Percentiles by their nines, as HdrHistogram draws them: each step to the right leaves out a tenth of what the last one left.
+    /// A percentile axis scaled by nines, as in HdrHistogram: 90%, 99% and 99.9% are evenly spaced.
     pub(crate) fn percentiles(operations: u64) -> Self {
         let to = nines_of(operations).max(1.0);
         let mut ticks: Vec<(f64, String)> = [0.0, 50.0]
@@ -111,7 +112,7 @@ impl Axis {
         }
     }
 
-    /// How far from the start of the axis to its end a value is: 0 to 1.
+    /// The position of a value along the axis, from 0 to 1.
     pub(crate) fn share(&self, value: f64) -> f64 {
         ((value - self.from) / (self.to - self.from)).clamp(0.0, 1.0)
     }
@@ -141,7 +142,7 @@ impl ValueFormatter<f64> for Axis {
     }
 }
 
-/// 1, 2, 5 and 10 as powers of ten.
+/// The base-10 logarithms of 1, 2, 5 and 10.
 const LOG_STEPS: [f64; 4] = [
     0.0,
     std::f64::consts::LOG10_2,
@@ -149,25 +150,26 @@ const LOG_STEPS: [f64; 4] = [
     1.0,
 ];
 
-/// Microseconds on a logarithmic axis.
+/// Maps microseconds to the logarithmic axis.
 pub(crate) fn log(micros: f64) -> f64 {
     micros.max(1.0).log10()
 }
 
-/// A percentile on an axis of nines: 0 is 0, 90 is 1, 99 is 2. All of them is infinitely far.
+/// Maps a percentile to the axis of nines: 0 gives 0, 90 gives 1, 99 gives 2, and 100 gives
+/// infinity.
 pub(crate) fn nines(percentile: f64) -> f64 {
     -((100.0 - percentile).max(0.0) / 100.0).log10()
 }
 
-/// Where the slowest of so many operations stands.
+/// The position of the slowest of `operations` samples on the axis of nines.
 pub(crate) fn nines_of(operations: u64) -> f64 {
     (operations.max(1) as f64).log10()
 }
 
-/// `50 µs` for a place on a logarithmic axis.
+/// Formats the label of a tick on the logarithmic axis, such as `50 µs`.
 fn name(at: f64) -> String {
     let text = latency(10_f64.powf(at).round());
-    // 1.00 ms and 10.0 ms are exact here.
+    // Ticks are round numbers, so drop the trailing zeros of `1.00 ms` and `10.0 ms`.
     match text.split_once(' ') {
         Some((number, unit)) if number.contains('.') => {
             format!(
@@ -179,7 +181,7 @@ fn name(at: f64) -> String {
     }
 }
 
-/// 1, 2 or 5 times a power of ten, at least as large.
+/// The smallest step of 1, 2 or 5 times a power of ten that is at least `least`.
 fn step(least: f64) -> f64 {
     let decade = 10_f64.powf(least.log10().floor());
     let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * decade);
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn round_places_are_named() {
+    fn ticks_are_at_round_values() {
         assert_eq!(
             names(&Axis::seconds(60.0)),
             ["0", "10", "20", "30", "40", "50", "60"]
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn each_nine_is_as_far_from_the_last() {
+    fn percentile_nines_are_evenly_spaced() {
         for (percentile, place) in [
             (0.0, 0.0),
             (90.0, 1.0),
@@ -256,7 +258,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_between_the_extremes_is_on_the_axis_in_its_order(low in 1.0..1e7_f64, more in 0.0..1e7_f64, third in 0.0..1.0_f64) {
+        fn axis_contains_its_values_in_order(low in 1.0..1e7_f64, more in 0.0..1e7_f64, third in 0.0..1.0_f64) {
             let high = low + more;
             let middle = low + third * more;
             let axis = Axis::latency(low, high);

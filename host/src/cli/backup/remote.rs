@@ -1,4 +1,4 @@
-//! The routes under `/v1/backups`, with retries while the cluster gets over a failure.
+//! Client for the routes under `/v1/backups`. Retries while the cluster recovers from a failure.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,9 +12,9 @@ use vnode_backup::{Cluster, ClusterError};
 use crate::cli::client::{Client, ClientError};
 use crate::cli::output::Session;
 
-/// Time for one answer. Nodes may have to compile a component or delete a service first.
-const ANSWER_WITHIN: Duration = Duration::from_secs(600);
-/// How long a request is repeated.
+/// Timeout for one response. Nodes may have to compile a component or delete a service first.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a failing request is retried.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 const LEASES: &str = "/v1/backups/leases";
@@ -22,23 +22,23 @@ const LEASES: &str = "/v1/backups/leases";
 pub(in crate::cli) struct Remote {
     client: Client,
     retry_for: Duration,
-    /// Until then, a node that cannot be reached is a wrong address.
+    /// Before the first response, an unreachable node means a wrong address and is not retried.
     has_answered: AtomicBool,
-    /// A restore leaves the effects paused.
+    /// Whether a restore leaves timers, messages and HTTP requests paused.
     pauses_effects: bool,
 }
 
 impl Remote {
     pub(in crate::cli) fn new(session: &Session<'_>) -> Result<Remote, ClientError> {
         Ok(Remote {
-            client: session.client_within(session.timeout().unwrap_or(ANSWER_WITHIN))?,
+            client: session.client_within(session.timeout().unwrap_or(RESPONSE_TIMEOUT))?,
             retry_for: session.timeout().unwrap_or(RETRY_FOR),
             has_answered: AtomicBool::new(false),
             pauses_effects: false,
         })
     }
 
-    /// Has a restore leave the effects paused. Fails for an older node, which would ignore that.
+    /// Makes restores leave effects paused. Fails on an older node, which would ignore the option.
     pub(in crate::cli) fn pause_effects(&mut self) -> Result<(), ClientError> {
         self.client.get(crate::cli::effects::PATH)?;
         self.pauses_effects = true;
@@ -66,8 +66,8 @@ impl Remote {
         self.retry(|| self.client.download(&path, query, Some(position)))
     }
 
-    /// Runs an import under a lease on its service. It gets none from a cluster that is not fully
-    /// upgraded, or without the admin role.
+    /// Runs an import under a lease on its service. Runs it without a lease if the cluster is not
+    /// fully upgraded or the user lacks the admin role.
     pub(in crate::cli) fn while_importing<T>(
         &self,
         service: &str,
@@ -108,7 +108,7 @@ impl Remote {
                 {
                     return Err(error);
                 }
-                Err(error) if error.is_passing() && started.elapsed() < self.retry_for => {
+                Err(error) if error.is_transient() && started.elapsed() < self.retry_for => {
                     std::thread::sleep(RETRY_AFTER);
                 }
                 outcome => {
@@ -120,7 +120,7 @@ impl Remote {
     }
 }
 
-/// The name is one that a node or a checked manifest has given.
+/// `service` needs no escaping, because it comes from a node or a validated manifest.
 fn route(service: &str, action: &str) -> String {
     format!("/v1/backups/services/{service}/{action}")
 }

@@ -1,4 +1,4 @@
-//! Reports as files: written once, read again to be compared and drawn.
+//! Writes benchmark reports to files, and reads them back to compare or plot them.
 
 use std::path::{Path, PathBuf};
 
@@ -11,23 +11,23 @@ use super::super::output::Session;
 use super::super::report::{Exit, Failure};
 use super::super::table::Table;
 
-/// The file that the others can be made from again.
+/// The report file from which all other files can be regenerated.
 const REPORT: &str = "report.json";
 
-/// Where the report goes; a folder that was made for it goes away again if there is none.
+/// The report directory. If this run created it, it is removed on drop unless `keep` was called.
 pub(super) struct Folder {
     pub(super) path: PathBuf,
     made: bool,
 }
 
 impl Folder {
-    /// The folder of that path, which must have no report.
+    /// Creates the directory if needed.
     ///
     /// # Errors
-    /// There is one, or the system does not give the folder.
+    /// Fails if the directory already has a report or cannot be created.
     pub(super) fn new(path: PathBuf) -> anyhow::Result<Self> {
         if path.join(REPORT).exists() {
-            let failure = Failure::refused("there is a report already").place(path.display());
+            let failure = Failure::refused("the folder already has a report").place(path.display());
             return Err(failure
                 .next("name another folder with --out, or remove this one")
                 .into());
@@ -39,7 +39,7 @@ impl Folder {
         Ok(Self { path, made })
     }
 
-    /// The report is in it.
+    /// Keeps the directory once the report is written, and returns its path.
     pub(super) fn keep(mut self) -> PathBuf {
         self.made = false;
         self.path.clone()
@@ -49,13 +49,13 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if self.made {
-            // Only if it is empty.
+            // `remove_dir` fails harmlessly if the directory is not empty.
             let _ = std::fs::remove_dir(&self.path);
         }
     }
 }
 
-/// All files of a report.
+/// Writes a report's JSON, Markdown, CSV and graph files.
 pub(super) fn write_all(folder: &Path, report: &Report) -> anyhow::Result<()> {
     write(
         folder,
@@ -87,7 +87,7 @@ fn write(folder: &Path, name: &str, text: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Two reports, figure by figure.
+/// Prints a comparison of two reports, metric by metric.
 pub(super) fn compare(session: &mut Session<'_>, a: &Path, b: &Path) -> anyhow::Result<Exit> {
     let comparison = Comparison::new(&read(a)?, &read(b)?);
     if session.wants_json() {
@@ -135,7 +135,8 @@ pub(super) fn compare(session: &mut Session<'_>, a: &Path, b: &Path) -> anyhow::
     Ok(Exit::Ok)
 }
 
-/// Draws the pictures of a report again, or those of one operation's CSV, which have its name before theirs.
+/// Redraws the graphs of a report or of one operation's CSV file. An operation's graphs get its
+/// name as a file name prefix.
 pub(super) fn plot(
     session: &mut Session<'_>,
     file: &Path,
@@ -154,7 +155,7 @@ pub(super) fn plot(
     };
     let (prefix, pictures) = if file.extension().is_some_and(|extension| extension == "csv") {
         let rows = vnode_bench::csv::parse_operation(&text(&file)?)
-            .map_err(|why| foreign(&file, &why, "the CSV file of an operation"))?;
+            .map_err(|why| not_a_report(&file, &why, "the CSV file of an operation"))?;
         let name = file
             .file_stem()
             .map(|stem| stem.to_string_lossy().replace("_latencies", ""))
@@ -174,7 +175,7 @@ pub(super) fn plot(
     Ok(Exit::Ok)
 }
 
-/// A report by its file or the folder of it.
+/// Reads a report, given its file or its directory.
 fn read(path: &Path) -> anyhow::Result<Report> {
     let file = if path.is_dir() {
         path.join(REPORT)
@@ -182,7 +183,7 @@ fn read(path: &Path) -> anyhow::Result<Report> {
         path.to_owned()
     };
     Report::parse(&text(&file)?)
-        .map_err(|why| foreign(&file, &why, "report.json, or its folder").into())
+        .map_err(|why| not_a_report(&file, &why, "report.json, or its folder").into())
 }
 
 fn text(file: &Path) -> anyhow::Result<String> {
@@ -195,8 +196,8 @@ fn text(file: &Path) -> anyhow::Result<String> {
     })
 }
 
-fn foreign(file: &Path, why: &str, wanted: &str) -> Failure {
-    Failure::new(format!("this is no report: {why}"))
+fn not_a_report(file: &Path, why: &str, wanted: &str) -> Failure {
+    Failure::new(format!("this is not a benchmark report: {why}"))
         .place(file.display())
         .next(format!("give {wanted}, as `host bench run` writes it"))
 }
@@ -206,7 +207,7 @@ mod tests {
     use super::super::super::testing::execute;
 
     #[test]
-    fn the_graphs_of_one_operation_leave_those_of_the_report() {
+    fn operation_graphs_do_not_overwrite_the_report_graphs() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("put_latencies.csv");
         let head = "elapsed,window,successful,failed,min,mean,median,p95,p99,p99.9,max";

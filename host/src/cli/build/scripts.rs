@@ -73,7 +73,7 @@ fn run(dir: &Path, program: &str, args: &[&str], needs: &str) -> anyhow::Result<
         Ok(status) if status.success() => return Ok(()),
         Ok(_) => Failure::new(format!("`{program} {}` failed", args.join(" ")))
             .place(dir.display())
-            .next("its message is above"),
+            .next("see its output above"),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             Failure::new(format!("there is no {program} on the PATH"))
                 .next(format!("install {needs}"))

@@ -27,7 +27,8 @@ impl Events {
         };
         let config = Config::default().with_event_kinds(EventKindMask::CORE);
         let mut watcher = RecommendedWatcher::new(forward, config)?;
-        // `cargo clean` removes the directory of a component; its parent sees it come back.
+        // `cargo clean` removes a component's directory, so watch the nearest existing ancestor to
+        // see it recreated.
         if let Some(folder) = source.path().ancestors().find(|path| path.is_dir()) {
             watcher.watch(folder, RecursiveMode::NonRecursive)?;
         }

@@ -1,6 +1,6 @@
-//! The nodes of `host dev`: processes of this program, in a directory that goes with them.
+//! The nodes of `host dev`: child processes of this program, with a temporary data directory.
 //!
-//! None of them outlives [`Fleet::end`], not even one that another thread is about to start.
+//! No node outlives [`Fleet::end`], even if another thread is about to start it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
@@ -16,28 +16,28 @@ use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 
 use super::super::report::Failure;
-use super::News;
+use super::Notice;
 
-/// What goes wrong, and whatever the guest writes or refuses. How nodes find each other is nothing that its author has to know.
+/// Log filter for the nodes: warnings and all guest output, without cluster formation noise.
 const LOG: &str = "warn,openraft=off,vnode_cluster=error,guest=debug";
 
 /// All nodes that were started.
 pub(super) struct Fleet {
-    tell: Sender<News>,
-    /// Whether lines say whose they are.
+    notices: Sender<Notice>,
+    /// Whether log lines are prefixed with the node's name.
     named: bool,
-    /// Nobody needs to hear what the others say of a node that has ended.
+    /// Suppresses log lines during shutdown, when the nodes would report each other as down.
     quiet: Arc<AtomicBool>,
-    inside: Mutex<Inside>,
+    state: Mutex<State>,
 }
 
-struct Inside {
-    /// None once it is over.
+struct State {
+    /// The data directory; `None` after shutdown.
     data: Option<TempDir>,
     nodes: Vec<Process>,
 }
 
-/// A node as the system sees it.
+/// A node's child process.
 struct Process {
     name: String,
     child: Child,
@@ -47,11 +47,11 @@ struct Process {
 /// A node that is ready.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Started {
-    /// `node1`.
+    /// The node's short name, such as `node1`.
     pub(super) name: String,
-    /// Where Redis clients connect.
+    /// The RESP address.
     pub(super) resp: String,
-    /// Where HTTP is served, with `http://`.
+    /// The HTTP address, including `http://`.
     pub(super) http: String,
 }
 
@@ -61,8 +61,9 @@ impl Started {
         self.resp.rsplit(':').next().unwrap_or_default()
     }
 
-    /// What a banner says of it, once that has come to its end.
-    fn hear(&mut self, line: &str) -> bool {
+    /// Records the address on one line of the node's startup banner. Returns true for the final
+    /// `ready` line.
+    fn parse_banner_line(&mut self, line: &str) -> bool {
         let mut words = line.split_whitespace();
         let place = match words.next() {
             Some("resp") => &mut self.resp,
@@ -75,31 +76,32 @@ impl Started {
 }
 
 impl Fleet {
-    /// A directory, and no nodes yet.
-    pub(super) fn new(tell: Sender<News>, named: bool) -> anyhow::Result<Fleet> {
+    /// Creates an empty fleet and its temporary data directory.
+    pub(super) fn new(notices: Sender<Notice>, named: bool) -> anyhow::Result<Fleet> {
         let data = tempfile::Builder::new().prefix("host-dev-").tempdir();
-        let data = data.context("cannot make a directory for the data of the nodes")?;
+        let data = data.context("cannot create the nodes' data directory")?;
         Ok(Fleet {
-            tell,
+            notices,
             named,
             quiet: Arc::default(),
-            inside: Mutex::new(Inside {
+            state: Mutex::new(State {
                 data: Some(data),
                 nodes: Vec::new(),
             }),
         })
     }
 
-    /// Starts the next node and waits until it is ready. It joins the cluster of the node with that HTTP address, if one is given.
+    /// Starts the next node and waits until it is ready. `join` is the HTTP address of a cluster
+    /// member to join.
     pub(super) fn start(
         &self,
         file: &Path,
         port: u16,
         join: Option<&str>,
     ) -> anyhow::Result<Started> {
-        let (ready, heard) = mpsc::channel();
+        let (ready, readiness) = mpsc::channel();
         let name = self.spawn(file, port, join, ready)?;
-        heard.recv().map_err(|_| {
+        readiness.recv().map_err(|_| {
             Failure::new(format!("{name} ended before it was ready"))
                 .next("see its log lines above")
                 .into()
@@ -113,12 +115,12 @@ impl Fleet {
         join: Option<&str>,
         ready: Sender<Started>,
     ) -> anyhow::Result<String> {
-        let mut inside = self.inside();
-        let data = inside
+        let mut state = self.state();
+        let data = state
             .data
             .as_ref()
             .context("`host dev` is shutting down")?;
-        let name = format!("node{}", inside.nodes.len() + 1);
+        let name = format!("node{}", state.nodes.len() + 1);
         let program = std::env::current_exe().context("cannot find this program")?;
         let mut command = Command::new(program);
         command
@@ -131,7 +133,8 @@ impl Fleet {
             .arg(data.path().join(&name))
             .arg("--vnode")
             .arg(file)
-            // Ctrl-C on the terminal is not for them: they end when this command ends.
+            // A separate process group shields the nodes from the terminal's Ctrl-C; `end` stops
+            // them.
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -141,22 +144,22 @@ impl Fleet {
         }
         let mut child = command.spawn().context("cannot start a node")?;
         let (banner, log) = (child.stdout.take(), child.stderr.take());
-        let log = log.map(|log| self.pass_on(log, &name));
-        inside.nodes.push(Process {
+        let log = log.map(|log| self.forward_log(log, &name));
+        state.nodes.push(Process {
             name: name.clone(),
             child,
             log,
         });
         if let Some(banner) = banner {
-            hear_of(banner, &name, ready, self.tell.clone());
+            watch_stdout(banner, &name, ready, self.notices.clone());
         }
         Ok(name)
     }
 
-    /// Passes the lines of a log on as they come.
-    fn pass_on(&self, log: impl Read + Send + 'static, name: &str) -> JoinHandle<()> {
+    /// Forwards a node's log lines to stderr as they arrive.
+    fn forward_log(&self, log: impl Read + Send + 'static, name: &str) -> JoinHandle<()> {
         let quiet = Arc::clone(&self.quiet);
-        let whose = match self.named {
+        let prefix = match self.named {
             true => format!("{name}: "),
             false => String::new(),
         };
@@ -166,43 +169,43 @@ impl Fleet {
             while log.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
                 if !quiet.load(Ordering::Relaxed) {
                     let text = String::from_utf8_lossy(&line);
-                    // Who closed our standard error does not want to see it.
-                    drop(writeln!(std::io::stderr(), "{whose}{}", text.trim_end()));
+                    // Ignore errors from a closed stderr.
+                    drop(writeln!(std::io::stderr(), "{prefix}{}", text.trim_end()));
                 }
                 line.clear();
             }
         })
     }
 
-    /// Ends all nodes at once and removes their data. Of one that has ended by itself it passes on the last words, and returns how
-    /// it ended.
+    /// Kills all nodes and deletes their data. If `gone` names a node that has exited, forwards the
+    /// rest of its log first and returns its exit status.
     pub(super) fn end(&self, gone: Option<&str>) -> Option<ExitStatus> {
-        let mut inside = self.inside();
-        let mut nodes = std::mem::take(&mut inside.nodes);
+        let mut state = self.state();
+        let mut nodes = std::mem::take(&mut state.nodes);
         let gone = nodes
             .iter_mut()
             .find(|node| Some(node.name.as_str()) == gone);
-        let status = gone.and_then(Process::ended);
+        let status = gone.and_then(Process::wait_for_exit);
         self.quiet.store(true, Ordering::Relaxed);
-        // What they hold is to be thrown away, so they need not finish anything.
+        // The data is about to be deleted, so the nodes need not drain.
         for node in &mut nodes {
             drop(node.child.kill());
         }
         for node in &mut nodes {
-            node.ended();
+            node.wait_for_exit();
         }
-        drop(inside.data.take());
+        drop(state.data.take());
         status
     }
 
-    fn inside(&self) -> MutexGuard<'_, Inside> {
-        self.inside.lock()
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock()
     }
 }
 
 impl Process {
-    /// Waits until it has ended and all that it said was passed on.
-    fn ended(&mut self) -> Option<ExitStatus> {
+    /// Waits until the process has exited and its whole log has been forwarded.
+    fn wait_for_exit(&mut self) -> Option<ExitStatus> {
         let status = self.child.wait().ok();
         if let Some(log) = self.log.take() {
             drop(log.join());
@@ -211,12 +214,13 @@ impl Process {
     }
 }
 
-/// Reads what a node prints: its banner, and nothing until it ends.
-fn hear_of(
+/// Reads a node's stdout on a new thread. Reports readiness after the banner, and the node's exit
+/// at end of file.
+fn watch_stdout(
     banner: impl Read + Send + 'static,
     name: &str,
     ready: Sender<Started>,
-    tell: Sender<News>,
+    notices: Sender<Notice>,
 ) {
     let mut node = Started {
         name: name.to_owned(),
@@ -224,12 +228,13 @@ fn hear_of(
     };
     std::thread::spawn(move || {
         for line in BufReader::new(banner).lines().map_while(Result::ok) {
-            if node.hear(&line) {
+            if node.parse_banner_line(&line) {
                 drop(ready.send(node.clone()));
             }
         }
-        // Before `ready` goes: that a node has ended is what there is to say, not that it was not ready.
-        drop(tell.send(News::Ended(node.name)));
+        // Send this before dropping `ready`, so that the user sees the exit rather than a readiness
+        // error.
+        drop(notices.send(Notice::Ended(node.name)));
     });
 }
 
@@ -238,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_banner_tells_where_a_node_is() {
+    fn addresses_are_parsed_from_the_startup_banner() {
         let banner = "\
 node      node1@127.0.0.1   (new data directory /tmp/x)
 guest     hits 0.1.0  sha256 9f2c  vnode:host@0.1.0  2 commands: INCR COUNT
@@ -247,8 +252,8 @@ http      http://127.0.0.1:7380   dashboard, /metrics, /v1/openapi.json
 peer      127.0.0.1:7381
 ready     64/64 vnodes in 12 ms";
         let mut node = Started::default();
-        let heard: Vec<bool> = banner.lines().map(|line| node.hear(line)).collect();
-        assert_eq!(heard, [false, false, false, false, false, true]);
+        let readiness: Vec<bool> = banner.lines().map(|line| node.parse_banner_line(line)).collect();
+        assert_eq!(readiness, [false, false, false, false, false, true]);
         assert_eq!(node.port(), "7379");
         assert_eq!(node.http, "http://127.0.0.1:7380");
     }

@@ -1,7 +1,7 @@
-//! What a guest is made of, and whether it was saved since the last look.
+//! Detects changes to a guest's source files.
 //!
-//! File system events say when to look. Files are then compared by modification time and size, so
-//! the several events of one save cause one build.
+//! File system events trigger a scan. Files are then compared by modification time and size, so the
+//! several events of one save cause one build.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,7 +14,7 @@ use super::events::Events;
 
 /// How long the files must stay unchanged before they are built.
 const SETTLE: Duration = Duration::from_millis(200);
-/// How often to look without an event: network and container mounts may deliver none.
+/// How often to scan without an event, since network and container mounts may deliver none.
 const RESCAN: Duration = Duration::from_secs(2);
 /// The files in a project's root that affect its build.
 const ROOT_FILES: [&str; 5] = [
@@ -25,27 +25,27 @@ const ROOT_FILES: [&str; 5] = [
     "tsconfig.json",
 ];
 
-/// What is watched.
+/// The project or component that `host dev` watches.
 #[derive(Clone)]
 pub(super) enum Source {
     /// The directory of a guest project, which is built.
     Project(PathBuf),
-    /// A component that somebody else builds.
+    /// A component file that is built externally.
     Component(PathBuf),
 }
 
-/// The files that were there at one look.
-pub(super) type Seen = BTreeMap<PathBuf, Stamp>;
+/// The files found by one scan.
+pub(super) type Snapshot = BTreeMap<PathBuf, FileVersion>;
 
-/// What is different about a file that was saved.
+/// A file's modification time and size, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct FileVersion {
     written: Option<SystemTime>,
     bytes: u64,
 }
 
 impl Source {
-    /// What a path names: a directory is a project, a file a component.
+    /// Classifies a path: a directory with a manifest is a project, and a file is a component.
     pub(super) fn of(path: &Path) -> Result<Source, Failure> {
         match path.canonicalize() {
             Ok(folder) if Language::of(&folder).is_some() => Ok(Source::Project(folder)),
@@ -58,14 +58,14 @@ impl Source {
         }
     }
 
-    /// Where it is.
+    /// The project's directory or the component's file.
     pub(super) fn path(&self) -> &Path {
         match self {
             Source::Project(path) | Source::Component(path) => path,
         }
     }
 
-    /// Whether a change to `path` can change what [`Source::look`] finds.
+    /// Whether a change to `path` can change what [`Source::scan`] finds.
     pub(super) fn depends_on(&self, path: &Path) -> bool {
         let Ok(inside) = path.strip_prefix(self.path()) else {
             return self.path().starts_with(path);
@@ -76,14 +76,14 @@ impl Source {
             || (inside.starts_with("src") && !inside.iter().any(scratch))
     }
 
-    /// Looks at all of it. What cannot be read is not there: the compiler says it better.
-    pub(super) fn look(&self) -> Seen {
-        let mut seen = Seen::new();
+    /// Lists the source files. Skips unreadable ones, which the compiler reports more clearly.
+    pub(super) fn scan(&self) -> Snapshot {
+        let mut snapshot = Snapshot::new();
         match self {
-            Source::Component(file) => note(&mut seen, file.clone()),
+            Source::Component(file) => record_file(&mut snapshot, file.clone()),
             Source::Project(folder) => {
                 for name in ROOT_FILES {
-                    note(&mut seen, folder.join(name));
+                    record_file(&mut snapshot, folder.join(name));
                 }
                 let mut folders = vec![folder.join("src")];
                 while let Some(folder) = folders.pop() {
@@ -93,17 +93,17 @@ impl Source {
                         }
                         match entry.file_type() {
                             Ok(kind) if kind.is_dir() => folders.push(entry.path()),
-                            _ => note(&mut seen, entry.path()),
+                            _ => record_file(&mut snapshot, entry.path()),
                         }
                     }
                 }
             }
         }
-        seen
+        snapshot
     }
 
-    /// `src/lib.rs changed`, `src/lib.rs and 2 more changed`.
-    pub(super) fn tell(&self, changed: &[PathBuf]) -> String {
+    /// Describes a change, such as `src/lib.rs changed` or `src/lib.rs and 2 more changed`.
+    pub(super) fn describe_change(&self, changed: &[PathBuf]) -> String {
         let Some((first, others)) = changed.split_first() else {
             return String::new();
         };
@@ -123,27 +123,27 @@ fn is_scratch(name: &str) -> bool {
     name.starts_with(['.', '#']) || name.ends_with('~') || name == "__pycache__"
 }
 
-fn note(seen: &mut Seen, path: PathBuf) {
+fn record_file(snapshot: &mut Snapshot, path: PathBuf) {
     if let Ok(about) = fs::metadata(&path)
         && about.is_file()
     {
-        let stamp = Stamp {
+        let version = FileVersion {
             written: about.modified().ok(),
             bytes: about.len(),
         };
-        seen.insert(path, stamp);
+        snapshot.insert(path, version);
     }
 }
 
-/// What was made, and what was seen last.
+/// The files as of the last build and as of the last scan.
 pub(super) struct Watch {
-    made: Seen,
-    last: Seen,
+    made: Snapshot,
+    last: Snapshot,
 }
 
 impl Watch {
-    /// Of sources of which these are being made.
-    pub(super) fn new(made: Seen) -> Watch {
+    /// Starts from the files that are being built.
+    pub(super) fn new(made: Snapshot) -> Watch {
         let last = made.clone();
         Watch { made, last }
     }
@@ -151,22 +151,22 @@ impl Watch {
     /// Blocks until files have been saved, and returns them.
     pub(super) fn next_change(&mut self, source: &Source) -> Vec<PathBuf> {
         loop {
-            // Subscribing before each look misses no save and covers replaced directories.
+            // Subscribing before each scan misses no save and covers replaced directories.
             let events = Events::subscribe(source);
-            if let Some(changed) = self.look(source.look()) {
+            if let Some(changed) = self.settled_changes(source.scan()) {
                 return changed;
             }
             match events {
                 Ok(events) if self.last == self.made => drop(events.next(RESCAN)),
-                // A save is in progress, or the system has no watches left and this polls.
+                // Poll: a save is in progress, or the system has run out of watches.
                 _ => std::thread::sleep(SETTLE),
             }
         }
     }
 
-    /// The files that are not as they were when something was made last, once two looks in a row have seen the same: who is in
-    /// the middle of saving several files is let finish. They count as made then.
-    fn look(&mut self, now: Seen) -> Option<Vec<PathBuf>> {
+    /// Returns the files changed since the last build, and marks them as built. Waits for two
+    /// identical scans in a row, so that a save of several files can finish.
+    fn settled_changes(&mut self, now: Snapshot) -> Option<Vec<PathBuf>> {
         let still = now == self.last;
         self.last = now;
         let changed = changed(&self.made, &self.last);
@@ -178,11 +178,11 @@ impl Watch {
     }
 }
 
-/// Files that are new, gone or different.
-fn changed(before: &Seen, after: &Seen) -> Vec<PathBuf> {
+/// Returns the files that were added, removed or modified.
+fn changed(before: &Snapshot, after: &Snapshot) -> Vec<PathBuf> {
     let other = after
         .iter()
-        .filter(|(path, stamp)| before.get(*path) != Some(*stamp));
+        .filter(|(path, version)| before.get(*path) != Some(*version));
     let gone = before.iter().filter(|(path, _)| !after.contains_key(*path));
     let mut changed: Vec<PathBuf> = other.chain(gone).map(|(path, _)| path.clone()).collect();
     changed.sort();
@@ -193,15 +193,15 @@ fn changed(before: &Seen, after: &Seen) -> Vec<PathBuf> {
 mod tests {
     use super::*;
 
-    /// Files with these sizes.
-    fn seen(files: &[(&str, u64)]) -> Seen {
-        let stamp = |bytes| Stamp {
+    /// Builds a scan result from paths and sizes.
+    fn snapshot(files: &[(&str, u64)]) -> Snapshot {
+        let version = |bytes| FileVersion {
             written: None,
             bytes,
         };
         let files = files.iter();
         files
-            .map(|(path, bytes)| (PathBuf::from(path), stamp(*bytes)))
+            .map(|(path, bytes)| (PathBuf::from(path), version(*bytes)))
             .collect()
     }
 
@@ -210,10 +210,10 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_new_gone_or_different_has_changed() {
-        let before = seen(&[("a", 1), ("b", 1), ("c", 1)]);
+    fn added_removed_and_modified_files_count_as_changed() {
+        let before = snapshot(&[("a", 1), ("b", 1), ("c", 1)]);
         assert_eq!(changed(&before, &before), paths(&[]));
-        let after = seen(&[("a", 1), ("b", 2), ("d", 1)]);
+        let after = snapshot(&[("a", 1), ("b", 2), ("d", 1)]);
         assert_eq!(changed(&before, &after), paths(&["b", "c", "d"]));
         let mut touched = before.clone();
         touched.get_mut(Path::new("a")).unwrap().written = Some(SystemTime::UNIX_EPOCH);
@@ -221,25 +221,25 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_told_once_and_not_while_it_goes_on() {
+    fn change_is_reported_once_after_the_files_settle() {
         let (first, half, whole) = (
-            seen(&[("a", 1)]),
-            seen(&[("a", 2)]),
-            seen(&[("a", 2), ("b", 1)]),
+            snapshot(&[("a", 1)]),
+            snapshot(&[("a", 2)]),
+            snapshot(&[("a", 2), ("b", 1)]),
         );
         let mut watch = Watch::new(first.clone());
-        assert_eq!(watch.look(first.clone()), None);
-        assert_eq!(watch.look(half), None);
-        assert_eq!(watch.look(whole.clone()), None);
-        assert_eq!(watch.look(whole.clone()), Some(paths(&["a", "b"])));
-        assert_eq!(watch.look(whole.clone()), None);
-        // Changed and changed back between two looks is no change.
-        assert_eq!(watch.look(first), None);
-        assert_eq!(watch.look(whole), None);
+        assert_eq!(watch.settled_changes(first.clone()), None);
+        assert_eq!(watch.settled_changes(half), None);
+        assert_eq!(watch.settled_changes(whole.clone()), None);
+        assert_eq!(watch.settled_changes(whole.clone()), Some(paths(&["a", "b"])));
+        assert_eq!(watch.settled_changes(whole.clone()), None);
+        // A change that is reverted before the files settle is not reported.
+        assert_eq!(watch.settled_changes(first), None);
+        assert_eq!(watch.settled_changes(whole), None);
     }
 
     #[test]
-    fn a_project_is_its_manifest_and_its_sources() {
+    fn project_scan_finds_only_the_manifest_and_sources() {
         let folder = tempfile::tempdir().unwrap();
         let missing = Source::of(folder.path()).err().unwrap().to_string();
         assert!(
@@ -263,14 +263,14 @@ mod tests {
             fs::write(root.join(file), file).unwrap();
         }
         let source = Source::of(folder.path()).unwrap();
-        let found: Vec<PathBuf> = source.look().into_keys().collect();
+        let found: Vec<PathBuf> = source.scan().into_keys().collect();
         let own = ["Cargo.toml", "src/deep/more.rs", "src/lib.rs"].map(|file| root.join(file));
         assert_eq!(found, own);
         assert_eq!(
-            source.tell(&own),
+            source.describe_change(&own),
             "Cargo.toml and 2 more changed".to_owned()
         );
         let component = Source::of(&root.join("target/made.wasm")).unwrap();
-        assert_eq!(component.look().len(), 1);
+        assert_eq!(component.scan().len(), 1);
     }
 }

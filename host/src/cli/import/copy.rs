@@ -28,14 +28,14 @@ impl From<Failure> for Stop {
     }
 }
 
-/// One key on its way.
+/// The state of one key's copy.
 struct Job {
     reader: Reader,
     /// Where a collection is written while the target still has an older value.
     staging: Option<Vec<u8>>,
-    /// Whether the ledger lists it, which precedes any write to a collection.
+    /// Whether the ledger lists the key. A collection is listed before its first write.
     is_recorded: bool,
-    /// Whether a client has put a value of another type there meanwhile, which must stay.
+    /// Whether a client has since written a value of another type to the key, which must be kept.
     is_taken: bool,
     elements: usize,
     outcome: Option<Result<(), Skip>>,
@@ -96,7 +96,7 @@ impl Copier {
         let result = self.copy_all(&mut ledger, progress);
         self.summary.finish(result.is_ok());
         if !matches!(result, Err(Stop::Target(_))) {
-            // The lease also runs out by itself.
+            // If this fails, the lease expires anyway.
             drop(ledger.close(&mut self.target));
         }
         let result = result.map_err(|(Stop::Orderly(failure) | Stop::Target(failure))| failure);
@@ -138,7 +138,8 @@ impl Copier {
         }
     }
 
-    /// Of sorted keys, those to copy, and the names of those among them that the target has.
+    /// Takes sorted keys. Returns the entries to copy, and which of them already exist in the
+    /// target.
     fn choose(&mut self, keys: Vec<Vec<u8>>) -> Result<(Vec<Entry>, Vec<Vec<u8>>), Stop> {
         let surveyed = self.source.survey(&keys).map_err(Stop::Orderly)?;
         let mut candidates = Vec::new();
@@ -244,7 +245,8 @@ impl Copier {
             let add = |chunk| self.target.repeatable(name, key).arg(chunk).take();
             steps.push(chunks.map(add).collect());
         }
-        // Set earlier, it could expire the first pages and leave the others without a TTL.
+        // Set the expiry last. Otherwise the first pages could expire and leave the rest without a
+        // TTL.
         if let Some(time) = page.expires_at.filter(|_| page.is_last) {
             let expire = self.target.repeatable("PEXPIREAT", key).arg(time).take();
             steps.push(vec![expire]);

@@ -27,7 +27,7 @@ const UNCHANGED: &str = "nothing was imported; correct or remove that line";
 
 pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyhow::Result<Exit> {
     if !args.node.is_empty() {
-        return Err(Failure::usage("--node goes with a Redis URL, and not with a file").into());
+        return Err(Failure::usage("--node applies only to a Redis URL, not to a file").into());
     }
     let header = match Lines::open(path)?.next()? {
         Some(Line::Header(header)) => Some(header),
@@ -65,7 +65,7 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
     Ok(Exit::Ok)
 }
 
-/// The rows of a file.
+/// Row counts of an export file.
 #[derive(Default)]
 struct Counts {
     total: usize,
@@ -83,7 +83,7 @@ fn write(
     let send = |rows: &Batch, dry_run| {
         remote.import(service, ImportQuery { lease, dry_run }, rows.as_bytes())
     };
-    // A node that grants no lease may not know dry runs, and would write.
+    // A node that grants no lease may be too old to support dry runs, and would write the rows.
     if lease.is_some() {
         bar.spin("checking the rows");
         for_each_batch(
@@ -154,7 +154,7 @@ fn check(
             }
         };
         if is_private(&key) && !is_origin {
-            let why = "a private row fits only the service name, placement and hash of its export";
+            let why = "a private row can be imported only with the service name, placement and hash of its export";
             return Err(lines
                 .bad(why)
                 .next("nothing was imported; deploy the service as it was"));

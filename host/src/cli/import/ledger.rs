@@ -1,10 +1,10 @@
 //! The two keys that an import keeps in the target while it runs.
 //!
-//! A collection takes several commands to write. Its name is on a list before the first of them and
-//! until after the last, so the next import can remove what a killed one left. A lease keeps two
-//! imports from taking each other's keys for such leftovers.
+//! Writing a collection takes several commands. Its name stays on a list throughout, so the next
+//! import can remove what a killed import left behind. A lease stops concurrent imports from
+//! mistaking each other's keys for such leftovers.
 //!
-//! A collection that replaces a key is written under a staging name, and renamed when it is whole.
+//! A collection that replaces a key is written under a staging name, and renamed once complete.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,8 @@ use crate::cli::report::Failure;
 const UNFINISHED: &[u8] = b"vnode-import:unfinished";
 const LEASE: &[u8] = b"vnode-import:lease";
 const STAGING_SUFFIX: &[u8] = b":vnode-import:new";
-/// For a key that is put in braces. With one suffix, `foo` and `{foo}` would share a staging name.
+/// Suffix for a key that gets wrapped in braces. With a single suffix, `foo` and `{foo}` would
+/// share a staging name.
 const WRAPPED_SUFFIX: &[u8] = b":vnode-import:wrapped";
 const LEASE_MS: u64 = 10_000;
 const RENEW_AFTER: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ pub(super) fn is_reserved(key: &[u8]) -> bool {
         || key.ends_with(WRAPPED_SUFFIX)
 }
 
-/// The staging name of a key. It has the key's hash tag, unless no other name can.
+/// Returns a key's staging name, which has the same hash tag as the key whenever that is possible.
 pub(super) fn staging_name(key: &[u8]) -> Vec<u8> {
     match key.contains(&b'}') {
         true => [key, STAGING_SUFFIX].concat(),
@@ -40,18 +41,19 @@ pub(super) fn staging_name(key: &[u8]) -> Vec<u8> {
     }
 }
 
-/// This import's hold on the two keys.
+/// This import's lease and list of unfinished keys.
 pub(super) struct Ledger {
     renewed: Instant,
 }
 
 impl Ledger {
-    /// Takes the lease. It waits for one that is running out, and refuses one that is being renewed.
+    /// Takes the lease. Waits for an abandoned lease to expire, and fails if another import is
+    /// renewing it.
     pub(super) fn open(target: &mut Target, interrupt: &Interrupt) -> Result<Self, Failure> {
         let mut remaining_before = None;
         loop {
             let renewed = Instant::now();
-            if claim(target)? {
+            if try_acquire(target)? {
                 return Ok(Self { renewed });
             }
             let remaining = match target.must(target.repeatable("PTTL", LEASE))? {
@@ -78,7 +80,7 @@ impl Ledger {
             return Ok(());
         }
         let renewed = Instant::now();
-        if !claim(target)? {
+        if !try_acquire(target)? {
             let next = format!("when it has finished, {RUN_AGAIN}");
             return Err(Failure::refused("another import has taken over the service").next(next));
         }
@@ -87,7 +89,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The keys on the list. They are of one group at most.
+    /// Returns the keys on the unfinished list. They all belong to one group.
     pub(super) fn unfinished(&self, target: &mut Target) -> Result<Vec<Vec<u8>>, Failure> {
         let command = target
             .repeatable("LRANGE", UNFINISHED)
@@ -129,8 +131,8 @@ fn lease(target: &Target) -> redis::Cmd {
     command.arg(&target.run_id).arg("PX").arg(LEASE_MS).take()
 }
 
-/// Takes the lease if it is free, and tells whether it is ours.
-fn claim(target: &mut Target) -> Result<bool, Failure> {
+/// Takes the lease if it is free. Returns whether this import holds it.
+fn try_acquire(target: &mut Target) -> Result<bool, Failure> {
     target.must(lease(target).arg("NX").take())?;
     let holder = target.must(target.repeatable("GET", LEASE))?;
     Ok(holder == Value::BulkString(target.run_id.clone().into()))

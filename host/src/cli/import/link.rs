@@ -10,7 +10,8 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::wire;
 
-/// The `redis` crate's own TLS can only verify the address that it connects to.
+/// TLS uses rustls directly, because the `redis` crate's TLS can only verify the address that it
+/// connects to.
 pub(super) enum Link {
     Plain(Box<Connection>),
     Tls(Box<(StreamOwned<ClientConnection, TcpStream>, Parser)>),
@@ -35,7 +36,7 @@ impl Link {
         Ok(Link::Tls(Box::new((stream, Parser::new()))))
     }
 
-    /// Runs one command, and takes an error reply as a failure.
+    /// Runs one command, and treats an error reply as a failure.
     pub(super) fn query(&mut self, command: &Cmd) -> RedisResult<Value> {
         self.send([command])?;
         self.receive(1)?.pop().unwrap_or_default().extract_error()
@@ -59,7 +60,7 @@ impl Link {
         }
     }
 
-    /// Reads so many replies. Error replies are values.
+    /// Reads `count` replies. Error replies are returned as values.
     pub(super) fn receive(&mut self, count: usize) -> RedisResult<Vec<Value>> {
         match self {
             Link::Plain(connection) => wire::receive(connection, count),

@@ -2,18 +2,18 @@
 
 use bytesize::ByteSize;
 
-/// The bytes to read from the source in one round trip, as far as its estimates are right.
+/// Estimated bytes to read from the source in one round trip.
 const ROUND_BYTES: usize = 4 << 20;
 /// The elements of one collection to read in one round trip.
 const PAGE_ELEMENTS_MAX: usize = 1000;
 /// The elements of all collections to read in one round trip.
 const ROUND_ELEMENTS: usize = 5000;
-/// Assumed for an element if the source does not answer MEMORY USAGE.
+/// The assumed size of an element if the source does not support MEMORY USAGE.
 const ELEMENT_BYTES_GUESS: usize = 16 << 10;
 /// Keeps one write well within a guest's time budget.
 const CHUNK_WORDS_MAX: usize = 500;
 const CHUNK_BYTES: usize = 256 << 10;
-/// `VNODE.WITH ID token -- COMMAND key`
+/// The arguments before the elements: `VNODE.WITH ID token -- COMMAND key`.
 const HEAD_WORDS: usize = 6;
 
 /// The types that can be copied.
@@ -29,7 +29,7 @@ pub(super) enum Kind {
 impl Kind {
     pub(super) const ALL: [Self; 5] = [Self::String, Self::Hash, Self::List, Self::Set, Self::Zset];
 
-    /// As TYPE answers it.
+    /// The type's name in the reply to TYPE.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::String => "string",
@@ -60,7 +60,7 @@ impl Kind {
         }
     }
 
-    /// The words of one element.
+    /// The number of command arguments per element.
     pub(super) fn width(self) -> usize {
         match self {
             Self::Hash | Self::Zset => 2,
@@ -86,12 +86,14 @@ impl Entry {
         average.unwrap_or(ELEMENT_BYTES_GUESS).max(1)
     }
 
-    /// The elements to ask for at once. At least two, because the pages of a list overlap by one.
+    /// The number of elements to request per page. At least two, because the pages of a list
+    /// overlap by one.
     pub(super) fn page_elements(&self) -> usize {
         (ROUND_BYTES / self.element_bytes()).clamp(2, PAGE_ELEMENTS_MAX)
     }
 
-    /// The bytes and elements that it adds to a round. A collection of several pages fills one.
+    /// The bytes and elements that this key adds to a round. A multi-page collection fills a whole
+    /// round.
     fn weight(&self) -> (usize, usize) {
         match self.kind {
             Kind::String => (self.length, 1),
@@ -119,7 +121,7 @@ pub(super) fn groups(entries: Vec<Entry>) -> Vec<Vec<Entry>> {
     groups
 }
 
-/// What the target accepts in a request.
+/// The target's size limits for a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) key_bytes: usize,
@@ -128,10 +130,10 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// Fewer words leave no room for a hash field and its value.
+    /// The smallest `args_max` that leaves room for a hash field and its value.
     pub(super) const WORDS_MIN: usize = HEAD_WORDS + 4;
 
-    /// Reads the names and values that `CONFIG GET limits.*` answers.
+    /// Parses the name and value pairs in the reply to `CONFIG GET limits.*`.
     pub(super) fn parse(settings: &[Vec<u8>]) -> Option<Self> {
         let number = |wanted: &str| {
             let mut pairs = settings.as_chunks::<2>().0.iter();
@@ -146,7 +148,8 @@ impl Limits {
         })
     }
 
-    /// Splits words into the arguments of several commands, and keeps each `width` together.
+    /// Splits `words` into the arguments of several commands, keeping each element's `width`
+    /// arguments together.
     pub(super) fn chunks<'a>(&self, words: &'a [Vec<u8>], width: usize) -> Vec<&'a [Vec<u8>]> {
         let words_max = self.words.saturating_sub(HEAD_WORDS).min(CHUNK_WORDS_MAX);
         let (mut chunks, mut rest) = (Vec::new(), words);

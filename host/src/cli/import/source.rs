@@ -32,7 +32,7 @@ impl fmt::Debug for SourceUrl {
 }
 
 impl SourceUrl {
-    /// The file that the text names instead, if there is one.
+    /// Returns the path if the text names an existing file rather than a URL.
     pub(super) fn as_file(&self) -> Option<&std::path::Path> {
         Some(std::path::Path::new(&self.0)).filter(|path| path.is_file())
     }
@@ -77,10 +77,10 @@ pub(super) struct Reader {
 
 /// Part of a value.
 pub(super) struct Page {
-    /// The elements, as the command that writes them takes them.
+    /// The elements, as arguments for the command that writes them.
     pub(super) words: Vec<Vec<u8>>,
     pub(super) is_last: bool,
-    /// In Unix milliseconds.
+    /// The key's expiry time, in Unix milliseconds.
     pub(super) expires_at: Option<i64>,
 }
 
@@ -112,7 +112,8 @@ impl Reader {
         }
     }
 
-    /// Takes the reply to [`Self::command`], and returns its words and whether they are the last.
+    /// Consumes the reply to [`Self::command`]. Returns its elements and whether this is the last
+    /// page.
     fn advance(&mut self, reply: Value) -> Result<(Vec<Vec<u8>>, bool), Skip> {
         let malformed = || Reason::Refused.because("the source sent an unexpected reply");
         match (self.entry.kind, reply) {
@@ -149,7 +150,7 @@ pub(super) struct Source {
     connection: Connection,
     url: ConnectionInfo,
     timeout: Duration,
-    /// Its URL without user and password.
+    /// The source's URL without user and password.
     pub(super) name: String,
     pub(super) database: i64,
     info: Info,
@@ -176,7 +177,7 @@ impl Source {
             Value::BulkString(text) => source.info = Info::parse(&text),
             other => return Err(source.refusal("INFO", &other)),
         }
-        // Our own nodes report a cluster with `--hash slots`, but each serves all keys.
+        // vnode hosts report a cluster under `--hash slots`, but each node serves all keys.
         if source.info.get("cluster_enabled") == Some("1") && source.info.node().is_none() {
             return Err(Failure::refused(
                 "the source is a node of a Redis Cluster, and has only some of its keys",
@@ -193,7 +194,7 @@ impl Source {
         &self.info
     }
 
-    /// The next cursor, and distinct keys.
+    /// Runs one SCAN. Returns the next cursor and the distinct keys, sorted.
     pub(super) fn scan(&mut self, cursor: u64) -> Result<(u64, Vec<Vec<u8>>), Failure> {
         let scan = cmd("SCAN").arg(cursor).arg("COUNT").arg(SCAN_COUNT).take();
         let reply = self.query(&[scan])?.pop().unwrap_or_default();
@@ -249,7 +250,8 @@ impl Source {
             true => ("PEXPIRETIME", 0),
             false => ("PTTL", now_ms()),
         };
-        // The expiry is read last, so it also tells whether the key outlived the page.
+        // The expiry is read last, so it also shows whether the key still existed after the page
+        // was read.
         let commands = readers.iter().flat_map(|reader| {
             let expiry = cmd(expiry).arg(&reader.entry.key).take();
             [reader.command(), expiry]

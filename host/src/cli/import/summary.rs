@@ -1,4 +1,4 @@
-//! What an import has copied and skipped, as text and as JSON.
+//! The summary of an import's copied and skipped keys, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use super::plan::Kind;
 use super::wire::Info;
 use crate::cli::reply::{encode, quoted};
 
-/// The keys that are named for each reason. All are counted.
+/// Maximum keys listed by name for each reason. All keys are counted.
 const NAMES_MAX: usize = 1000;
 const NAMES_IN_TEXT_MAX: usize = 10;
 const NAME_BYTES_IN_TEXT_MAX: usize = 120;
@@ -74,7 +74,7 @@ fn as_argument<S: Serializer>(key: &[u8], serializer: S) -> Result<S::Ok, S::Err
     encode(key).serialize(serializer)
 }
 
-/// A number of keys, and the first of them.
+/// A count of keys, with the names of the first few.
 #[derive(Default, Serialize)]
 struct Keys {
     count: usize,
@@ -189,13 +189,13 @@ impl Summary {
         self.elapsed_ms = self.started.elapsed().as_millis();
     }
 
-    /// The keys that are dealt with, and how many are expected.
+    /// Returns the number of keys processed and the expected total.
     pub(super) fn progress(&self) -> (usize, usize) {
         let done = self.copied + self.skipped.values().map(|keys| keys.count).sum::<usize>();
         (done, self.source_keys.max(done))
     }
 
-    /// Whether keys are missing that the service could have held.
+    /// Whether any key was skipped because it changed or was refused.
     pub(super) fn has_failures(&self) -> bool {
         let failures = [Reason::Changed, Reason::Refused];
         failures.iter().any(|why| self.skipped.contains_key(why))

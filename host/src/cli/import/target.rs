@@ -39,7 +39,7 @@ pub(super) struct Target {
     pub(super) run_id: String,
     service: String,
     members: Vec<String>,
-    /// The first is the one in use.
+    /// The nodes' RESP addresses. The first is in use.
     addresses: Vec<SocketAddr>,
     tls: Option<Arc<ClientConfig>>,
     login: Option<Cmd>,
@@ -108,15 +108,16 @@ impl Target {
         Ok(target)
     }
 
-    /// Whether a server is a member. Another cluster may use the same names, so the namesake must
-    /// answer, and be another process.
+    /// Whether `server` is a member of the target cluster. Another cluster may use the same node
+    /// names, so a matching name counts unless the member of that name responds with a different
+    /// run id.
     fn includes(&self, server: &Info) -> bool {
-        let is_namesake_of_it = |address: &SocketAddr| {
-            self.greet(*address).is_ok_and(|(_, info)| {
+        let is_other_node_with_same_name = |address: &SocketAddr| {
+            self.connect(*address).is_ok_and(|(_, info)| {
                 info.node() == server.node() && info.get("run_id") != server.get("run_id")
             })
         };
-        self.has_member(server) && !self.addresses.iter().any(is_namesake_of_it)
+        self.has_member(server) && !self.addresses.iter().any(is_other_node_with_same_name)
     }
 
     fn has_member(&self, server: &Info) -> bool {
@@ -124,7 +125,7 @@ impl Target {
         self.members.iter().any(is_named)
     }
 
-    fn greet(&self, address: SocketAddr) -> redis::RedisResult<(Link, Info)> {
+    fn connect(&self, address: SocketAddr) -> redis::RedisResult<(Link, Info)> {
         let mut connection = Link::open(address, self.tls.as_ref(), self.timeout)?;
         if let Some(login) = &self.login {
             connection.query(login)?;
@@ -136,12 +137,12 @@ impl Target {
     /// Connects to the first address at which a member answers. Behind a port mapping, a reported
     /// address may lead to another server, even the source.
     fn reconnect(&mut self) -> Result<Link, String> {
-        let mut why = "no member has one that this machine can reach".to_owned();
+        let mut why = "no member has an address that this machine can reach".to_owned();
         for _ in 0..self.addresses.len() {
             let Some(&address) = self.addresses.first() else {
                 break;
             };
-            why = match self.greet(address) {
+            why = match self.connect(address) {
                 Ok((connection, info))
                     if self.has_member(&info)
                         && info.get("run_id") != self.source_run_id.as_deref() =>
@@ -165,7 +166,7 @@ impl Target {
             .filter(|limits| limits.words >= least)
             .ok_or_else(|| {
                 Failure::new(format!(
-                    "the node does not accept commands of {least} words"
+                    "the node does not accept commands of {least} arguments"
                 ))
                 .next("raise its limits.args_max")
             })
@@ -176,8 +177,8 @@ impl Target {
         cmd(&format!("{}.{name}", self.service)).arg(key).take()
     }
 
-    /// Starts a command that takes effect once, however often it is sent. An attempt that timed out
-    /// cannot then undo or repeat anything after its retry has succeeded.
+    /// Starts a command with an idempotency token. An attempt that timed out cannot then undo or
+    /// repeat anything after its retry has succeeded.
     pub(super) fn once(&mut self, name: &str, key: &[u8]) -> Cmd {
         self.tokens += 1;
         let token = format!("{}-{}", self.run_id, self.tokens);
@@ -187,12 +188,12 @@ impl Target {
         command.arg(name).arg(key).take()
     }
 
-    /// Runs one command, and takes an error reply as a failure.
+    /// Runs one command, and treats an error reply as a failure.
     pub(super) fn must(&mut self, command: Cmd) -> Result<Value, Failure> {
         Ok(self.must_all(&[command])?.pop().unwrap_or_default())
     }
 
-    /// Like [`Self::send`], and takes an error reply as a failure.
+    /// Like [`Self::send`], but treats an error reply as a failure.
     pub(super) fn must_all(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
         let replies = self.send(commands)?;
         match replies
@@ -204,7 +205,7 @@ impl Target {
         }
     }
 
-    /// Repeats each command until its reply is final. They may run in any order.
+    /// Retries each command until it gets a non-transient reply. The commands may run in any order.
     pub(super) fn send(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
         let mut replies = Vec::with_capacity(commands.len());
         for window in commands.chunks(WINDOW) {
@@ -298,8 +299,8 @@ fn resolve(address: &str) -> Option<SocketAddr> {
     all.as_mut().ok()?.min_by_key(SocketAddr::is_ipv6)
 }
 
-/// Where this machine finds a member that listens on `resp`. A wildcard stands for the address at
-/// which the member is known otherwise. The loopback of another machine is out of reach.
+/// Returns the address at which this machine reaches a member that listens on `resp`. A wildcard is
+/// replaced by the member's peer or endpoint IP. Another machine's loopback is unreachable.
 fn reachable(
     resp: SocketAddr,
     peer: Option<IpAddr>,
@@ -320,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_and_loopback_addresses_are_those_of_the_members_machine() {
+    fn wildcard_and_loopback_addresses_resolve_to_the_members_machine() {
         for (resp, endpoint, is_endpoint, expected) in [
             ("0.0.0.0:1", "192.0.2.1", true, Some("192.0.2.1:1")),
             ("[::]:1", "192.0.2.1", false, Some("192.0.2.2:1")),

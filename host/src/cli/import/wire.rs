@@ -29,9 +29,9 @@ pub(super) fn send<'a>(
     connection.send_packed_command(&bytes)
 }
 
-/// Reads so many replies. Error replies are values.
+/// Reads `count` replies. Error replies are returned as values.
 ///
-/// The crate's own pipeline reads on after a timeout, which waits once for every command.
+/// The `redis` crate's pipeline keeps reading after a timeout, so it would wait once per command.
 pub(super) fn receive(connection: &mut Connection, count: usize) -> RedisResult<Vec<Value>> {
     (0..count).map(|_| connection.recv_response()).collect()
 }
@@ -107,7 +107,7 @@ impl Info {
         self.0.get(name).map(String::as_str)
     }
 
-    /// The node's name, if the server is one of ours.
+    /// The node's name, if the server is a vnode host.
     pub(super) fn node(&self) -> Option<&str> {
         self.get("vnode_host_version").and(self.get("node"))
     }

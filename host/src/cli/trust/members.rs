@@ -46,8 +46,8 @@ fn roots(ca_file: Option<&Path>) -> anyhow::Result<RootCertStore> {
     Ok(roots)
 }
 
-/// Accepts a certificate for the member's address or for the endpoint's host. Members are found by
-/// IP address, and their certificates often have only the name that they share.
+/// Accepts a certificate that is valid for the member's address or the endpoint's host. Members are
+/// reached by IP address, but their certificates often list only a shared DNS name.
 #[derive(Debug)]
 struct MemberVerifier {
     standard: Arc<WebPkiServerVerifier>,

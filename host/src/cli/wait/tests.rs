@@ -1,4 +1,4 @@
-//! What a wait asks, and what it says.
+//! Tests of the requests and output of `host cluster wait`.
 
 use super::super::testing::FakeNode;
 use super::super::{exit_of, render};
@@ -22,7 +22,7 @@ fn moves(pairs: &[(&str, &str, usize)]) -> Value {
 const VALID: &[(&str, &str)] = &[("a", "valid"), ("b", "valid")];
 
 #[test]
-fn settled_is_when_all_vote_who_may() {
+fn wait_blocks_until_all_eligible_members_vote() {
     let view = |voters: usize, members: usize, up: bool| {
         let member = |n| json!({"name": format!("n{n}"), "status": "valid", "up": up || n < voters, "votes": n < voters});
         let members: Vec<Value> = (0..members).map(member).collect();
@@ -33,24 +33,24 @@ fn settled_is_when_all_vote_who_may() {
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(output, "n1, n2 do not vote on changes yet\nsettled\n");
-    // Five are the most.
+    // There are at most five voters.
     let (_, output, _) = FakeNode::with(&[view(5, 7, true), moves(&[])]).run("host cluster wait");
     assert_eq!(output, "settled\n");
-    // One that is not there does not vote, and the next one must not be stopped.
+    // An unreachable member blocks the wait, because stopping another node would be unsafe.
     let views = [view(2, 3, false), moves(&[]), view(3, 3, true), moves(&[])];
     let (_, output, _) = FakeNode::with(&views).run("host cluster wait");
     assert_eq!(output, "n2 is not up\nsettled\n");
 }
 
 #[test]
-fn settled_is_when_nothing_moves_and_nobody_goes() {
+fn wait_blocks_until_transfers_and_leaves_finish() {
     let staged = cluster(true, &[("a", "valid"), ("b", "joining"), ("c", "down")]);
     let node = FakeNode::with(&[staged, moves(&[])]);
-    let (exit, output, asked) = node.run("host cluster wait");
+    let (exit, output, requests) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(output, "settled\n");
-    let asked: Vec<&str> = asked.iter().map(|(head, _)| head.as_str()).collect();
-    assert_eq!(asked, ["GET /v1/cluster", "GET /v1/transfers"]);
+    let requests: Vec<&str> = requests.iter().map(|(head, _)| head.as_str()).collect();
+    assert_eq!(requests, ["GET /v1/cluster", "GET /v1/transfers"]);
 
     let node = FakeNode::with(&[
         cluster(false, &[("a", "valid"), ("b", "leaving")]),
@@ -71,13 +71,13 @@ fn settled_is_when_nothing_moves_and_nobody_goes() {
 }
 
 #[test]
-fn rows_that_are_held_for_somebody_go_home_first_if_he_is_there() {
+fn wait_blocks_on_hinted_handoff_only_if_the_target_is_up() {
     let member = |name: &str, up: bool| json!({"name": name, "status": "valid", "up": up});
     let down = json!({"name": "c", "status": "down", "up": false});
     let view = json!({"ready": true, "members": [member("a", true), member("b", true), down]});
-    let held =
+    let hinted =
         |to: &str| json!({"transfers": [{"id": 1, "kind": "hinted", "from": "a", "to": to}]});
-    let node = FakeNode::with(&[view.clone(), held("b"), view, held("c")]);
+    let node = FakeNode::with(&[view.clone(), hinted("b"), view, hinted("c")]);
     let (_, output, _) = node.run("host cluster wait");
     assert_eq!(
         output,
@@ -86,7 +86,7 @@ fn rows_that_are_held_for_somebody_go_home_first_if_he_is_there() {
 }
 
 #[test]
-fn nobody_knows_what_a_silent_node_holds() {
+fn wait_blocks_while_a_node_does_not_report_its_transfers() {
     let silent = json!({"transfers": [], "silent": ["b"]});
     let node = FakeNode::with(&[
         cluster(true, VALID),
@@ -99,7 +99,7 @@ fn nobody_knows_what_a_silent_node_holds() {
 }
 
 #[test]
-fn a_node_that_looks_for_the_others_says_for_whom() {
+fn wait_names_members_not_yet_heard_from() {
     let view = |heard: bool| {
         let member = json!({"name": "b", "status": "valid", "up": heard, "heard": heard});
         json!({"ready": heard, "members": [member]})
@@ -110,7 +110,7 @@ fn a_node_that_looks_for_the_others_says_for_whom() {
 }
 
 #[test]
-fn who_leaves_ends_and_another_is_asked() {
+fn wait_polls_another_member_after_the_node_leaves() {
     let leaving = |other: &str| {
         let member = |name: &str, status: &str, http: &str| json!({"name": name, "status": status, "up": true, "votes": true, "addresses": {"http": http}});
         let members = [member("a", "leaving", ""), member("b", "valid", other)];
@@ -125,11 +125,11 @@ fn who_leaves_ends_and_another_is_asked() {
         output,
         format!("1 of 64 partitions still move: a -> b 1; a is leaving\n{left}\nsettled\n")
     );
-    assert_eq!(other.asked().len(), 2);
+    assert_eq!(other.requests().len(), 2);
 }
 
 #[test]
-fn json_is_the_answer_that_ended_the_wait() {
+fn json_output_is_the_final_response() {
     let node = FakeNode::with(&[
         cluster(false, VALID),
         moves(&[("a", "b", 1)]),
@@ -147,7 +147,7 @@ fn json_is_the_answer_that_ended_the_wait() {
 }
 
 #[test]
-fn the_time_that_runs_out_says_what_is_open() {
+fn timeout_error_names_the_unmet_conditions() {
     let node = FakeNode::with(&[cluster(false, VALID), moves(&[("a", "b", 12)])]);
     let error = node.run("host cluster wait --timeout 0s").0.unwrap_err();
     assert_eq!(exit_of(&error), Exit::WaitRanOut);
@@ -166,13 +166,13 @@ fn the_time_that_runs_out_says_what_is_open() {
 }
 
 #[test]
-fn ready_is_what_the_node_says() {
+fn wait_for_ready_polls_readyz() {
     let unready = (503, "[-]storage failed\nnot ready\n".to_owned());
     let node = FakeNode::answering(vec![unready.clone(), (200, "ready\n".into())]);
-    let (exit, output, asked) = node.run("host cluster wait --for ready");
+    let (exit, output, requests) = node.run("host cluster wait --for ready");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(output, "storage failed\nready\n");
-    assert_eq!(asked[0].0, "GET /readyz");
+    assert_eq!(requests[0].0, "GET /readyz");
     let node = FakeNode::answering(vec![unready]);
     let line = "host cluster wait --for ready --timeout 0s";
     let error = node.run(line).0.unwrap_err();
@@ -181,7 +181,7 @@ fn ready_is_what_the_node_says() {
 }
 
 #[test]
-fn a_node_that_is_not_there_yet_is_waited_for() {
+fn wait_retries_transient_errors_only() {
     let busy = json!({"detail": "no claimant"}).to_string();
     let settled = [cluster(true, VALID), moves(&[])].map(|body| (200, body.to_string()));
     let node = FakeNode::answering([vec![(503, busy)], settled.to_vec()].concat());

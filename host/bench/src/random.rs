@@ -1,27 +1,28 @@
-//! Chance that a seed decides: the same seed gives each worker the same operations and keys.
+//! Seeded random choice of operations and keys. The same seed gives each worker the same sequence.
 
 use std::convert::Infallible;
 use std::ops::Range;
 
 use rand_distr::{Distribution, Zipf};
 
-/// SplitMix64 (Steele, Lea and Flood 2014): a few instructions a number, and good enough to draw keys.
+/// The SplitMix64 generator (Steele, Lea and Flood 2014): very fast, and good enough for choosing
+/// keys.
 #[derive(Clone, Debug)]
-pub(super) struct Dice(u64);
+pub(super) struct SplitMix64(u64);
 
-impl Dice {
-    /// The numbers of one worker; those of another have nothing to do with them.
+impl SplitMix64 {
+    /// Creates one worker's generator, which is independent of the other workers'.
     pub(super) fn of(seed: u64, worker: u64) -> Self {
         Self(mix(seed) ^ mix(worker.wrapping_add(GOLDEN)))
     }
 
-    /// Any number.
+    /// Returns the next random number.
     pub(super) fn number(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(GOLDEN);
         mix(self.0)
     }
 
-    /// A number below `bound`, each as likely as any other; 0 if there is none.
+    /// Returns a uniformly random number below `bound`, or 0 if `bound` is 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         // Lemire's multiplication instead of a division; the bias is below one in 2^64 / bound.
         let product = u128::from(self.number()) * u128::from(bound);
@@ -29,8 +30,8 @@ impl Dice {
     }
 }
 
-/// So that distributions can draw from it.
-impl rand::TryRng for Dice {
+/// Lets `rand_distr` distributions sample from this generator.
+impl rand::TryRng for SplitMix64 {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
@@ -52,22 +53,23 @@ impl rand::TryRng for Dice {
     }
 }
 
-/// The keys of a run, numbers in a row, and how often each is drawn.
+/// The consecutive key numbers of a run, and their distribution.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     first: u64,
     count: u64,
-    /// Each as often as any other without it.
+    /// `None` means a uniform distribution.
     zipf: Option<Zipf<f64>>,
 }
 
 impl Keys {
-    /// So many keys from the first on. With an exponent, the k-th after it is drawn in proportion to 1 / (k + 1)^exponent (Zipf).
+    /// Creates `count` keys starting at `first`. With an exponent, key `first + k` is drawn in
+    /// proportion to 1 / (k + 1)^exponent (Zipf).
     ///
     /// # Errors
-    /// In words, when there is no such distribution.
+    /// Fails if the Zipf parameters are invalid.
     pub(super) fn new(first: u64, count: u64, exponent: Option<f64>) -> Result<Self, String> {
-        // There is no number above the largest.
+        // Keep the range within `u64`.
         let count = count.min(u64::MAX - first);
         let zipf = exponent.map(|exponent| Zipf::new(count as f64, exponent));
         Ok(Self {
@@ -77,22 +79,22 @@ impl Keys {
         })
     }
 
-    /// All of them.
+    /// The range of all keys.
     pub(super) fn all(&self) -> Range<u64> {
         self.first..self.first + self.count
     }
 
-    /// One of them.
+    /// Draws a random key.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
         reason = "a rank is a whole number from 1 to the count"
     )]
-    pub(super) fn draw(&self, dice: &mut Dice) -> u64 {
+    pub(super) fn draw(&self, rng: &mut SplitMix64) -> u64 {
         let place = match &self.zipf {
-            // Ranks begin with 1.
-            Some(zipf) => (zipf.sample(dice) as u64).clamp(1, self.count.max(1)) - 1,
-            None => dice.below(self.count),
+            // Zipf ranks start at 1.
+            Some(zipf) => (zipf.sample(rng) as u64).clamp(1, self.count.max(1)) - 1,
+            None => rng.below(self.count),
         };
         self.first + place
     }
@@ -100,7 +102,7 @@ impl Keys {
 
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// SplitMix64's finalizer: numbers that differ in one bit become numbers that differ in about half of them.
+/// SplitMix64's finalizer: flipping one input bit flips about half of the output bits.
 pub(super) fn mix(number: u64) -> u64 {
     let mut mixed = number;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -113,39 +115,40 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_are_those_of_splitmix64() {
-        let mut dice = Dice(1_234_567);
+    fn output_matches_the_splitmix64_test_vector() {
+        let mut rng = SplitMix64(1_234_567);
         let published = [
             6_457_827_717_110_365_317,
             3_203_168_211_198_807_973,
             9_817_491_932_198_370_423,
         ];
-        assert_eq!([(); 3].map(|()| dice.number()), published);
+        assert_eq!([(); 3].map(|()| rng.number()), published);
     }
 
     #[test]
-    fn every_number_below_the_bound_comes_about_as_often() {
-        let mut dice = Dice::of(1, 0);
+    fn numbers_below_a_bound_are_uniform() {
+        let mut rng = SplitMix64::of(1, 0);
         let mut seen = [0_u32; 10];
         for _ in 0..100_000 {
-            seen[usize::try_from(dice.below(10)).unwrap()] += 1;
+            seen[usize::try_from(rng.below(10)).unwrap()] += 1;
         }
         assert!(
             seen.iter().all(|count| (9_500..10_500).contains(count)),
             "{seen:?}"
         );
-        assert_eq!(dice.below(0), 0);
+        assert_eq!(rng.below(0), 0);
     }
 
     #[test]
     fn keys_of_a_zipf_distribution_are_drawn_by_their_rank() {
         let keys = Keys::new(0, 1000, Some(1.0)).unwrap();
-        let mut dice = Dice::of(2, 0);
+        let mut rng = SplitMix64::of(2, 0);
         let mut seen = vec![0_u32; 1000];
         for _ in 0..200_000 {
-            seen[usize::try_from(keys.draw(&mut dice)).unwrap()] += 1;
+            seen[usize::try_from(keys.draw(&mut rng)).unwrap()] += 1;
         }
-        // The first of a thousand has 1 / (1 + 1/2 + ... + 1/1000) = 13.4 % of all, the tenth a tenth of that.
+        // Of 1000 keys, the first gets 1 / (1 + 1/2 + ... + 1/1000) = 13.4 % of the draws, and the
+        // tenth gets 1.34 %.
         assert!((26_000..27_500).contains(&seen[0]), "{}", seen[0]);
         assert!((2_450..2_950).contains(&seen[9]), "{}", seen[9]);
         assert!(seen[500..].iter().any(|count| *count > 0));
@@ -153,13 +156,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_begin_with_the_first_and_end_with_the_largest_number() {
+    fn keys_start_at_first_key_and_do_not_overflow() {
         for exponent in [None, Some(0.9)] {
-            let mut dice = Dice::of(3, 0);
+            let mut rng = SplitMix64::of(3, 0);
             let keys = Keys::new(1000, 5, exponent).unwrap();
             assert_eq!(keys.all(), 1000..1005);
             let drawn: std::collections::BTreeSet<u64> =
-                (0..500).map(|_| keys.draw(&mut dice)).collect();
+                (0..500).map(|_| keys.draw(&mut rng)).collect();
             assert!(drawn.into_iter().eq(keys.all()), "{exponent:?}");
         }
         let last = Keys::new(u64::MAX - 2, 10, None).unwrap();
@@ -167,8 +170,8 @@ mod tests {
     }
 
     #[test]
-    fn workers_and_seeds_draw_numbers_of_their_own() {
-        let first = |seed, worker| Dice::of(seed, worker).number();
+    fn each_seed_and_worker_gets_a_distinct_sequence() {
+        let first = |seed, worker| SplitMix64::of(seed, worker).number();
         let all: std::collections::BTreeSet<u64> = (0..30)
             .flat_map(|seed| (0..30).map(move |worker| first(seed, worker)))
             .collect();
