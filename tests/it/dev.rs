@@ -206,7 +206,7 @@ fn saved_changes_are_rebuilt_and_swapped_in_on_every_node() {
     let line = second
         .lines()
         .position(|line| line.contains("assert!"))
-        .expect("a line")
+        .expect("the source has an assert! line")
         + 1;
     dev.await_output(
         1,
@@ -243,7 +243,7 @@ fn a_component_file_is_watched_and_a_node_crash_stops_host_dev() {
     fs::copy(guest("counter"), &file).expect("the file can be copied");
     let mut dev = Dev::start(&[arg(&file), "--port", "0"]);
     let found = dev.nodes();
-    let (name, port) = found.first().expect("a node");
+    let (name, port) = found.first().expect("the output lists a node");
     assert_eq!((name.as_str(), found.len()), ("node1", 1));
     let mut client = client(*port);
     assert_eq!(client.run("INCR a"), Reply::Int(1));

@@ -83,7 +83,7 @@ fn running(node: &Node) -> BTreeMap<String, u64> {
     let mut services = services["services"].as_array().expect("the JSON field is an array").iter();
     let clerk = services.find(|service| service["name"] == "clerk");
     let running = clerk.expect("the clerk service is listed")["versions"]["running"].clone();
-    serde_json::from_value(running).expect("counts")
+    serde_json::from_value(running).expect("`running` maps versions to counts")
 }
 
 /// Upgrades all partitions to `variant` at once, with soak time `soak`. Returns the CLI's output.

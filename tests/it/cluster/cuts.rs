@@ -70,7 +70,7 @@ fn location(node: &Node, of: &str) -> Value {
     let view = node.json("/v1/cluster");
     let members = view["members"].as_array().expect("the JSON field is an array");
     let found = members.iter().find(|member| member["name"] == of);
-    found.expect("a member")["location"].clone()
+    found.expect("the node is a member")["location"].clone()
 }
 
 /// The claimant is in the minority, so the majority must elect a new one.

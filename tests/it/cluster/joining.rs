@@ -96,7 +96,7 @@ fn foreign_server(answer: &'static [u8], connections: usize) -> (SocketAddr, Joi
     let address = listener.local_addr().expect("the listener has an address");
     let serving = std::thread::spawn(move || {
         for stream in listener.incoming().take(connections) {
-            let mut stream = stream.expect("a connection");
+            let mut stream = stream.expect("the connection is accepted");
             // Ignore errors: the client may close the connection first.
             drop(stream.read(&mut [0; 1024]));
             drop(stream.write_all(answer));

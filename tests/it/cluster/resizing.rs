@@ -315,7 +315,7 @@ fn after_a_resize_partition_numbers_refer_to_the_new_ring() {
         let words = ["--partitions", partition, "--for", "100ms"];
         [&["guest", "shadow", &kv, "--service", "kv"], &words[..]].concat()
     };
-    let owner = owner.expect("the owner");
+    let owner = owner.expect("the owner is a running node");
     owner.refuses(&shadow("31"), &["no command was compared"]);
     assert_eq!(
         owner.json("/v1/services/kv/shadow")["partitions"],

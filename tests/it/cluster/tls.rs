@@ -251,7 +251,7 @@ fn tapped(more: &[&str]) -> Wiretap {
     let address = tap.address.to_string();
     let near = node("near@test", more);
     let far = node("far@test", &[more, &["--advertise", &address]].concat());
-    tap.target.set(far.peer).expect("set once");
+    tap.target.set(far.peer).expect("the proxy's target is set only once");
     far.must(&["cluster", "join", &near.http.to_string()]);
     near.must(&["cluster", "plan"]);
     near.must(&["cluster", "commit", "--wait", "50s"]);

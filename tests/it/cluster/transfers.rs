@@ -216,7 +216,7 @@ fn see_repaired(cluster: &Cluster, (partition, objects): (Value, Value)) {
         let vnodes = vnodes["vnodes"].as_array().expect("the JSON field is an array").iter();
         let mut vnodes = vnodes.filter(|vnode| vnode["service"] == "kv");
         let found = vnodes.find(|vnode| vnode["partition"] == partition);
-        (found.expect("the vnode")["objects"] == objects).then_some(())
+        (found.expect("the repaired vnode is listed")["objects"] == objects).then_some(())
     });
 }
 

@@ -11,12 +11,12 @@ const SKIPPED: [&str; 4] = ["target", "node_modules", "data", "templates"];
 fn markdown_files(folder: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).expect("the directory is readable") {
-        let entry = entry.expect("an entry");
+        let entry = entry.expect("the directory entry is readable");
         let name = entry.file_name().to_string_lossy().into_owned();
         if name.starts_with('.') || SKIPPED.contains(&name.as_str()) {
             continue;
         }
-        if entry.file_type().expect("a type").is_dir() {
+        if entry.file_type().expect("the file type is readable").is_dir() {
             files.extend(markdown_files(&entry.path()));
         } else if name.ends_with(".md") {
             files.push(entry.path());

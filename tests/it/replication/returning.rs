@@ -86,7 +86,7 @@ fn a_plain_write_replaces_values_written_while_the_owner_was_down() {
     for n in 0..600 {
         set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
-    let waits = hints(cluster.node(1)).pop().expect("a hint");
+    let waits = hints(cluster.node(1)).pop().expect("node1 holds a hint");
     assert_eq!(waits["reason"], "node3@test is not up");
     assert!(waits["since"].is_string(), "{waits}");
     let waited = "vnode_transfer_oldest_wait_seconds";

@@ -11,7 +11,7 @@ const NO_GRACE: [&str; 2] = ["--tombstone-grace", "1ms"];
 
 fn reaped(node: &Node) -> f64 {
     let metric = node.metric("vnode_reaped_tombstones_total");
-    metric.expect("a metric")
+    metric.expect("the node exports the metric")
 }
 
 /// The total size of the `kv` service's rows on all nodes.

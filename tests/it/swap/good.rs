@@ -193,7 +193,7 @@ fn damage_components(cluster: &Cluster, number: usize) {
 fn files(cluster: &Cluster, number: usize, folder: &str) -> BTreeSet<PathBuf> {
     let folder = cluster.folder().join(format!("node{number}@test/{folder}"));
     let files = fs::read_dir(folder).expect("the directory is readable");
-    files.map(|file| file.expect("a file").path()).collect()
+    files.map(|file| file.expect("the directory entry is readable").path()).collect()
 }
 
 #[test]

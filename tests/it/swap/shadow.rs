@@ -116,7 +116,7 @@ fn shadow_reports_wrong_replies_by_command_and_key() {
                 .as_str()
                 .and_then(|text| text.parse::<i64>().ok())
         };
-        let right = number("running").expect("a balance");
+        let right = number("running").expect("the serving version's reply is a number");
         assert_eq!(number("shadow"), Some(right + 1), "{example}");
     }
     assert!(shown.contains("differs    BALANCE "), "{shown}");

@@ -51,7 +51,7 @@ fn vnodes(node: &Node) -> Vec<((String, i64), String)> {
 fn reported(items: Vec<Reply>) -> Running {
     let of = |item: Reply| {
         let parts = item.items();
-        let version = parts.last().expect("a version").text();
+        let version = parts.last().expect("a trace item ends with a version").text();
         ((parts[0].text(), parts[1].int()), version)
     };
     items.into_iter().map(of).collect()
@@ -143,9 +143,9 @@ fn counted(cluster: &Cluster, command: &str) -> BTreeMap<String, f64> {
             line.starts_with("vnode_version_commands_total{service=\"clerk\"")
                 && line.contains(&format!("command=\"{command}\",outcome=\"ok\""))
         }) {
-            let (_, rest) = line.split_once("version=\"").expect("a version");
-            let (version, _) = rest.split_once('"').expect("a version");
-            let (_, count) = line.rsplit_once(' ').expect("a number");
+            let (_, rest) = line.split_once("version=\"").expect("the sample has a version label");
+            let (version, _) = rest.split_once('"').expect("the sample has a version label");
+            let (_, count) = line.rsplit_once(' ').expect("the sample has a value");
             *counted.entry(version.to_owned()).or_default() +=
                 count.parse::<f64>().expect("the text is a number");
         }
