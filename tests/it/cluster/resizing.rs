@@ -145,7 +145,7 @@ fn assert_consistent(cluster: &Cluster, seen: &Observed) {
             let sum = retry_until_ok(&mut client, &format!("COUNT counter-{n}")).int() - seen.before[n];
             assert!(
                 (*acknowledged..=acknowledged + unknown).contains(&sum),
-                "counter-{n} is {sum} on {}: {acknowledged} increments acknowledged, {unknown} unknown",
+                "counter-{n} is {sum} on {}: {acknowledged} acknowledged, {unknown} unknown",
                 node.name
             );
         }
