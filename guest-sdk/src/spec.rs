@@ -316,9 +316,7 @@ impl CommandSpec {
                     && keys.last.unsigned_abs() > keys.first
                     && !matches!(self.aggregate, Aggregate::Single) =>
             {
-                return Some(
-                    "a per-key command needs a negative last key position, such as -1",
-                );
+                return Some("a per-key command needs a negative last key position, such as -1");
             }
             _ => {}
         }
@@ -437,8 +435,14 @@ mod tests {
     fn invalid_specs_are_rejected() {
         assert_eq!(read("GET").arity(2).key(1).validation_error(), None);
         assert_eq!(coverage("SCAN").arity(-2).cursor().validation_error(), None);
-        assert_eq!(any("PING").arity(-1).key(1).prefix("p").validation_error(), None);
-        assert_eq!(write("MOVE").arity(3).keys(1, 2, 1).validation_error(), None);
+        assert_eq!(
+            any("PING").arity(-1).key(1).prefix("p").validation_error(),
+            None
+        );
+        assert_eq!(
+            write("MOVE").arity(3).keys(1, 2, 1).validation_error(),
+            None
+        );
         let bad = [
             read("get").arity(2).key(1),
             read("").arity(2).key(1),

@@ -57,7 +57,11 @@ fn serves_traps_and_restarts(language: &str) {
     let data = tempfile::tempdir().expect("a folder");
     let guest = Guest { file, data };
     let node = guest.start();
-    assert_eq!(described(&node), described(&reference_guest().start()), "{language}");
+    assert_eq!(
+        described(&node),
+        described(&reference_guest().start()),
+        "{language}"
+    );
     values_are_kept(&guest, &mut node.client());
     numbers_are_counted(&guest, &mut node.client());
     rows_are_listed(&guest, &mut node.client());

@@ -437,7 +437,7 @@ fn invalid_runs_are_refused_before_any_report_is_written() {
             "rkv, read, write, mixed, counter, scan",
         ),
         (&["--mix", "1:2"], 2, "2 weights for 3 operations"),
-        (&["--command", "GET '{key}"], 2, "is no command"),
+        (&["--command", "GET '{key}"], 2, "is not a valid command"),
         (&["--during", "1s:hug a"], 2, "10s:kill node2"),
         (
             &["--during", "1s:kill b"],

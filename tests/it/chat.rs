@@ -33,7 +33,12 @@ fn say(node: &Node, room: i64, id: i64) {
 }
 
 fn texts(messages: Reply) -> Vec<String> {
-    let text = |message: &Reply| message.at("text").expect("the message has a `text` field").text();
+    let text = |message: &Reply| {
+        message
+            .at("text")
+            .expect("the message has a `text` field")
+            .text()
+    };
     messages.items().iter().map(text).collect()
 }
 

@@ -333,7 +333,10 @@ fn help_and_version_exit_successfully() {
         assert!(said.contains("Usage:"), "{args:?}: {said}");
     }
     assert!(expect_success(&run(&["--version"])).starts_with("host 0."));
-    assert!(expect_success(&run(&["--help"])).contains("Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy"));
+    assert!(
+        expect_success(&run(&["--help"]))
+            .contains("Exit codes: 0 ok, 1 failed, 2 usage, 3 unhealthy")
+    );
 }
 
 #[test]

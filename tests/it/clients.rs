@@ -23,7 +23,8 @@ fn key_on(client: &mut Client, service: &str, fits: impl Fn(&[usize]) -> bool) -
         names.map(|name| name[4..5].parse().unwrap()).collect()
     };
     let mut keys = (0..10_000).map(|n| format!("k{n}"));
-    keys.find(|key| fits(&nodes(key))).expect("some key has a matching preflist")
+    keys.find(|key| fits(&nodes(key)))
+        .expect("some key has a matching preflist")
 }
 
 /// Matches a preflist with one replica on each of three nodes and the coordinating replica on node

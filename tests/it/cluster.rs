@@ -54,10 +54,20 @@ fn retry_until_ok(client: &mut Client, words: &str) -> Reply {
 
 /// The number of partitions that each member owns, according to one node's `/v1/cluster`.
 fn shares(view: &Value) -> Vec<(String, u64)> {
-    let members = view["members"].as_array().expect("the JSON field is an array");
+    let members = view["members"]
+        .as_array()
+        .expect("the JSON field is an array");
     let share = |member: &Value| {
-        let name = member["name"].as_str().expect("the JSON field is a string").to_owned();
-        (name, member["partitions"].as_u64().expect("the JSON field is a number"))
+        let name = member["name"]
+            .as_str()
+            .expect("the JSON field is a string")
+            .to_owned();
+        (
+            name,
+            member["partitions"]
+                .as_u64()
+                .expect("the JSON field is a number"),
+        )
     };
     members.iter().map(share).collect()
 }

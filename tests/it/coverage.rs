@@ -52,7 +52,11 @@ fn scan(client: &mut Client, options: &str) -> (Vec<String>, usize) {
 fn scans(client: &mut Client, options: &str, expected: &BTreeSet<String>) -> usize {
     let (keys, pages) = scan(client, options);
     let found: BTreeSet<_> = keys.iter().cloned().collect();
-    assert_eq!(found.len(), keys.len(), "{options}: SCAN returned a key twice");
+    assert_eq!(
+        found.len(),
+        keys.len(),
+        "{options}: SCAN returned a key twice"
+    );
     assert!(
         found == *expected,
         "{options}: {} of {} keys",
@@ -128,10 +132,7 @@ fn scan_returns_every_key_exactly_once_for_any_count() {
         pages.is_sorted_by(|a, b| a >= b),
         "a larger COUNT must not need more pages: {pages:?}"
     );
-    assert!(
-        pages[0] > 60,
-        "COUNT 1 should need many pages: {pages:?}"
-    );
+    assert!(pages[0] > 60, "COUNT 1 should need many pages: {pages:?}");
     let some: BTreeSet<_> = names
         .iter()
         .filter(|key| key.contains('7'))

@@ -96,7 +96,9 @@ impl Dev {
     /// node data remains.
     fn await_exit_and_cleanup(&mut self, clients: &mut [Client]) -> ExitStatus {
         let status = eventually("`host dev` to exit", || {
-            self.child.try_wait().expect("the process status is readable")
+            self.child
+                .try_wait()
+                .expect("the process status is readable")
         });
         for client in clients {
             assert_eq!(client.try_reply(), None);
@@ -135,7 +137,8 @@ fn project(folder: &Path, name: &str) -> PathBuf {
     );
     assert!(made.status.success(), "{}", text(&made));
     let project = folder.join(name);
-    fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("the file can be copied");
+    fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock"))
+        .expect("the file can be copied");
     project
 }
 
@@ -275,7 +278,10 @@ fn a_component_file_is_watched_and_a_node_crash_stops_host_dev() {
 #[test]
 fn a_node_that_cannot_start_reports_the_reason() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
-    let port = taken.local_addr().expect("the listener has an address").port();
+    let port = taken
+        .local_addr()
+        .expect("the listener has an address")
+        .port();
     let file = guest("counter");
     let mut dev = Dev::start(&[arg(&file), "--port", &port.to_string()]);
     let status = dev.await_exit_and_cleanup(&mut []);

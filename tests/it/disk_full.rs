@@ -121,7 +121,9 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     );
     // Fill the disk further, because a flush that completes could free a little space.
     let more = disk.add_ballast("more", 2 << 20);
-    eventually("the node to report a full disk", || is_full(&node).then_some(()));
+    eventually("the node to report a full disk", || {
+        is_full(&node).then_some(())
+    });
     assert!(client.run("SET next v").is_error("ERR"));
     assert_eq!(client.run("EXISTS next"), 0.into());
     for n in 0..20 {
@@ -192,7 +194,9 @@ fn a_node_restarts_and_purges_on_a_disk_that_something_else_has_filled() {
     let node = disk.node(&[]).start();
     assert_eq!(node.client().run("EXISTS k0 k1"), 1.into());
     node.must(&["service", "remove", "kv", "--purge", "--yes"]);
-    eventually("the node to be writable again", || (!is_full(&node)).then_some(()));
+    eventually("the node to be writable again", || {
+        (!is_full(&node)).then_some(())
+    });
     crate::strong::deploy(&node, "kv", &[]);
     await_room(&node, keys / 4);
 }

@@ -43,7 +43,9 @@ fn a_draining_node_is_live_but_not_ready_and_refuses_commands() {
     let mut idle = node.client();
     assert_eq!(idle.run("PING"), Reply::Simple("PONG".into()));
     node.ask_to_end();
-    eventually("the node to start draining", || is_draining(&node).then_some(()));
+    eventually("the node to start draining", || {
+        is_draining(&node).then_some(())
+    });
     let (status, body) = node.get("/readyz");
     assert_eq!(status, 503);
     assert!(

@@ -87,7 +87,9 @@ fn write_and_kill(
                 scope.spawn(move || write(client, writer, from))
             })
             .collect();
-        eventually("enough writes before the kill", || enough(&node).then_some(()));
+        eventually("enough writes before the kill", || {
+            enough(&node).then_some(())
+        });
         let killed = Instant::now();
         node.kill();
         let notes = writers

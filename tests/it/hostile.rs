@@ -111,7 +111,8 @@ fn a_client_that_resumes_reading_gets_every_reply() {
 }
 
 /// Flags that allow the reply backlog of `stay_behind`.
-const LARGE_OUTPUT_BUFFER: &[&str] = &["--storage", "memory", "--output-buffer-bytes-max", "256MiB"];
+const LARGE_OUTPUT_BUFFER: &[&str] =
+    &["--storage", "memory", "--output-buffer-bytes-max", "256MiB"];
 
 /// Reads 64 KiB replies while keeping 100 MiB of them outstanding, more than the socket buffers
 /// hold.
@@ -151,7 +152,8 @@ fn a_constant_reply_backlog_does_not_grow_memory_over_time() {
 
 #[test]
 fn a_client_that_reads_slowly_and_steadily_is_not_dropped() {
-    let node = Starter::three(&[LARGE_OUTPUT_BUFFER, &["--request-read-timeout", "1s"]].concat()).start();
+    let node =
+        Starter::three(&[LARGE_OUTPUT_BUFFER, &["--request-read-timeout", "1s"]].concat()).start();
     let value = "v".repeat(64 * 1024);
     let mut client = node.client();
     assert_eq!(client.call(&["SET", "big", &value]), Reply::ok());

@@ -447,7 +447,9 @@ fn raw_request(node: &Node, bytes: &str) -> String {
     socket
         .set_read_timeout(Some(Duration::from_secs(60)))
         .expect("a timeout can be set");
-    socket.write_all(bytes.as_bytes()).expect("the request is sent");
+    socket
+        .write_all(bytes.as_bytes())
+        .expect("the request is sent");
     let mut response = String::new();
     socket
         .read_to_string(&mut response)
@@ -465,7 +467,11 @@ fn an_incomplete_http_request_times_out() {
         "services/kv/rollouts",
     ] {
         let head = format!("POST /v1/{route} HTTP/1.1\r\nHost: localhost\r\n");
-        assert_eq!(raw_request(&node, &head), "", "an incomplete request head must get no response");
+        assert_eq!(
+            raw_request(&node, &head),
+            "",
+            "an incomplete request head must get no response"
+        );
         let body = "content-type: application/json\r\ncontent-length: 30\r\n\r\n{\"args\": [";
         let answer = raw_request(&node, &format!("{head}{body}"));
         assert!(answer.starts_with("HTTP/1.1 408 "), "{answer}");

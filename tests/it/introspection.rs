@@ -93,7 +93,9 @@ fn info_counts_client_input_and_output_bytes() {
         let text = client.run("INFO stats").text();
         let total = |name: &str| -> usize {
             let line = text.lines().find_map(|line| line.strip_prefix(name));
-            line.expect("INFO has the byte counter").parse().expect("the text is a number")
+            line.expect("INFO has the byte counter")
+                .parse()
+                .expect("the text is a number")
         };
         let totals = (
             total("total_net_input_bytes:"),

@@ -200,7 +200,11 @@ fn concurrent_writes_are_kept_as_siblings() {
         client.call(&["VPUT", "cart", "bread", ""]);
         let (both, values) = versions(&mut client, "cart");
         assert_eq!(values, ["bread", "milk"]);
-        assert_eq!(client.run("GET cart"), "bread".into(), "GET must return the latest sibling");
+        assert_eq!(
+            client.run("GET cart"),
+            "bread".into(),
+            "GET must return the latest sibling"
+        );
         // This context covers only "milk", so "bread" survives.
         client.call(&["VPUT", "cart", "eggs", &first]);
         assert_eq!(versions(&mut client, "cart").1, ["bread", "eggs"]);

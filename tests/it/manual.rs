@@ -17,7 +17,9 @@ use transcript::Step;
 
 /// The repository root. Cargo runs tests in their package's folder, one level below it.
 fn repository() -> PathBuf {
-    Path::new("..").canonicalize().expect("the repository root exists")
+    Path::new("..")
+        .canonicalize()
+        .expect("the repository root exists")
 }
 
 fn steps_of(page: &str) -> Vec<Step> {

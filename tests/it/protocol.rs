@@ -231,7 +231,11 @@ fn the_read_timeout_closes_stalled_requests_but_not_idle_connections() {
     assert_eq!(idle.run("PING"), Reply::Simple("PONG".into()));
     let mut stuck = node.client();
     stuck.send(b"*2\r\n$3\r\nGET\r\n$1");
-    assert_eq!(stuck.try_reply(), None, "the connection must close without a reply");
+    assert_eq!(
+        stuck.try_reply(),
+        None,
+        "the connection must close without a reply"
+    );
     // The read timeout does not apply to a connection that is idle between requests.
     assert_eq!(idle.run("PING"), Reply::Simple("PONG".into()));
 }

@@ -76,15 +76,19 @@ fn replicas(client: &mut Client, key: &str, service: &str) -> Vec<ReplicaValues>
 
 /// Whether all replicas are owners, not fallbacks, and hold the same values.
 fn equal(held: &[ReplicaValues]) -> bool {
-    let same =
-        |one: &ReplicaValues| one.kind == "primary" && one.error.is_none() && one.values == held[0].values;
+    let same = |one: &ReplicaValues| {
+        one.kind == "primary" && one.error.is_none() && one.values == held[0].values
+    };
     held.iter().all(same)
 }
 
 /// The hinted handoffs that a node reports as still to be sent.
 fn hints(node: &Node) -> Vec<Value> {
     let view = node.json("/v1/transfers");
-    let all = view["transfers"].as_array().expect("the JSON field is an array").iter();
+    let all = view["transfers"]
+        .as_array()
+        .expect("the JSON field is an array")
+        .iter();
     all.filter(|one| one["kind"] == "hinted" && one["from"] == node.name.as_str())
         .cloned()
         .collect()
@@ -165,7 +169,10 @@ fn assert_values_everywhere(cluster: &Cluster, prefix: &str, count: usize) {
 fn steps(trace: Reply) -> Vec<(String, i64, String, String)> {
     let step = |step: Reply| {
         let parts = step.items();
-        assert!(parts[4].int() >= 0, "a step's duration must not be negative");
+        assert!(
+            parts[4].int() >= 0,
+            "a step's duration must not be negative"
+        );
         let text = |nth: usize| parts[nth].text();
         if text(3) == "ok" {
             assert_eq!(text(5), env!("CARGO_PKG_VERSION"), "{parts:?}");

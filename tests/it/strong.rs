@@ -75,7 +75,9 @@ pub(crate) fn retry(node: &Node, command: &str) -> Reply {
         let interrupted = ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"];
         !interrupted.iter().any(|code| reply.is_error(code))
     };
-    eventually("a reply other than a failover error", || Some(client.run(command)).filter(is_final))
+    eventually("a reply other than a failover error", || {
+        Some(client.run(command)).filter(is_final)
+    })
 }
 
 /// Waits until no node reports a range that lacks a copy.

@@ -53,7 +53,11 @@ fn cluster(count: usize, flags: &[&str]) -> Cluster {
     // itself.
     let sets_latency_gates =
         flags.contains(&"--rollout-p99-percent") || flags.contains(&"--rollout-time-percent");
-    let gate_flags = if sets_latency_gates { &[][..] } else { NO_LATENCY_GATES };
+    let gate_flags = if sets_latency_gates {
+        &[][..]
+    } else {
+        NO_LATENCY_GATES
+    };
     let flags = [&["--vnode", &one], gate_flags, flags].concat();
     if count == 1 {
         return Cluster::apart(1, &flags);
@@ -80,7 +84,10 @@ fn done(node: &Node) {
 /// The number of partitions assigned to each guest version, according to one node.
 fn running(node: &Node) -> BTreeMap<String, u64> {
     let services = node.json("/v1/services");
-    let mut services = services["services"].as_array().expect("the JSON field is an array").iter();
+    let mut services = services["services"]
+        .as_array()
+        .expect("the JSON field is an array")
+        .iter();
     let clerk = services.find(|service| service["name"] == "clerk");
     let running = clerk.expect("the clerk service is listed")["versions"]["running"].clone();
     serde_json::from_value(running).expect("`running` maps versions to counts")
@@ -134,7 +141,8 @@ impl LoadClient {
         );
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&done));
         let thread = std::thread::spawn(move || {
-            let stream = std::net::TcpStream::connect(address).expect("the node accepts connections");
+            let stream =
+                std::net::TcpStream::connect(address).expect("the node accepts connections");
             let mut client = Client::new(stream);
             let mut accounts = vec![0_i64; ACCOUNTS];
             while !stopped.load(Ordering::Relaxed) {
@@ -167,7 +175,10 @@ impl LoadClient {
     /// Stops the client and returns the sum of its accounts.
     fn finish(self) -> i64 {
         self.stop.store(true, Ordering::Relaxed);
-        let accounts = self.thread.join().expect("the load client got only correct replies");
+        let accounts = self
+            .thread
+            .join()
+            .expect("the load client got only correct replies");
         accounts.iter().sum()
     }
 }

@@ -199,7 +199,9 @@ fn plaintext_clients_get_a_tls_required_error_except_for_health_probes() {
     node.refuses(&["status"], &["this port requires TLS", "use https://"]);
     assert_eq!(node.get("/metrics").0, 400);
     assert_eq!(node.get("/healthz").0, 200);
-    eventually("the node to be ready", || (node.get("/readyz").0 == 200).then_some(()));
+    eventually("the node to be ready", || {
+        (node.get("/readyz").0 == 200).then_some(())
+    });
 }
 
 #[test]

@@ -152,7 +152,11 @@ fn rc_example_gathers_keys_and_values_from_all_vnodes_and_clears_them() {
         assert_eq!(all, expected);
         let parts = parts(&mut second, command);
         let nodes: BTreeSet<&str> = parts.iter().map(|(node, _)| node.as_str()).collect();
-        assert_eq!(nodes.len(), 3, "every node should hold some keys: {parts:?}");
+        assert_eq!(
+            nodes.len(),
+            3,
+            "every node should hold some keys: {parts:?}"
+        );
         let items = parts.iter().map(|(_, items)| items.len()).sum::<usize>();
         assert_eq!(items, 100, "each item must come from exactly one vnode");
     }

@@ -130,12 +130,17 @@ impl Board {
             let (cluster, epoch) = (map.cluster(), map.epoch());
             match self.epochs.insert(node, (cluster, epoch)) {
                 Some(before) if before == (cluster, epoch) => continue,
-                Some((of, before)) => assert!(of != cluster || before < epoch, "{node}'s epoch decreased"),
+                Some((of, before)) => {
+                    assert!(of != cluster || before < epoch, "{node}'s epoch decreased")
+                }
                 None => {}
             }
             self.note(node, &format!("map {epoch}"));
             for owner in map.ring().owners() {
-                assert!(map.members().contains_key(owner), "owner {owner} is not a member");
+                assert!(
+                    map.members().contains_key(owner),
+                    "owner {owner} is not a member"
+                );
             }
             if let Some(agreed) = self.maps.insert((cluster, epoch), Arc::clone(&map)) {
                 assert_eq!(agreed, map, "{node} has a different map at the same epoch");

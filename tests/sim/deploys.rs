@@ -21,7 +21,7 @@ use vnode_wasm::Guest;
 use crate::client::{Connection, lossless_plans};
 use crate::deaths::{Trap, Victim};
 use crate::end::end;
-use crate::node::{COPIES, NODES, Served, DesiredState};
+use crate::node::{COPIES, DesiredState, NODES, Served};
 use crate::number;
 use crate::world::World;
 
@@ -94,7 +94,11 @@ impl Goal {
 }
 
 /// Repeats the request for the current goal at whichever node is the claimant.
-pub(crate) async fn operate(node: Arc<Shared>, desired: Arc<Mutex<DesiredState>>, components: Vec<Component>) {
+pub(crate) async fn operate(
+    node: Arc<Shared>,
+    desired: Arc<Mutex<DesiredState>>,
+    components: Vec<Component>,
+) {
     let [clerk, bad_clerk, other_kv, other_vault] = components.as_slice() else {
         panic!("the operator has four components");
     };

@@ -189,7 +189,11 @@ impl Case {
                 world.start(node);
             }
         }
-        world.until("the change to finish", SETTLE_WITHIN, World::is_settled_as_desired);
+        world.until(
+            "the change to finish",
+            SETTLE_WITHIN,
+            World::is_settled_as_desired,
+        );
         let settled = world.sim.elapsed();
         end(world, settled)
     }

@@ -11,7 +11,7 @@ use tests::workload::commands::End;
 use vnode_ring::{ClusterMap, ObjectRef, PartitionId, RingSize};
 
 use crate::disk::Disk;
-use crate::node::{COPIES, SERVICES, DesiredState};
+use crate::node::{COPIES, DesiredState, SERVICES};
 
 const NO_ROWS: &str = "0 rows";
 

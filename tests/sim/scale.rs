@@ -13,7 +13,7 @@ use vnode_config::{GuestSource, ServiceSettings};
 use vnode_ring::View;
 
 use crate::disk::Disk;
-use crate::node::{self, Served, Setup, DesiredState};
+use crate::node::{self, DesiredState, Served, Setup};
 use crate::{board, deploys, world};
 
 /// Both the step of the simulation and the latency, so a message is in flight after exactly one step.

@@ -51,7 +51,12 @@ fn until(world: &World, begun: Duration, at_ms: u64) -> Duration {
 
 /// Runs and checks one seed.
 pub(crate) fn run(seed: u64, served: &Served) -> RunReport {
-    let (mut world, faults) = run_faults(seed, &served.for_storm(seed), &lossless_plans(), rings(seed));
+    let (mut world, faults) = run_faults(
+        seed,
+        &served.for_storm(seed),
+        &lossless_plans(),
+        rings(seed),
+    );
     world.until(
         "the desired ring size",
         RESIZE_WITHIN,

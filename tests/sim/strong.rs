@@ -164,7 +164,11 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     if seed % 4 >= 2 {
         lose_power(&mut world);
     }
-    world.until("the desired cluster state", RECOVER_WITHIN, World::is_settled_as_desired);
+    world.until(
+        "the desired cluster state",
+        RECOVER_WITHIN,
+        World::is_settled_as_desired,
+    );
     if rolls_out {
         await_goal(&mut world, Goal::VaultRollout);
     }

@@ -23,7 +23,7 @@ use crate::deploys;
 use crate::disk::{self, Disk};
 use crate::judge;
 use crate::links::{Links, State};
-use crate::node::{self, NODES, Served, Setup, DesiredState};
+use crate::node::{self, DesiredState, NODES, Served, Setup};
 
 /// Time for a cluster to form.
 const FORM_WITHIN: Duration = Duration::from_secs(60);
@@ -164,7 +164,11 @@ impl World {
     /// Creates the nodes and runs until `members` have formed a settled cluster.
     pub(crate) fn formed(seed: u64, served: &Served, members: &[&'static str]) -> World {
         let mut world = World::new(seed, served, members);
-        world.until("the cluster to form", FORM_WITHIN, World::is_settled_as_desired);
+        world.until(
+            "the cluster to form",
+            FORM_WITHIN,
+            World::is_settled_as_desired,
+        );
         world
     }
 
@@ -201,20 +205,30 @@ impl World {
     pub(crate) fn entry_node(&self) -> &'static str {
         let members = self.members();
         let entry_nodes = self.run.entry_nodes.lock().unwrap();
-        let mut entry_nodes = entry_nodes.iter().filter(|entry_node| members.contains(entry_node));
+        let mut entry_nodes = entry_nodes
+            .iter()
+            .filter(|entry_node| members.contains(entry_node));
         entry_nodes.next_back().unwrap()
     }
 
     fn members(&self) -> Vec<&'static str> {
-        self.desired.lock().unwrap().members.iter().copied().collect()
+        self.desired
+            .lock()
+            .unwrap()
+            .members
+            .iter()
+            .copied()
+            .collect()
     }
 
     /// Whether every member has the desired ring size and no resize in progress.
     pub(crate) fn has_desired_ring(&self) -> bool {
         let (board, desired) = (self.board(), self.desired.lock().unwrap().clone());
-        let has =
-            |map: Arc<ClusterMap>| map.resize().is_none() && map.ring().size().get() == desired.ring;
-        desired.members
+        let has = |map: Arc<ClusterMap>| {
+            map.resize().is_none() && map.ring().size().get() == desired.ring
+        };
+        desired
+            .members
             .iter()
             .all(|node| board.map(node).is_some_and(has))
     }

@@ -360,7 +360,9 @@ impl Cluster {
 
     /// Restarts a stopped node at the same addresses, with these extra flags.
     pub fn restart_with(&mut self, number: usize, more: &[&str]) {
-        let old = self.nodes[number - 1].take().expect("the node was started before");
+        let old = self.nodes[number - 1]
+            .take()
+            .expect("the node was started before");
         let [resp, http, peer] = [old.resp, old.http, old.peer].map(|address| address.to_string());
         drop(old);
         let own = ["--resp", &resp, "--http", &http, "--peer", &peer];
@@ -390,7 +392,10 @@ pub fn agree(nodes: &[&Node]) {
             return None;
         }
         for other in &rings {
-            assert_eq!(other["owners"], ring["owners"], "owners differ at one epoch");
+            assert_eq!(
+                other["owners"], ring["owners"],
+                "owners differ at one epoch"
+            );
         }
         first["claimant"].is_string().then_some(())
     });

@@ -59,10 +59,9 @@ pub fn root() -> PathBuf {
 pub fn host() -> PathBuf {
     let built = root().join("target/debug/host");
     let path = std::env::var_os("HOST_BINARY").map_or(built, PathBuf::from);
-    eventually(
-        &format!("{} (run `make nodes`)", path.display()),
-        || path.is_file().then_some(()),
-    );
+    eventually(&format!("{} (run `make nodes`)", path.display()), || {
+        path.is_file().then_some(())
+    });
     path
 }
 

@@ -81,7 +81,10 @@ impl Network {
     /// The address of a node, counted from 1.
     pub fn address(&self, number: usize) -> Ipv4Addr {
         let number = u32::try_from(number).expect("a small number");
-        assert!((1..=PLACES).contains(&number), "no address for node {number}");
+        assert!(
+            (1..=PLACES).contains(&number),
+            "no address for node {number}"
+        );
         address(self.slot, number)
     }
 

@@ -358,7 +358,9 @@ impl Node {
     /// A Redis client of the `redis` crate.
     pub fn redis(&self) -> redis::Connection {
         let client = redis::Client::open(format!("redis://{}", self.resp)).expect("an address");
-        let connection = client.get_connection().expect("the node accepts connections");
+        let connection = client
+            .get_connection()
+            .expect("the node accepts connections");
         connection
             .set_read_timeout(Some(PATIENCE))
             .expect("a timeout can be set");
@@ -401,7 +403,9 @@ impl Node {
         while !enough(&received) {
             match socket.read(&mut chunk) {
                 Ok(0) => break,
-                Ok(count) => received.extend_from_slice(chunk.get(..count).expect("within the buffer")),
+                Ok(count) => {
+                    received.extend_from_slice(chunk.get(..count).expect("within the buffer"))
+                }
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => break,
                 Err(error) => panic!("no answer: {error}"),
             }

@@ -117,7 +117,11 @@ fn concurrent_values_stay_until_a_context_replaces_them() -> Result<()> {
     east.call("SET cart milk")?;
     west.call("SET cart bread")?;
     east.merge_from(&west);
-    assert_eq!(east.call("GET cart")?, "bread", "GET returns the latest sibling");
+    assert_eq!(
+        east.call("GET cart")?,
+        "bread",
+        "GET returns the latest sibling"
+    );
 
     let reply = east.call("VGET cart")?;
     let [Reply::Bulk(context), values] = reply.items() else {

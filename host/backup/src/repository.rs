@@ -130,7 +130,9 @@ impl Repository {
         let manifest = format::decode_manifest(&self.get(&file, MANIFEST_BYTES_MAX)?);
         let manifest = manifest.and_then(|manifest| match manifest.id == id {
             true => Ok(manifest),
-            false => Err(FormatError::Malformed("it belongs to another backup".into())),
+            false => Err(FormatError::Malformed(
+                "it belongs to another backup".into(),
+            )),
         });
         manifest.map_err(|why| self.damaged(&file, why))
     }

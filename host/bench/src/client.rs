@@ -223,7 +223,10 @@ impl BlockingConnection {
             .map_err(|error| self.broken(&error))
     }
 
-    fn receive<T>(&mut self, read: impl Fn(Reply<'_>) -> Result<T, String>) -> Result<T, BenchError> {
+    fn receive<T>(
+        &mut self,
+        read: impl Fn(Reply<'_>) -> Result<T, String>,
+    ) -> Result<T, BenchError> {
         let mut chunk = [0; 16 << 10];
         loop {
             let waiting = self.input.get(self.taken..).unwrap_or_default();

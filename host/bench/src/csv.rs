@@ -67,7 +67,8 @@ pub fn parse_operation(text: &str) -> Result<Vec<Row>, String> {
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty());
     let rows = rows.map(|(at, line)| {
-        row(line).ok_or_else(|| format!("line {} does not have eleven valid numbers: {line}", at + 2))
+        row(line)
+            .ok_or_else(|| format!("line {} does not have eleven valid numbers: {line}", at + 2))
     });
     rows.collect()
 }

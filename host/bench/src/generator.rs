@@ -175,14 +175,19 @@ impl<'a> Generator<'a> {
     ///
     /// # Errors
     /// Fails if polling fails, in which case the measurements are lost.
-    pub(super) fn run(mut self, start: Instant, collector: &Sender<ThreadMessage>) -> std::io::Result<()> {
+    pub(super) fn run(
+        mut self,
+        start: Instant,
+        collector: &Sender<ThreadMessage>,
+    ) -> std::io::Result<()> {
         self.start = start;
         let mut events = Events::with_capacity(EVENTS);
         let mut sending = true;
         let mut ended = self.config.duration;
         loop {
             let now = self.now();
-            if sending && (now >= self.config.duration || self.config.stop.load(Ordering::Relaxed)) {
+            if sending && (now >= self.config.duration || self.config.stop.load(Ordering::Relaxed))
+            {
                 sending = false;
                 ended = now.min(ended);
                 // Send the operations that became due since the last iteration.
@@ -392,7 +397,11 @@ impl<'a> Generator<'a> {
             let room = matches!(slot.link, Link::Open(_))
                 && slot.worker.in_flight() < self.config.pipeline;
             if room {
-                let intended = self.config.schedule.as_mut().and_then(|schedule| schedule.take(now));
+                let intended = self
+                    .config
+                    .schedule
+                    .as_mut()
+                    .and_then(|schedule| schedule.take(now));
                 let Some(intended) = intended.filter(|intended| *intended < self.config.duration)
                 else {
                     break;

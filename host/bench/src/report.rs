@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::figures;
 use super::machine::Machine;
-use super::verify::Violation;
 use super::run::{Measured, Outcome, Settings};
+use super::verify::Violation;
 use super::windows::{Cell, Window};
 
 /// The version of the report format. Increment it when older readers would misread a new report.
@@ -295,7 +295,13 @@ impl Report {
     /// The number of incorrect replies ("lies"): missing, wrong, stale or unexpected. Timeouts and
     /// error replies do not count.
     pub fn lies(&self) -> u64 {
-        let lies = [Violation::Missing, Violation::Wrong, Violation::Stale, Violation::Unexpected].map(Violation::word);
+        let lies = [
+            Violation::Missing,
+            Violation::Wrong,
+            Violation::Stale,
+            Violation::Unexpected,
+        ]
+        .map(Violation::word);
         let failures = self
             .failures
             .iter()

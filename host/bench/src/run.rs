@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use super::BenchError;
 use super::client::{self, Dialer, NodeFacts};
-use super::random::Keys;
 use super::faults::{Fault, Mark};
 use super::generator::{End, Generator, GeneratorConfig, ThreadMessage};
-use super::schedule::Schedule;
+use super::random::Keys;
 use super::report::Row;
+use super::schedule::Schedule;
 use super::stream::Stream;
 use super::values::Values;
 use super::windows::{Cell, Failures, Window, Windows};
@@ -300,7 +300,10 @@ fn collect(
     let mut running = true;
     while running {
         let next = faults.first().map_or(settings.window, |fault| {
-            fault.at.saturating_sub(start.elapsed()).max(FAULT_CHECK_INTERVAL)
+            fault
+                .at
+                .saturating_sub(start.elapsed())
+                .max(FAULT_CHECK_INTERVAL)
         });
         match receiver.recv_timeout(next) {
             Ok(ThreadMessage::Window(window)) => collected.window(window, on_progress),

@@ -5,7 +5,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use super::random::{SplitMix64, mix};
 use super::reply::Reply;
-use super::values::{LOADER, Origin, WriteId, Values};
+use super::values::{LOADER, Origin, Values, WriteId};
 use super::workload::Check;
 
 /// A worker's knowledge of a key, captured when it sends a request. Later acknowledgements need not
@@ -65,7 +65,9 @@ pub(super) fn check_reply(
             let number = u64::try_from(number).map_err(|_| Violation::Wrong)?;
             let grown = u64::from(check == Check::Increment);
             match known {
-                Known::Seen(before) if number < before.saturating_add(grown) => Err(Violation::Stale),
+                Known::Seen(before) if number < before.saturating_add(grown) => {
+                    Err(Violation::Stale)
+                }
                 _ => Ok(Some(number)),
             }
         }
@@ -96,7 +98,9 @@ impl ReplyContext<'_> {
         match write_id.worker {
             LOADER => !self.refilled.contains(&self.key),
             // Puts of other workers have no known order relative to this worker's.
-            worker => worker == self.worker && write_id.seq < seq && !self.history.is_some_and(pending),
+            worker => {
+                worker == self.worker && write_id.seq < seq && !self.history.is_some_and(pending)
+            }
         }
     }
 }
@@ -277,7 +281,10 @@ mod tests {
         assert_eq!(get(&written(KEY, LOADER, 0)), Err(Violation::Stale));
         assert_eq!(get(&written(KEY + 1, 3, 9)), Err(Violation::Wrong));
         assert_eq!(get(b"something"), Err(Violation::Wrong));
-        assert_eq!(verified(Check::Get, known, Reply::Nil), Err(Violation::Missing));
+        assert_eq!(
+            verified(Check::Get, known, Reply::Nil),
+            Err(Violation::Missing)
+        );
         assert_eq!(
             verified(Check::Get, known, Reply::Int(1)),
             Err(Violation::Unexpected)
@@ -304,7 +311,10 @@ mod tests {
             assert_eq!(get(&history, &refilled, 3, seq), expected, "{seq}");
         }
         assert_eq!(get(&history, &refilled, LOADER, 0), Ok(None));
-        assert_eq!(get(&history, &HashSet::new(), LOADER, 0), Err(Violation::Stale));
+        assert_eq!(
+            get(&history, &HashSet::new(), LOADER, 0),
+            Err(Violation::Stale)
+        );
         // A third failure evicts the first, so any older put may now be a failed one.
         history.fail(8);
         assert_eq!(history.pending.len(), 2);

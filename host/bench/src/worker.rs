@@ -4,10 +4,10 @@
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
-use super::random::{SplitMix64, Keys};
-use super::verify::{self, ReplyContext, Known, Violation, History};
+use super::random::{Keys, SplitMix64};
 use super::reply::{self, Malformed, Reply};
-use super::values::{LOADER, WriteId, Values};
+use super::values::{LOADER, Values, WriteId};
+use super::verify::{self, History, Known, ReplyContext, Violation};
 use super::windows::{Failures, Windows};
 use super::workload::{Check, Substitutions, Workload};
 
@@ -160,7 +160,11 @@ impl Worker {
             if check != Some(Check::GetOwnPut) {
                 return (number, shared.keys.draw(&mut self.rng));
             }
-            if let Some(key) = self.history.as_ref().and_then(|history| history.any(&mut self.rng)) {
+            if let Some(key) = self
+                .history
+                .as_ref()
+                .and_then(|history| history.any(&mut self.rng))
+            {
                 return (number, key);
             }
         }
@@ -231,7 +235,9 @@ impl Worker {
                     history.learn(request.key, number, &mut self.rng);
                 }
             }
-            Err(violation) => tally.fail(request.operation, violation.word(), || explain(request, reply, violation)),
+            Err(violation) => tally.fail(request.operation, violation.word(), || {
+                explain(request, reply, violation)
+            }),
         }
     }
 

@@ -3,7 +3,7 @@
 use vnode_protocol::resp::codec::{self, Args, Limits, Progress};
 
 use super::random::SplitMix64;
-use super::values::{WriteId, Values};
+use super::values::{Values, WriteId};
 
 /// How an operation's reply is verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -346,7 +346,11 @@ impl Template {
                 match part {
                     Part::Text(text) => out.extend_from_slice(text),
                     Part::Key => out.extend_from_slice(key),
-                    Part::Value => substitutions.values.write(substitutions.key, substitutions.write_id, out),
+                    Part::Value => {
+                        substitutions
+                            .values
+                            .write(substitutions.key, substitutions.write_id, out)
+                    }
                     Part::Cursor => out.extend_from_slice(substitutions.cursor),
                 }
             }
@@ -365,7 +369,10 @@ fn parts(word: &[u8]) -> Vec<Part> {
         (b"{cursor}", Part::Cursor),
     ];
     while let Some((first, after)) = rest.split_first() {
-        match placeholders.iter().find(|(placeholder, _)| rest.starts_with(placeholder)) {
+        match placeholders
+            .iter()
+            .find(|(placeholder, _)| rest.starts_with(placeholder))
+        {
             Some((placeholder, part)) => {
                 if !text.is_empty() {
                     parts.push(Part::Text(std::mem::take(&mut text)));

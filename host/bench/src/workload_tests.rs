@@ -12,7 +12,9 @@ fn request(template: &str, key: u64) -> String {
         values: &values,
         cursor: b"7",
     };
-    Template::parse(template).unwrap().write(&substitutions, &mut out);
+    Template::parse(template)
+        .unwrap()
+        .write(&substitutions, &mut out);
     let mut value = Vec::new();
     values.write(key, write_id, &mut value);
     let value = String::from_utf8(value).unwrap();

@@ -21,7 +21,6 @@ use vnode_ring::{
 };
 
 use self::proposing::{JOIN_BYTES_MAX, too_long};
-use crate::rpc::{Answer, ControlRequest};
 use crate::events::Feed;
 use crate::features::FeatureStore;
 use crate::hello::{self, DialError, Me};
@@ -31,6 +30,7 @@ use crate::peers::{PeerError, Peers};
 use crate::raft::memory::{self, Memory};
 use crate::raft::network::MAY_BE_RESTORED;
 use crate::raft::{Consensus, ConsensusError};
+use crate::rpc::{Answer, ControlRequest};
 use crate::standing::{Standing, StandingError, StandingFile};
 use crate::stream::PeerStream;
 use crate::task::essential;
@@ -464,7 +464,10 @@ impl Cluster {
         request: Vec<u8>,
         deadline: Instant,
     ) -> Result<Vec<u8>, PeerError> {
-        match self.rpc(node, &ControlRequest::Vnodes(request), deadline).await? {
+        match self
+            .rpc(node, &ControlRequest::Vnodes(request), deadline)
+            .await?
+        {
             Answer::Vnodes(answer) => Ok(answer),
             // The peer runs another version and has not executed the request.
             _ => Err(PeerError::Unreachable {
@@ -505,7 +508,9 @@ impl Cluster {
                 }
                 Answer::Raft(consensus.answer(&request).await)
             }
-            ControlRequest::Propose(proposal) => self.answer_proposal(from, &proposal, request.len()).await,
+            ControlRequest::Propose(proposal) => {
+                self.answer_proposal(from, &proposal, request.len()).await
+            }
             ControlRequest::PassOn(proposal) => self.pass_on(from, &proposal).await,
             ControlRequest::About => self.about(),
             ControlRequest::Introduce(caller) => self.answer_probe(from, &caller),
@@ -516,7 +521,9 @@ impl Cluster {
             }
             ControlRequest::Version => Answer::Version(self.version_report()),
             ControlRequest::Marks(report) => self.answer_marks(from, *report),
-            ControlRequest::WithCredentials(..) => Answer::Failed("credentials cannot be nested".into()),
+            ControlRequest::WithCredentials(..) => {
+                Answer::Failed("credentials cannot be nested".into())
+            }
         }
     }
 

@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use vnode_ring::{ClusterMap, MapEvent, MemberStatus, NodeName, View};
 
-use crate::rpc::About;
 use crate::cluster::{Cluster, ClusterError, Vnodes};
 use crate::damping::{Sight, Unheard};
 use crate::raft::Peer;
 use crate::raft::voters::{self, Contact, Member as Voter, Seats};
+use crate::rpc::About;
 
 /// Interval between checks for pending work, in addition to the check at each change.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -218,7 +218,9 @@ async fn run_duties(
     let mut ticker = tokio::time::interval(POLL_INTERVAL);
     let mut restarted_at: Option<Instant> = None;
     loop {
-        if restarted_at.is_none_or(|at| at.elapsed() > RAFT_RESTART_INTERVAL) && cluster.restart_failed_raft().await {
+        if restarted_at.is_none_or(|at| at.elapsed() > RAFT_RESTART_INTERVAL)
+            && cluster.restart_failed_raft().await
+        {
             restarted_at = Some(Instant::now());
         }
         cluster.resume_join(&*vnodes).await;
@@ -277,7 +279,11 @@ enum Membership {
 }
 
 impl Cluster {
-    async fn run_duties_once(self: &Arc<Self>, map: &ClusterMap, vnodes: &impl Vnodes) -> Membership {
+    async fn run_duties_once(
+        self: &Arc<Self>,
+        map: &ClusterMap,
+        vnodes: &impl Vnodes,
+    ) -> Membership {
         if self.gives_up.load(Ordering::Relaxed) && self.is_joining() {
             return self.depart("its join was cancelled").await;
         }

@@ -26,7 +26,10 @@ pub fn arm(directory: PathBuf) {
 pub fn failpoint(name: &str) {
     #[cfg(feature = "sim")]
     simulated::notify(name);
-    let Some(path) = CONTROL_DIRECTORY.get().map(|directory| directory.join(name)) else {
+    let Some(path) = CONTROL_DIRECTORY
+        .get()
+        .map(|directory| directory.join(name))
+    else {
         return;
     };
     let Ok(text) = std::fs::read_to_string(&path) else {
@@ -47,7 +50,10 @@ pub fn failpoint(name: &str) {
 /// Whether a test has injected a failure here. The failpoint's file holds the number of failures
 /// left.
 pub fn fails(name: &str) -> bool {
-    let Some(path) = CONTROL_DIRECTORY.get().map(|directory| directory.join(name)) else {
+    let Some(path) = CONTROL_DIRECTORY
+        .get()
+        .map(|directory| directory.join(name))
+    else {
         return false;
     };
     let text = std::fs::read_to_string(&path).unwrap_or_default();

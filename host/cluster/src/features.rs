@@ -121,7 +121,11 @@ async fn poll(cluster: &Arc<Cluster>, map: &ClusterMap) -> Reports {
     for node in map.members().keys().filter(|node| **node != cluster.name) {
         let (cluster, node) = (Arc::clone(cluster), node.clone());
         calls.spawn(async move {
-            let report = match cluster.rpc(&node, &ControlRequest::Version, deadline).await.ok()? {
+            let report = match cluster
+                .rpc(&node, &ControlRequest::Version, deadline)
+                .await
+                .ok()?
+            {
                 Answer::Version(report) if report.cluster == id => report,
                 Answer::Failed(_) => Report {
                     version: FIRST_VERSION.to_owned(),

@@ -21,7 +21,7 @@ use vnode_ring::{ClusterId, NodeName};
 use super::wire::{self, Answer, HELLO_BYTES_MAX, Hello, PROTOCOL, Purpose, WireError};
 use crate::features::{FeatureLevel, FeatureStore, Levels};
 use crate::net::TcpStream;
-use crate::stream::{self, HEAD_BYTES, PeerStream, Session, HandshakeError};
+use crate::stream::{self, HEAD_BYTES, HandshakeError, PeerStream, Session};
 use crate::tls::{self, Tls};
 
 /// Time for each step of dialling: connecting, the hello, and protocol negotiation. A step takes at
@@ -590,7 +590,11 @@ async fn refuse(socket: &mut TcpStream, reason: String) -> GreetError {
 }
 
 /// Validates a hello. The inner error is the reason to send to the peer.
-fn validate_hello(frame: &[u8], me: &Me, stream: &PeerStream) -> Result<Result<Hello, String>, WireError> {
+fn validate_hello(
+    frame: &[u8],
+    me: &Me,
+    stream: &PeerStream,
+) -> Result<Result<Hello, String>, WireError> {
     let name = &me.name;
     let protocol = wire::protocol_of(frame)?;
     let newest = me.levels().supported.protocol();

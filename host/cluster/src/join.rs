@@ -10,11 +10,11 @@
 
 mod admission;
 mod discovery;
-mod remote;
 mod member_file;
 mod orphan;
 mod probe;
 mod relocation;
+mod remote;
 mod replacement;
 
 use std::collections::BTreeMap;
@@ -29,19 +29,19 @@ use vnode_ring::{
 
 pub use self::admission::{JoinCredentials, NotAdmitted};
 pub use self::discovery::{Decision, Discovery, Target};
-use self::remote::RemoteNode;
 #[doc(hidden)]
 pub use self::member_file::MemberFile;
 pub(crate) use self::probe::Introduction;
 pub use self::probe::{Prober, Reply, Survey};
 pub(crate) use self::relocation::Relocations;
+use self::remote::RemoteNode;
 pub(crate) use self::replacement::{LostVoter, Replacement};
-use crate::rpc::{About, Answer, ControlRequest};
 use crate::cluster::{Cluster, ClusterError, PROPOSE_WITHIN, Vnodes};
 use crate::failpoint::failpoint;
 use crate::hello::DialError;
 use crate::raft::Consensus;
 use crate::raft::voters::VOTERS_MAX;
+use crate::rpc::{About, Answer, ControlRequest};
 use crate::standing::{Asked, Standing};
 use crate::tls::Tls;
 
@@ -280,7 +280,9 @@ impl Cluster {
         self.compare_replicas(&about)?;
         let cluster = about.map.cluster();
         let number = self.number_in(cluster);
-        let since = self.request_join(&remote, &about, number, retry_for).await?;
+        let since = self
+            .request_join(&remote, &about, number, retry_for)
+            .await?;
         failpoint("let-in");
         // Fetch the state again: a replacement may have started a new recovery epoch.
         let about = remote.about().await?;
@@ -617,7 +619,9 @@ impl Cluster {
     /// Fetches the cluster's state from `address`; `None` if that fails or the node is in another
     /// cluster.
     pub(crate) async fn about_at(&self, address: &str) -> Option<About> {
-        let remote = RemoteNode::open(address, &self.name, self.me.tls()).await.ok()?;
+        let remote = RemoteNode::open(address, &self.name, self.me.tls())
+            .await
+            .ok()?;
         let about = remote.about().await.ok()?;
         (Some(about.map.cluster()) == self.me.cluster()).then_some(about)
     }

@@ -29,7 +29,6 @@
 //! (`vnode_ring::View`).
 #![forbid(unsafe_code)]
 
-mod rpc;
 pub mod cluster;
 pub mod damping;
 #[doc(hidden)]
@@ -42,14 +41,15 @@ pub mod features;
 mod handover;
 pub mod hello;
 pub mod join;
-mod reconnect;
 pub mod link;
 pub mod liveness;
 pub mod net;
 pub mod peers;
 pub mod raft;
+mod reconnect;
 pub mod recovery;
 mod returning;
+mod rpc;
 #[doc(hidden)]
 pub mod simulation;
 mod standing;

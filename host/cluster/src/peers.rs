@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep};
 use vnode_ring::NodeName;
 
 use super::hello::{self, Me};
-use super::reconnect::{self, Peer};
 use super::link::{self, CallError, Ended, MessageHandler, RequestHandler};
+use super::reconnect::{self, Peer};
 use super::wire::{Hello, Purpose};
 use crate::net::{TcpListener, TcpStream};
 use crate::stream::PeerStream;
@@ -271,7 +271,12 @@ impl Peers {
             };
             match Arc::clone(&permits).try_acquire_owned() {
                 Ok(permit) => {
-                    connections.spawn(handle_connection(Arc::clone(&self), accepted, handlers.clone(), permit));
+                    connections.spawn(handle_connection(
+                        Arc::clone(&self),
+                        accepted,
+                        handlers.clone(),
+                        permit,
+                    ));
                 }
                 Err(_) => tracing::warn!(
                     max = ACCEPTED_MAX,
@@ -330,8 +335,13 @@ async fn handle_connection(
         Purpose::Requests | Purpose::Bulk => (handlers.connection)(hello, stream),
         Purpose::Control => {
             let hello = Arc::new(hello);
-            let ended =
-                link::serve(stream, Arc::clone(&hello), &handlers.request, &handlers.message).await;
+            let ended = link::serve(
+                stream,
+                Arc::clone(&hello),
+                &handlers.request,
+                &handlers.message,
+            )
+            .await;
             tracing::debug!(node = %hello.node, %ended, "a node's control connection ended");
         }
     }

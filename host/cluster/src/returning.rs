@@ -6,9 +6,9 @@ use std::sync::Arc;
 use rand::seq::SliceRandom;
 use vnode_ring::ClusterMap;
 
-use crate::rpc::{About, Answer};
 use crate::cluster::{Cluster, ClusterError};
 use crate::hello::{self, DialError};
+use crate::rpc::{About, Answer};
 use crate::wire::Purpose;
 
 impl Cluster {

@@ -34,7 +34,7 @@ use vnode_ring::NodeName;
 use self::files::{CA_NEXT, CERTIFICATE_NEXT, Files};
 use self::reload::Current;
 use crate::net::TcpStream;
-use crate::stream::{self, Session, HandshakeError};
+use crate::stream::{self, HandshakeError, Session};
 
 pub use self::clients::{ClientTls, HANDSHAKE_BYTE};
 pub use self::expiry::Expiry;
@@ -306,7 +306,13 @@ impl Trust {
     ) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let algorithms = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            algorithms,
+        )
     }
 }
 

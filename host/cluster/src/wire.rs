@@ -51,9 +51,7 @@ pub enum WireError {
         max: usize,
     },
     /// The connection ended inside a frame.
-    #[error(
-        "connection ended after {found} of {expected} bytes of a frame; reconnect and retry"
-    )]
+    #[error("connection ended after {found} of {expected} bytes of a frame; reconnect and retry")]
     FrameCut {
         /// The number of bytes received.
         found: usize,
@@ -69,9 +67,7 @@ pub enum WireError {
         max: usize,
     },
     /// The bytes are not a valid message of this protocol version.
-    #[error(
-        "invalid {what} in protocol {PROTOCOL}: {why}; compare the versions of both nodes"
-    )]
+    #[error("invalid {what} in protocol {PROTOCOL}: {why}; compare the versions of both nodes")]
     Malformed {
         /// The expected kind of message.
         what: &'static str,

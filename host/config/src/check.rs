@@ -97,8 +97,7 @@ fn services(config: &Config, file: &Contents) -> Result<(), ConfigError> {
         let most = config.limits.request_timeout;
         if settings.request_timeout.is_some_and(|own| own > most) {
             let most = humantime::format_duration(most);
-            let why =
-                format!("a service's timeout may not exceed limits.request_timeout={most}");
+            let why = format!("a service's timeout may not exceed limits.request_timeout={most}");
             return refuse("request_timeout", why);
         }
     }
@@ -114,7 +113,9 @@ fn addresses(config: &Config) -> Result<(), ConfigError> {
     for (at, (key, address)) in all.iter().enumerate() {
         for (other, same) in all.iter().take(at) {
             if address == same && address.port() != 0 {
-                let why = format!("{key} and {other} are both {address}; each listener needs its own address");
+                let why = format!(
+                    "{key} and {other} are both {address}; each listener needs its own address"
+                );
                 return Err(conflict(config, &[key, other], &why));
             }
         }

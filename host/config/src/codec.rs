@@ -405,8 +405,7 @@ pub(super) fn guests(values: &[String]) -> Result<Vec<GuestSource>, String> {
     for text in values {
         if text.is_empty() {
             return Err(
-                "the guest name is empty; give a FILE.wasm or a built-in name such as kv"
-                    .into(),
+                "the guest name is empty; give a FILE.wasm or a built-in name such as kv".into(),
             );
         }
         let guest = match GuestSource::parse(text) {

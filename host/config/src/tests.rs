@@ -156,7 +156,11 @@ fn flag_and_variable_names_follow_from_the_key() {
         let last = setting.key.rsplit('.').next().unwrap();
         assert_eq!(setting.flag, last.replace('_', "-"));
         assert_eq!(setting.env, format!("VNODE_{}", last.to_uppercase()));
-        assert!(seen.insert(setting.flag), "{} is defined twice", setting.flag);
+        assert!(
+            seen.insert(setting.flag),
+            "{} is defined twice",
+            setting.flag
+        );
     }
 }
 

@@ -30,7 +30,8 @@ use crate::sending::Stop;
 use crate::{HandoffManager, ownership, partition_sizes};
 
 /// The reason shown to operators while a handoff or a resize waits for aliases to be filled.
-pub(crate) const FILLING: &str = "waiting to copy the rows that several replicas on this node share";
+pub(crate) const FILLING: &str =
+    "waiting to copy the rows that several replicas on this node share";
 
 /// Delay after a round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -47,7 +48,10 @@ pub async fn run(handoff: Arc<HandoffManager>) {
         match outcome {
             Ok(()) => drop(changes.changed().await),
             Err(Stop::Held(why) | Stop::Failed(why)) => {
-                tracing::debug!(why, "cannot copy rows between this node's replicas yet; retrying");
+                tracing::debug!(
+                    why,
+                    "cannot copy rows between this node's replicas yet; retrying"
+                );
                 tokio::time::sleep(RETRY_AFTER).await;
             }
         }
@@ -235,7 +239,13 @@ async fn retire(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), 
             partition,
             ..replica
         });
-        let has_copied = copy(handoff, service, partition, &Vec::from_iter(backing_replicas)).await?;
+        let has_copied = copy(
+            handoff,
+            service,
+            partition,
+            &Vec::from_iter(backing_replicas),
+        )
+        .await?;
         merged.extend(replicas);
         if has_copied {
             break;

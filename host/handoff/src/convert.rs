@@ -52,7 +52,11 @@ pub async fn run(
                 Some(Mode::Causal) | None => Ok(()),
             };
             if let Err(why) = done {
-                tracing::debug!(service = service.name(), why, "cannot convert the service to strong mode yet; retrying");
+                tracing::debug!(
+                    service = service.name(),
+                    why,
+                    "cannot convert the service to strong mode yet; retrying"
+                );
                 failed = true;
             }
         }

@@ -196,7 +196,11 @@ async fn send_to_owner(
 }
 
 /// Removes rows that the owner has, unless they have changed here.
-async fn remove(handoff: &HandoffManager, hint: &Hint, confirmed: CommandArgs) -> Result<(), Failure> {
+async fn remove(
+    handoff: &HandoffManager,
+    hint: &Hint,
+    confirmed: CommandArgs,
+) -> Result<(), Failure> {
     failpoint("owner-confirmed");
     let here = To::Here(hint.partition);
     replicas::request(
@@ -220,17 +224,12 @@ async fn lacking(
     args: CommandArgs,
     rows: &[u8],
 ) -> Result<Vec<u8>, Failure> {
-    let answer = replicas::confirm(
-        &handoff.runtime,
-        &hint.service,
-        hint.partition,
-        owner,
-        args,
-    )
-    .await?;
+    let answer =
+        replicas::confirm(&handoff.runtime, &hint.service, hint.partition, owner, args).await?;
     let objects = Changes::new(rows).filter(|change| change.object.is_some());
     let objects: Vec<_> = objects.collect();
-    let digest_results = fetched(&answer, objects.len()).ok_or_else(|| Failure::of_answer(&answer))?;
+    let digest_results =
+        fetched(&answer, objects.len()).ok_or_else(|| Failure::of_answer(&answer))?;
     let mut lacking = Batch::new();
     for (change, result) in objects.iter().zip(digest_results) {
         if let (Some(object), false) = (change.object, result == Fetched::Same) {

@@ -301,7 +301,9 @@ impl HandoffManager {
         let failed = match tokio::time::timeout(FINAL_SYNC_TIMEOUT, rest).await {
             Ok(Ok(())) => return true,
             Ok(Err(failure)) => failure.to_string(),
-            Err(_) => format!("sending the partition's last rows took longer than {FINAL_SYNC_TIMEOUT:?}"),
+            Err(_) => {
+                format!("sending the partition's last rows took longer than {FINAL_SYNC_TIMEOUT:?}")
+            }
         };
         // Copy the partition again while it serves.
         self.carried().copied.remove(&partition);

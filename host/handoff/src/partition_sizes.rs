@@ -25,7 +25,8 @@ pub async fn collect(
         queries.push(of_node(runtime, node));
     }
     let replies = nodes.iter().cloned().zip(join_all(queries).await);
-    replies.filter_map(|(node, reply)| Some((node, reply?)))
+    replies
+        .filter_map(|(node, reply)| Some((node, reply?)))
         .collect()
 }
 

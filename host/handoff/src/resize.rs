@@ -162,7 +162,8 @@ impl Resizer {
                     let filled = self.fill(resize, &split).await;
                     if !resize.has_filled(&me) && self.is_filled(resize) {
                         failpoint("resize-filled");
-                        self.propose_step(ResizeEvent::Filled { id, node: me }).await;
+                        self.propose_step(ResizeEvent::Filled { id, node: me })
+                            .await;
                     }
                     filled?;
                 }
@@ -185,7 +186,8 @@ impl Resizer {
                     }
                     failpoint("resize-cleaned");
                 }
-                self.propose_step(ResizeEvent::Cleaned { id, node: me }).await;
+                self.propose_step(ResizeEvent::Cleaned { id, node: me })
+                    .await;
             }
             ResizeStage::Cleaning { .. } => {}
         }

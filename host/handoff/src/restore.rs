@@ -130,8 +130,8 @@ impl Purge<'_> {
         let reply: Option<Option<Vec<bool>>> =
             rpc::call_optional(&self.handoff.runtime, witness, &request).await?;
         let held = reply.flatten();
-        let held =
-            held.ok_or_else(|| format!("{witness} cannot verify the rows of partition {partition}"))?;
+        let held = held
+            .ok_or_else(|| format!("{witness} cannot verify the rows of partition {partition}"))?;
         for (change, held) in rows.changes().zip(held) {
             if let (Some(object), false) = (change.object, held) {
                 outdated.pass_on(change.row, object);

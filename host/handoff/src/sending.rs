@@ -125,7 +125,11 @@ impl HandoffManager {
         let which = Which {
             kind: request.kind,
             partition: request.partition,
-            service: request.service.as_ref().and_then(service).map(|one| one.index),
+            service: request
+                .service
+                .as_ref()
+                .and_then(service)
+                .map(|one| one.index),
         };
         if request.over {
             self.transfers().received(&request.from, which);
@@ -191,7 +195,10 @@ impl Sending<'_> {
             handoff.runtime.clock.steady_ms(),
         );
         loop {
-            if self.renewed_at.is_none_or(|renewed_at| renewed_at.elapsed() > RENEW_INTERVAL) {
+            if self
+                .renewed_at
+                .is_none_or(|renewed_at| renewed_at.elapsed() > RENEW_INTERVAL)
+            {
                 self.renew_slot().await?;
             }
             if handoff.await_throttle().await? {

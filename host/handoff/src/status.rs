@@ -253,7 +253,8 @@ impl<'a> TransferReport<'a> {
             one.service = Some(hint.service.name().to_owned());
             // The hinted handoff task may not have seen this hint yet.
             let away = (!view.is_seen(owner)).then(|| format!("{owner} is not up"));
-            one.with_reason(away).with_progress(transfers.all().get(&which), now)
+            one.with_reason(away)
+                .with_progress(transfers.all().get(&which), now)
         }));
         let repairs = transfers.all().iter();
         let repairs = repairs.filter(|(which, _)| which.kind == Kind::Repair);

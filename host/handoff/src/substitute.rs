@@ -49,7 +49,9 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
                     filled.insert(partition, ranges);
                     handoff.unfilled.fetch_sub(1, Ordering::Relaxed);
                 }
-                Err(why) => tracing::debug!(%partition, why, "cannot copy a dead member's partition yet; retrying"),
+                Err(why) => {
+                    tracing::debug!(%partition, why, "cannot copy a dead member's partition yet; retrying")
+                }
             }
             if handoff.runtime.view().map().dead() != view.map().dead() {
                 break;

@@ -453,7 +453,10 @@ mod tests {
         let takes = |aggregate, words| write(-3, (1, -1, 2), aggregate).takes(words);
         assert!(takes(Aggregate::AllOk, 3) && takes(Aggregate::AllOk, 5));
         assert!(!takes(Aggregate::AllOk, 2) && !takes(Aggregate::AllOk, 4));
-        assert!(takes(Aggregate::Single, 4), "the guest validates single calls");
+        assert!(
+            takes(Aggregate::Single, 4),
+            "the guest validates single calls"
+        );
     }
 
     proptest! {

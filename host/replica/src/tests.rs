@@ -218,7 +218,10 @@ fn trees_follow_writes_during_and_after_their_scan() {
     for nth in 0..600 {
         write(&mut replica, row(nth), Some("first"));
     }
-    assert!(replica.leaves(range()).unwrap().is_none(), "one step must not finish the scan");
+    assert!(
+        replica.leaves(range()).unwrap().is_none(),
+        "one step must not finish the scan"
+    );
     write(&mut replica, row(1), Some("already scanned"));
     write(&mut replica, row(599), Some("not scanned yet"));
     let before = root(&mut replica);
@@ -265,7 +268,10 @@ fn tombstone_gc_removes_only_a_tombstone_with_the_given_digest() {
     };
     write(&mut replica, row(0), Some("v"));
     let live = replica.digest(row(0)).unwrap();
-    assert!(!reap(&mut replica, live), "a live row must not be collected");
+    assert!(
+        !reap(&mut replica, live),
+        "a live row must not be collected"
+    );
 
     write(&mut replica, row(0), None);
     let (too_young, _) = replica.tombstones(range(), b"", NOW_MS).unwrap();
@@ -273,7 +279,10 @@ fn tombstone_gc_removes_only_a_tombstone_with_the_given_digest() {
     let (mut found, _) = replica.tombstones(range(), b"", NOW_MS + 1).unwrap();
     let (at, digest) = found.pop_first().unwrap();
     assert_eq!(cursor::decode(&at), Some(row(0)));
-    assert!(!reap(&mut replica, live), "an outdated digest must not match");
+    assert!(
+        !reap(&mut replica, live),
+        "an outdated digest must not match"
+    );
     assert!(reap(&mut replica, digest));
     assert_eq!(replica.actor(), actor);
 }
@@ -355,7 +364,11 @@ fn a_row_of_another_range_is_surplus_until_it_is_removed() {
     assert!(replica.has_surplus());
     replica.check_surplus();
     assert!(replica.has_surplus());
-    assert_eq!(replica.live_rows(range()), None, "the count is unknown while surplus rows exist");
+    assert_eq!(
+        replica.live_rows(range()),
+        None,
+        "the count is unknown while surplus rows exist"
+    );
 
     let digest = replica.digest(stray).unwrap();
     replica.forget(stray, digest).unwrap();

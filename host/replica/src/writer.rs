@@ -164,6 +164,9 @@ mod tests {
         assert!(replaced > there, "a write is later than what it has seen");
         let other = writer.tick(None, now);
         assert_eq!(other.millis(), now);
-        assert!(writer.tick(None, now - 1000) > other, "a small step back keeps the order");
+        assert!(
+            writer.tick(None, now - 1000) > other,
+            "a small step back keeps the order"
+        );
     }
 }

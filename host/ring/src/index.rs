@@ -268,7 +268,9 @@ impl<'de> Deserialize<'de> for RingSize {
         let size = RingSize::new(both & u32::from(u16::MAX)).map_err(D::Error::custom)?;
         match u8::try_from(both >> u16::BITS) {
             Ok(generation) if generation < GENERATIONS => Ok(RingSize { generation, ..size }),
-            _ => Err(D::Error::custom(format!("{both} is not a valid encoded ring size"))),
+            _ => Err(D::Error::custom(format!(
+                "{both} is not a valid encoded ring size"
+            ))),
         }
     }
 }

@@ -278,7 +278,11 @@ mod tests {
                     assert_eq!(split.heir(source, hash), to.at(source.number()));
                 }
                 let far = from.after(range, n);
-                assert_eq!(split.heir(far, hash), to.range_of(hash), "a stray row goes to its first replica");
+                assert_eq!(
+                    split.heir(far, hash),
+                    to.range_of(hash),
+                    "a stray row goes to its first replica"
+                );
             }
         }
     }

@@ -245,10 +245,7 @@ fn invalid_changes_are_rejected_and_leave_the_map_unchanged() {
     let table = [
         (stage("x", Change::Leave), "x is not a member"),
         (stage("b", replace("x")), "x is not a member"),
-        (
-            stage("b", replace("c")),
-            "c is valid; only a joining node",
-        ),
+        (stage("b", replace("c")), "c is valid; only a joining node"),
         (stage("b", replace("d")), "d already replaces a"),
         (stage("d", replace("e")), "d is joining"),
         (stage("d", Change::ForceRemove), "d is joining"),
@@ -257,7 +254,10 @@ fn invalid_changes_are_rejected_and_leave_the_map_unchanged() {
             stage("b", Change::Location(Some(String::new()))),
             "a location must have",
         ),
-        (stage("b", Change::Location(Some(long))), "a location must have"),
+        (
+            stage("b", Change::Location(Some(long))),
+            "a location must have",
+        ),
         (MapEvent::Left(node("b")), "b is valid"),
         (MapEvent::MarkedDown(node("d")), "d is joining"),
     ];
@@ -344,7 +344,10 @@ fn a_node_marked_down_becomes_valid_when_it_returns() {
         node: node("b"),
         card: card(1),
     };
-    assert!(map.apply(&stranger).is_err(), "same name but another member number");
+    assert!(
+        map.apply(&stranger).is_err(),
+        "same name but another member number"
+    );
     let back = MapEvent::Returned {
         node: node("b"),
         card: card(number("b")),
@@ -392,7 +395,11 @@ fn node_transfer_limits_override_cluster_limits() {
     };
     let event = MapEvent::TransfersLimited(limits);
     assert_eq!(map.apply(&event), Ok(epoch + 1));
-    assert_eq!(map.apply(&event), Ok(epoch + 1), "repeating the event is a no-op");
+    assert_eq!(
+        map.apply(&event),
+        Ok(epoch + 1),
+        "repeating the event is a no-op"
+    );
     assert_eq!(map.transfer_limits(), limits);
     let own = TransferLimits {
         out_max: Some(1),

@@ -1,8 +1,5 @@
 //! Properties of preference lists and coverage plans, on random rings with random nodes down.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a panic fails the test"
-)]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::BTreeSet;
 

@@ -68,8 +68,9 @@ type Counts = [u8; 5];
 
 fn counts(holders: &[Holder], answered: &[Answered]) -> Counts {
     let pairs = holders.iter().zip(answered);
-    let primary_open =
-        |(holder, answered): (&Holder, &Answered)| holder.is_primary() && *answered == Answered::Nothing;
+    let primary_open = |(holder, answered): (&Holder, &Answered)| {
+        holder.is_primary() && *answered == Answered::Nothing
+    };
     let heard = !pairs.clone().any(primary_open);
     let applied: Vec<&Holder> = pairs
         .filter(|(_, answered)| answered.applied() || (heard && **answered == Answered::Absent))
@@ -82,7 +83,9 @@ fn counts(holders: &[Holder], answered: &[Answered]) -> Counts {
         .filter(|(_, answered)| **answered != Answered::Failed);
     let left: BTreeSet<u16> = able.map(|(holder, _)| holder.node).collect();
     let primaries = applied.iter().filter(|holder| holder.role == Role::Primary);
-    let durable = answered.iter().filter(|answered| **answered == Answered::Durable);
+    let durable = answered
+        .iter()
+        .filter(|answered| **answered == Answered::Durable);
     let counts = [
         applied.len(),
         primaries.count(),
@@ -208,7 +211,10 @@ fn explore(quorum: Quorum, holders: &[Holder], states: &[State]) {
                 "{outcome:?} is final"
             );
             let known = met[after].get_or_insert_with(|| collector.clone());
-            assert_eq!(*known, collector, "the order of answers changed the collector");
+            assert_eq!(
+                *known, collector,
+                "the order of answers changed the collector"
+            );
         }
     }
 }

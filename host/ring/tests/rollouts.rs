@@ -649,7 +649,11 @@ fn is_rolled_back(random: &mut TestRng, one_in: u32) -> bool {
 #[test]
 fn random_errors_roll_back_a_worse_version_but_not_an_equal_one() {
     let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
-    let mut back = |one_in| (0..1000).filter(|_| is_rolled_back(&mut random, one_in)).count();
+    let mut back = |one_in| {
+        (0..1000)
+            .filter(|_| is_rolled_back(&mut random, one_in))
+            .count()
+    };
     let (equal, worse) = (back(100), back(20));
     assert!(equal <= 2 && worse == 1000, "{equal} and {worse} of 1000");
 }
@@ -665,7 +669,11 @@ fn a_version_that_needs_much_more_memory_is_rolled_back() {
     assert!(matches!(judged(81, 10), Verdict::Breach(why) if why.contains("81 %")));
     // The old version uses as much memory.
     assert_eq!(judged(81, 81), Verdict::Good);
-    assert_eq!(judged(81, 0), Verdict::Good, "no old instance to compare with");
+    assert_eq!(
+        judged(81, 0),
+        Verdict::Good,
+        "no old instance to compare with"
+    );
     // Memory is the maximum over all instances, and is a current value rather than a difference.
     assert_eq!(uses(90).and(&uses(20)).memory_percent, 90);
     let mut baseline = Baseline::default();

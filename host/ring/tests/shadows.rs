@@ -99,10 +99,18 @@ fn a_version_that_is_slower_in_most_calls_of_a_command_is_too_slow() {
     let why = slower(&timed(&half), 250).unwrap();
     assert!(why.starts_with("50 of 100 GET"), "{why}");
     let some = [vec![(190_000, 3_000); 240], vec![(3_000, 3_000); 260]].concat();
-    assert_eq!(slower(&timed(&some), 250), None, "fewer than half of the calls are slow");
+    assert_eq!(
+        slower(&timed(&some), 250),
+        None,
+        "fewer than half of the calls are slow"
+    );
     let beyond = timed(&[(1_000_000_000, 1_000); 500]);
     assert!(slower(&beyond, 2_000).is_some());
-    assert_eq!(slower(&beyond, 200_000_000), None, "a huge threshold disables the check");
+    assert_eq!(
+        slower(&beyond, 200_000_000),
+        None,
+        "a huge threshold disables the check"
+    );
 }
 
 /// Durations measured for two versions with the same logic. The one on the canaries runs with cold
@@ -154,7 +162,10 @@ fn a_shadow_survives_occasional_failures_but_not_repeated_ones() {
     (0..3).for_each(|_| patience.fail());
     assert!(patience.is_over());
     patience.succeed(1_000_000);
-    assert!(patience.is_over(), "an exhausted failure budget stays exhausted");
+    assert!(
+        patience.is_over(),
+        "an exhausted failure budget stays exhausted"
+    );
 }
 
 proptest! {

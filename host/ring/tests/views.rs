@@ -1,9 +1,6 @@
 //! A view's preference lists must equal those of `preflist_from`, on random rings with random nodes
 //! up.
-#![allow(
-    clippy::unwrap_used,
-    reason = "a panic fails the test"
-)]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

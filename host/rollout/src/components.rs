@@ -92,7 +92,10 @@ impl RolloutManager {
             }
             _ => {}
         }
-        let bytes = self.fetch(view, release).await.map_err(Obstacle::Transient)?;
+        let bytes = self
+            .fetch(view, release)
+            .await
+            .map_err(Obstacle::Transient)?;
         failpoint("version-fetched");
         let (components, digest) = (Arc::clone(&self.components), release.digest.clone());
         match run_blocking(move || components.take_in(&digest, &bytes)).await {
@@ -155,7 +158,9 @@ impl RolloutManager {
                 from_bytes(&answer).map_err(|error| error.to_string())?;
             let (size, part) = part?;
             if size > self.components.bytes_max() as u64 {
-                return Err(format!("the component has {size} bytes (component_bytes_max)"));
+                return Err(format!(
+                    "the component has {size} bytes (component_bytes_max)"
+                ));
             }
             if part.is_empty() {
                 return Err("the component is truncated".into());

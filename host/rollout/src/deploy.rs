@@ -333,7 +333,9 @@ impl RolloutManager {
             match answer.await {
                 Ok(None | Some(Ok::<(), String>(()))) => return Ok(()),
                 Ok(Some(Err(why))) => {
-                    return Err(DeployError::Unfit(format!("{node} cannot run the guest: {why}")));
+                    return Err(DeployError::Unfit(format!(
+                        "{node} cannot run the guest: {why}"
+                    )));
                 }
                 Err(_) => tokio::time::sleep(PREPARE_RETRY).await,
             }

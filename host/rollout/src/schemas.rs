@@ -116,7 +116,13 @@ pub(crate) async fn dry_run(
     partition: PartitionId,
     guest_version: &GuestVersion,
 ) -> Result<(), Obstacle> {
-    let migrated = migrate(runtime, service, partition, guest_version, MigrationMode::DryRun);
+    let migrated = migrate(
+        runtime,
+        service,
+        partition,
+        guest_version,
+        MigrationMode::DryRun,
+    );
     migrated.await.map(drop)
 }
 
@@ -127,7 +133,15 @@ async fn migrate_service(
 ) -> Result<(), String> {
     let (mut migrated_pages, mut failed) = (0_u64, None);
     for partition in runtime.ring_size().partitions() {
-        match migrate(runtime, service, partition, guest_version, MigrationMode::Merge).await {
+        match migrate(
+            runtime,
+            service,
+            partition,
+            guest_version,
+            MigrationMode::Merge,
+        )
+        .await
+        {
             Ok(pages) => migrated_pages += pages,
             // Continue, so that one unmigratable value does not block the other partitions.
             Err(why) => failed = failed.or(Some(format!("partition {partition}: {why}"))),

@@ -179,7 +179,8 @@ impl RolloutManager {
         versions: &Versions,
     ) -> Result<Arc<Service>, String> {
         let index = self.runtime.registry.next_index();
-        let index = index.ok_or("too many services were deployed since startup; restart the node")?;
+        let index =
+            index.ok_or("too many services were deployed since startup; restart the node")?;
         let guest = self.component(view, versions.current()).await;
         let spec = ServiceSpec {
             name: name.to_owned(),

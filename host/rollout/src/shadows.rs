@@ -117,7 +117,11 @@ impl RolloutManager {
             ended: None,
         };
         let mut table = self.shadows.lock();
-        if let Some(other) = table.requested.get(service.name()).filter(|one| one.is_open()) {
+        if let Some(other) = table
+            .requested
+            .get(service.name())
+            .filter(|one| one.is_open())
+        {
             return Err(Arc::clone(&other.comparison.edition));
         }
         if let Some(old) = table.requested.insert(service.name().to_owned(), requested) {
@@ -153,7 +157,8 @@ impl RolloutManager {
         let mut table = self.shadows.lock();
         let past = table.past.clone();
         let requested = table.requested.iter();
-        let requested = requested.map(|(service, requested)| (service.clone(), Arc::clone(&requested.comparison)));
+        let requested = requested
+            .map(|(service, requested)| (service.clone(), Arc::clone(&requested.comparison)));
         let canaries = table.canaries.iter();
         let canaries = canaries.map(|(service, (_, seen))| (service.clone(), Arc::clone(seen)));
         let live: Vec<_> = requested.chain(canaries).collect();
@@ -248,7 +253,9 @@ impl RolloutManager {
                 table.end(service.name(), "its time is over")
             }
             Some(_) if moving.is_some() => table.end(service.name(), "a rollout has begun"),
-            Some(requested) if !serves(requested) => table.end(service.name(), "another version serves"),
+            Some(requested) if !serves(requested) => {
+                table.end(service.name(), "another version serves")
+            }
             _ => {}
         }
         let (comparison, partitions, runs) = match (canaries, table.requested.get(service.name())) {
@@ -306,7 +313,9 @@ impl RolloutManager {
     ) -> Result<(), String> {
         let runtime = Arc::clone(&self.runtime);
         let held = CommandHold::new(self, number);
-        self.await_vnode(number).await.map_err(|why| why.to_string())?;
+        self.await_vnode(number)
+            .await
+            .map_err(|why| why.to_string())?;
         // Guest code must not block a control thread.
         let acted = run_blocking(move || runtime.scheduler.cells().with(number, act));
         let acted = acted.await;

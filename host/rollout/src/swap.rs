@@ -118,7 +118,10 @@ impl RolloutManager {
     /// If the cell is vacant, or its vnode does not return in time.
     pub(crate) async fn await_vnode(&self, number: usize) -> Result<(), Obstacle> {
         let returned = self.runtime.scheduler.vnode_returned(number);
-        if tokio::time::timeout(VNODE_RETURN_TIMEOUT, returned).await.is_err() {
+        if tokio::time::timeout(VNODE_RETURN_TIMEOUT, returned)
+            .await
+            .is_err()
+        {
             return Err(Obstacle::Unfit(format!(
                 "the vnode was busy for {VNODE_RETURN_TIMEOUT:?}"
             )));

@@ -180,15 +180,15 @@ impl RolloutManager {
                 .runtime
                 .scheduler
                 .cell(usize::from(service.index), partition);
-            let runs_unknown_version = self
-                .runtime
-                .scheduler
-                .cells()
-                .lock(number)
-                .is_some_and(|cell| {
-                    let figures = cell.figures();
-                    !figures.withheld && !is_active_version(versions, figures)
-                });
+            let runs_unknown_version =
+                self.runtime
+                    .scheduler
+                    .cells()
+                    .lock(number)
+                    .is_some_and(|cell| {
+                        let figures = cell.figures();
+                        !figures.withheld && !is_active_version(versions, figures)
+                    });
             if runs_unknown_version && is_missing(release) {
                 self.withhold(number, &not_here(release)).await;
             }

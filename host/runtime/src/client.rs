@@ -372,7 +372,12 @@ impl Task {
     }
 
     /// Removes every complete request from the buffer and dispatches it.
-    async fn parse(&self, buffer: &mut BytesMut, args: &mut Args, found: &mut ParsedRequests) -> Parse {
+    async fn parse(
+        &self,
+        buffer: &mut BytesMut,
+        args: &mut Args,
+        found: &mut ParsedRequests,
+    ) -> Parse {
         let limits = &self.runtime.limits.requests;
         let mut consumed = 0;
         let mut broken = None;

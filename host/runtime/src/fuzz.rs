@@ -72,7 +72,9 @@ fn recode(bytes: &[u8], piece: usize) -> Option<Vec<Vec<u8>>> {
             assert!(!is_short && (request.is_err() || answer.is_err()));
             let mut out = Vec::new();
             match (request, answer) {
-                (Ok(RequestFrame::Services(end, names)), _) => frame::put_services(&mut out, end, &names),
+                (Ok(RequestFrame::Services(end, names)), _) => {
+                    frame::put_services(&mut out, end, &names)
+                }
                 (Ok(RequestFrame::Command(one)), _) => {
                     frame::put_command(
                         &mut out,

@@ -78,8 +78,7 @@ pub(crate) fn warnings(node: &Shared, has_users: bool) -> Vec<String> {
     }
     if has_users && config.recover_users {
         warnings.push(
-            "any local process can manage users; restart the node without --recover-users"
-                .into(),
+            "any local process can manage users; restart the node without --recover-users".into(),
         );
     }
     warnings

@@ -225,8 +225,7 @@ impl HealthReport {
         }
         for (service, why) in self.rollouts.missing_services() {
             let text = format!("this node cannot run {service}: {why}");
-            let hint =
-                "this node keeps retrying; start a node that has the component, or raise this node's limits";
+            let hint = "this node keeps retrying; start a node that has the component, or raise this node's limits";
             problems.push(Problem::new("service_missing", text, hint).about(&service));
         }
         problems.extend(clocks::own_problem(&self.runtime));

@@ -297,11 +297,9 @@ impl NodeCollector {
                 totals.sent.bytes
             }),
             ("transfer_rows", "Rows sent", |totals| totals.sent.objects),
-            (
-                "transfers_finished",
-                "Transfers that completed",
-                |totals| totals.finished,
-            ),
+            ("transfers_finished", "Transfers that completed", |totals| {
+                totals.finished
+            }),
             (
                 "transfers_failed",
                 "Transfer attempts that failed",

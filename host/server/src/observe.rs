@@ -92,7 +92,9 @@ async fn query_all<T: DeserializeOwned>(
     if !nodes.contains(&view.me()) {
         nodes.push(view.me());
     }
-    let calls = nodes.iter().map(|node| query_node(runtime, node, request(node)));
+    let calls = nodes
+        .iter()
+        .map(|node| query_node(runtime, node, request(node)));
     let responses = join_all(calls.collect()).await;
     let (mut answers, mut silent) = (Vec::new(), Vec::new());
     for (node, answer) in nodes.into_iter().zip(responses) {

@@ -191,7 +191,11 @@ fn create(
 
 fn verify(session: &Session<'_>, chosen: &Chosen) -> Result<Manifest, Error> {
     let ((repository, manifest), bar) = (chosen.open()?, Bar::new(session, "verifying"));
-    vnode_backup::verify(&repository, &manifest, &mut show_progress(&bar, "verifying"))?;
+    vnode_backup::verify(
+        &repository,
+        &manifest,
+        &mut show_progress(&bar, "verifying"),
+    )?;
     Ok(manifest)
 }
 
@@ -219,8 +223,8 @@ fn restore(
     let bar = Bar::new(session, "verifying");
     // Catch interrupts, so that the restore can delete the rows that it has loaded.
     let interrupt = Interrupt::watch()?;
-    let [mut verifying, mut loading] =
-        ["verifying", "restoring"].map(|verb| until_interrupted(&interrupt, show_progress(&bar, verb)));
+    let [mut verifying, mut loading] = ["verifying", "restoring"]
+        .map(|verb| until_interrupted(&interrupt, show_progress(&bar, verb)));
     let backup = (&repository, &manifest);
     vnode_backup::restore(&remote, backup, options, [&mut verifying, &mut loading])?;
     Ok(manifest)
@@ -289,7 +293,10 @@ impl Chosen {
     }
 }
 
-fn show_progress<'a>(bar: &'a Bar, verb: &'static str) -> impl FnMut(&str, u64) -> ControlFlow<()> + 'a {
+fn show_progress<'a>(
+    bar: &'a Bar,
+    verb: &'static str,
+) -> impl FnMut(&str, u64) -> ControlFlow<()> + 'a {
     move |service, bytes| {
         bar.spin(&format!("{verb} {service}, {} so far", size(bytes)));
         ControlFlow::Continue(())

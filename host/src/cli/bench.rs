@@ -60,7 +60,11 @@ fn measure(session: &mut Session<'_>, args: &BenchRun) -> anyhow::Result<Exit> {
         faults,
     };
     let started = SystemTime::now();
-    let folder = Folder::new(args.out.clone().unwrap_or_else(|| default_report_dir(started)))?;
+    let folder = Folder::new(
+        args.out
+            .clone()
+            .unwrap_or_else(|| default_report_dir(started)),
+    )?;
     let stop = Arc::new(AtomicBool::new(false));
     stop_on_interrupt(&stop).context("cannot listen for Ctrl-C")?;
     let bar = Bar::new(session, "starting the run");

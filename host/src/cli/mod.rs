@@ -186,9 +186,10 @@ impl Invocation {
             Some(Command::Cluster(command)) => cluster::run(session, command),
             Some(Command::Transfers { watch, command }) => match command {
                 None => transfers::transfers(session, *watch),
-                Some(_) if *watch => {
-                    Err(Failure::usage("--watch lists transfers and cannot be used with a subcommand").into())
-                }
+                Some(_) if *watch => Err(Failure::usage(
+                    "--watch lists transfers and cannot be used with a subcommand",
+                )
+                .into()),
                 Some(command) => transfers::control(session, command),
             },
             Some(Command::Node(args::Node::Drain)) => status::drain(session),

@@ -188,8 +188,10 @@ fn check_name(name: &str) -> Result<(), Failure> {
         || !name.starts_with(|c: char| c.is_ascii_lowercase())
         || !name.chars().all(legal)
     {
-        return Err(Failure::usage(format!("{name:?} is not a valid guest name"))
-            .next("use 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"));
+        return Err(
+            Failure::usage(format!("{name:?} is not a valid guest name"))
+                .next("use 1 to 32 characters from a-z, 0-9, - and _, starting with a letter"),
+        );
     }
     if RESERVED.contains(&name) {
         return Err(Failure::usage(format!(

@@ -234,7 +234,9 @@ pub(super) fn follow(
         match rollout.state {
             RolloutState::Done | RolloutState::Finalized if settled => {
                 drop(bar);
-                if !unverified.is_empty() && rollout.guard == GuardState::Off && !session.wants_json()
+                if !unverified.is_empty()
+                    && rollout.guard == GuardState::Off
+                    && !session.wants_json()
                 {
                     let stages = unverified.join(", ");
                     session.print(&format!("the new version is unverified in stages where too few commands came to judge it: {stages}\n"))?;
@@ -417,7 +419,9 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     };
     text.push_str(&format!("soak       {soak} each\nway back   {back}\n"));
     if plan.guarded {
-        text.push_str("guard      the old version checks every command before its result is used\n");
+        text.push_str(
+            "guard      the old version checks every command before its result is used\n",
+        );
     }
     for warning in &plan.warnings {
         text.push_str(&format!("note       {warning}\n"));

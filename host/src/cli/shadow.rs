@@ -15,7 +15,7 @@ use super::client::Client;
 use super::output::Session;
 use super::progress::spin_while;
 use super::report::{Exit, Failure};
-use super::rollout::{UPLOADING, component, milliseconds, long_timeout_client, service_of};
+use super::rollout::{UPLOADING, component, long_timeout_client, milliseconds, service_of};
 use super::table::{Table, size};
 use crate::text::entry;
 

@@ -315,7 +315,8 @@ fn preflist_partition_and_vnode_are_printed_as_tables() {
         "key \"user:42\" of kv -> hash 3b9f00112233…, partition 14\n  1  14  b  primary  up\n  2  15  c  primary  DOWN\n"
     );
     assert!(
-        requests[0].0.starts_with("GET /v1/ring/preflist?key=user") && requests[0].0.ends_with("42&n=2"),
+        requests[0].0.starts_with("GET /v1/ring/preflist?key=user")
+            && requests[0].0.ends_with("42&n=2"),
         "{requests:?}"
     );
 

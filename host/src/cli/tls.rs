@@ -150,8 +150,10 @@ fn hosts(given: &[String]) -> Result<Vec<String>, Failure> {
 /// Validates a node name that will also be used as a directory name.
 fn directory_name(name: &str) -> Result<NodeName, Failure> {
     if matches!(name, "." | "..") {
-        return Err(Failure::usage(format!("{name:?} is not a valid directory name"))
-            .next("give the node's name as passed to --name"));
+        return Err(
+            Failure::usage(format!("{name:?} is not a valid directory name"))
+                .next("give the node's name as passed to --name"),
+        );
     }
     NodeName::new(name).map_err(|error| Failure::usage(error.to_string()))
 }

@@ -55,7 +55,10 @@ pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Resul
 }
 
 /// Runs `host transfers limit`, `pause`, `resume` or `repair`.
-pub(super) fn control(session: &mut Session<'_>, command: &args::Transfers) -> anyhow::Result<Exit> {
+pub(super) fn control(
+    session: &mut Session<'_>,
+    command: &args::Transfers,
+) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = match *command {
         args::Transfers::Limit {
@@ -146,7 +149,11 @@ fn text(list: &Transfers) -> String {
             rate.map(|rate| format!("{}/s", size(whole(rate))))
                 .unwrap_or_default(),
             optional(transfer.eta_seconds.map(|eta| format!("{eta:.0}s"))),
-            transfer.since.as_deref().map(time_of_day).unwrap_or_default(),
+            transfer
+                .since
+                .as_deref()
+                .map(time_of_day)
+                .unwrap_or_default(),
             match (&transfer.reason, next_try) {
                 (Some(reason), Some(next)) => format!("{reason}; next try at {next}"),
                 (reason, _) => reason.clone().unwrap_or_default(),

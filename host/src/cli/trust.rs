@@ -62,7 +62,9 @@ fn read_pem(file: &Path) -> Result<Vec<Certificate<'static>>, String> {
     let text = text.replace('\u{feff}', "");
     let mut certificates = Vec::new();
     for item in ureq::tls::parse_pem(text.as_bytes()) {
-        if let PemItem::Certificate(certificate) = item.map_err(|_| "the file is not PEM".to_owned())? {
+        if let PemItem::Certificate(certificate) =
+            item.map_err(|_| "the file is not PEM".to_owned())?
+        {
             certificates.push(certificate);
         }
     }

@@ -204,7 +204,10 @@ fn settled(client: &Client) -> Result<Check, ClientError> {
         open.push("the ring is being resized".into());
     }
     if !hinted.is_empty() {
-        open.push(format!("hinted handoff is still running: {}", pairs(&hinted)));
+        open.push(format!(
+            "hinted handoff is still running: {}",
+            pairs(&hinted)
+        ));
     }
     open.extend(
         all.silent
@@ -342,7 +345,8 @@ impl Progress {
     /// Whether `line` repeats the last printed line, or changes only its numbers too soon after it.
     fn repeats(&self, line: &str) -> bool {
         self.printed.as_ref().is_some_and(|(last, when)| {
-            line == last || (when.elapsed() < REPRINT_AFTER && without_digits(line) == without_digits(last))
+            line == last
+                || (when.elapsed() < REPRINT_AFTER && without_digits(line) == without_digits(last))
         })
     }
 }

@@ -10,7 +10,7 @@ use vnode_protocol::resp::catalog::{Catalog, GuestCommand};
 use vnode_wasm::Guest;
 
 use super::Verdict;
-use super::rig::{StepResult, Plan, Rig, Values};
+use super::rig::{Plan, Rig, StepResult, Values};
 use super::script::{Commands, Step, preview};
 
 /// Part of the host's error when a command that is declared read-only tries to write.
@@ -102,7 +102,11 @@ impl<'a> Run<'a> {
     }
 
     fn try_arguments(&self) -> Checked {
-        let commands = Commands::new(self.guest.descriptor(), self.guest.limits(), &self.none_left_out);
+        let commands = Commands::new(
+            self.guest.descriptor(),
+            self.guest.limits(),
+            &self.none_left_out,
+        );
         let mut broken: BTreeMap<u16, String> = BTreeMap::new();
         let (mut calls, mut refused, mut largest) = (0, 0, 0);
         // Call each command without prior data, after each write command, and at the size limits.
@@ -208,7 +212,10 @@ impl<'a> Run<'a> {
                 .filter(|(_, (a, b))| a.reply != b.reply)
                 .map(|(step, _)| step.command)
                 .collect();
-            let names = ["the typed interface", "the batch interface with several commands"];
+            let names = [
+                "the typed interface",
+                "the batch interface with several commands",
+            ];
             let comparable = |step: &Step| !shows_context.contains(&step.command);
             same_replies_where(comparable, commands, &steps, &one_by_one, &together, names)?;
             same_values(&typed.values()?, &packed.values()?, names)?;

@@ -37,7 +37,12 @@ enum ArgKind {
     Huge,
 }
 
-const COMMON_KINDS: [ArgKind; 4] = [ArgKind::Text, ArgKind::Integer, ArgKind::Binary, ArgKind::Tagged];
+const COMMON_KINDS: [ArgKind; 4] = [
+    ArgKind::Text,
+    ArgKind::Integer,
+    ArgKind::Binary,
+    ArgKind::Tagged,
+];
 const ALL_KINDS: [ArgKind; 6] = [
     ArgKind::Text,
     ArgKind::Integer,
@@ -147,8 +152,10 @@ impl<'a> Commands<'a> {
     pub(super) fn reads(&self) -> Vec<Step> {
         let is_read = |kind| matches!(kind, CommandKind::Read | CommandKind::Coverage);
         let steps = self.shapes().into_iter();
-        let reads =
-            steps.filter(|step| self.spec(step.command).is_some_and(|spec| is_read(spec.kind)));
+        let reads = steps.filter(|step| {
+            self.spec(step.command)
+                .is_some_and(|spec| is_read(spec.kind))
+        });
         numbered(reads.map(|step| (step.command, step.args)).collect())
     }
 

@@ -173,7 +173,12 @@ pub(super) struct DiskStore {
 
 impl DiskStore {
     /// Creates a store on a slot that the caller has reserved.
-    pub(super) fn new(shared: Arc<Shared>, slot: Arc<Slot>, place: PartitionKey, lease: Lease) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        slot: Arc<Slot>,
+        place: PartitionKey,
+        lease: Lease,
+    ) -> Self {
         shared.open.fetch_add(1, Ordering::Relaxed);
         let cache = RowCache::new(shared.cache_share());
         Self {

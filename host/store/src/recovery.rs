@@ -36,7 +36,8 @@ pub(super) struct Recovered {
 }
 
 /// Receives the rows of each commit, in order.
-pub(super) type Replay<'r> = dyn FnMut(PartitionKey, u64, Changes<'_>) -> Result<(), StoreError> + 'r;
+pub(super) type Replay<'r> =
+    dyn FnMut(PartitionKey, u64, Changes<'_>) -> Result<(), StoreError> + 'r;
 
 /// The oldest segment in `directory`, if there is any.
 pub(super) fn first_segment(directory: &Path) -> Result<Option<u64>, StoreError> {
@@ -135,7 +136,9 @@ impl Segment<'_> {
         if self.expected.is_some_and(|expected| expected != first) {
             return Err(damaged(
                 self.path,
-                format!("it starts with commit {first}, which does not follow the previous segment"),
+                format!(
+                    "it starts with commit {first}, which does not follow the previous segment"
+                ),
             ));
         }
         let mut next = first;

@@ -320,7 +320,8 @@ impl Tables {
             self.publish(open);
             Ok(())
         });
-        self.has_partial_files.fetch_or(written.is_err(), Ordering::Relaxed);
+        self.has_partial_files
+            .fetch_or(written.is_err(), Ordering::Relaxed);
         written
     }
 
@@ -332,8 +333,8 @@ impl Tables {
 
     /// Whether merging is so far behind that another run would slow reads down.
     pub(super) fn is_behind(&self) -> bool {
-        let is_unmerged =
-            self.compacting.load(Ordering::Relaxed) || self.lacks_merge_room.load(Ordering::Relaxed);
+        let is_unmerged = self.compacting.load(Ordering::Relaxed)
+            || self.lacks_merge_room.load(Ordering::Relaxed);
         let runs_max = match is_unmerged {
             true => RUNS_MAX_UNMERGED,
             false => RUNS_MAX,
@@ -449,7 +450,8 @@ impl Tables {
         let changed = change();
         let opened = Open::new(&self.path, &self.settings, &self.cancellation);
         // After a failure the next merge tries again.
-        self.has_partial_files.store(opened.is_err(), Ordering::Relaxed);
+        self.has_partial_files
+            .store(opened.is_err(), Ordering::Relaxed);
         self.publish(open.insert(opened?));
         changed
     }

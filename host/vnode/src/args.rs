@@ -50,7 +50,10 @@ impl CommandArgs {
     /// Appends up to `count` arguments of a command that [shares this buffer](Self::shares_buffer).
     #[inline]
     pub fn append(&mut self, other: &CommandArgs, count: usize) {
-        debug_assert!(self.shares_buffer(other), "the arguments are in different buffers");
+        debug_assert!(
+            self.shares_buffer(other),
+            "the arguments are in different buffers"
+        );
         self.ranges.extend(other.ranges.iter().take(count).cloned());
     }
 

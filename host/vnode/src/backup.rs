@@ -53,10 +53,14 @@ impl BackupAnswer {
 
 impl Vnode {
     pub(crate) fn serve_backup(&mut self, request: Request, replies: &mut Replies) {
-        let (reply_deadline, mut answer) = (ReplyDeadline::of(&request, replies), BackupAnswer::Done);
+        let (reply_deadline, mut answer) =
+            (ReplyDeadline::of(&request, replies), BackupAnswer::Done);
         let operation = decode(request.words.get(0)).filter(|operation| {
             request.work == Work::Backup
-                || matches!(operation, BackupRequest::Read(_) | BackupRequest::Unwatch(_))
+                || matches!(
+                    operation,
+                    BackupRequest::Read(_) | BackupRequest::Unwatch(_)
+                )
         });
         if let Some(BackupRequest::Restore(_) | BackupRequest::Import(_)) = operation {
             // The instance may have cached rows that are about to change.

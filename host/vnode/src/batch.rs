@@ -126,7 +126,12 @@ impl Vnode {
 
     /// Handles a failed guest call: drops the instance and returns this vnode's commands, none of
     /// which was applied, for a retry.
-    pub(super) fn abort_call(&mut self, call: &mut Call, error: &GuestError, budget: Duration) -> Ran {
+    pub(super) fn abort_call(
+        &mut self,
+        call: &mut Call,
+        error: &GuestError,
+        budget: Duration,
+    ) -> Ran {
         call.shared_instances.forget(self.serving());
         self.drop_instance(error, budget);
         self.retry_one_by_one(call, error)
@@ -155,7 +160,11 @@ impl Vnode {
         budget: Duration,
     ) -> Ran {
         let part = call.next_part();
-        debug_assert_eq!(answers.len(), call.requests.len(), "expected one answer per command");
+        debug_assert_eq!(
+            answers.len(),
+            call.requests.len(),
+            "expected one answer per command"
+        );
         let answered = match self.stage(call, part, answers, budget) {
             Ok(answered) => answered,
             Err(error) => return self.abort_call(call, &error, budget),

@@ -115,7 +115,10 @@ impl Vnode {
                 .as_ref()
                 .is_none_or(|candidate| candidate.serves_any());
         let typed = mailbox.front().is_some_and(|front| self.runs_typed(front));
-        serves_any && self.shadow.is_none() && !typed && !call.is_sharing_suspended(&self.guest_version)
+        serves_any
+            && self.shadow.is_none()
+            && !typed
+            && !call.is_sharing_suspended(&self.guest_version)
     }
 
     /// Whether both vnodes run the same guest version under the same guard.

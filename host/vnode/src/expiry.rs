@@ -20,7 +20,9 @@ impl Vnode {
         self.advance(replies);
         let (service, partition) = (self.service.name(), self.partition);
         swept
-            .inspect_err(|error| tracing::debug!(service, %partition, %error, "cannot remove expired rows"))
+            .inspect_err(
+                |error| tracing::debug!(service, %partition, %error, "cannot remove expired rows"),
+            )
             .ok()
     }
 }

@@ -81,7 +81,7 @@ use self::origin::Origin;
 use self::request::{Consistency, HeldReplies, Replies, ReplyTo, Request, Work, Written};
 use self::service::{CallSampler, CommandStats, Ended, Service};
 use self::shadow::Shadow;
-use self::strong::{Strong, ReplyDeadline};
+use self::strong::{ReplyDeadline, Strong};
 use self::transaction::Transaction;
 use crate::request::Given;
 

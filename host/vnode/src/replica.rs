@@ -168,7 +168,11 @@ fn marked(version: Option<&str>, mark: &'static [u8]) -> Cow<'static, [u8]> {
 
 impl Vnode {
     /// Serves replica requests from the front of the mailbox, up to the first command.
-    pub(super) fn serve_replicas(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) {
+    pub(super) fn serve_replicas(
+        &mut self,
+        mailbox: &mut VecDeque<Box<Request>>,
+        replies: &mut Replies,
+    ) {
         self.serve_replicas_until(mailbox, replies, |_, _| false);
     }
 
@@ -463,7 +467,11 @@ fn checksum_matches(words: &CommandArgs) -> bool {
 
 /// Appends nothing while the tree is being built, the root if it equals the requester's, and
 /// otherwise the leaves.
-fn write_leaves(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
+fn write_leaves(
+    replica: &mut Replica,
+    request: &Request,
+    out: &mut Vec<u8>,
+) -> Result<(), Refusal> {
     if let Some(leaves) = replica.leaves(request.range)? {
         let own = leaves.root().to_le_bytes();
         match request.words.get(0) == own {

@@ -260,10 +260,7 @@ impl Held {
     /// Decodes the result of [`to_bytes`](Self::to_bytes).
     pub fn from_bytes(word: &[u8]) -> Option<Held> {
         let both = u128::from_le_bytes(word.try_into().ok()?);
-        #[allow(
-            clippy::cast_possible_truncation,
-            reason = "each half was a u64"
-        )]
+        #[allow(clippy::cast_possible_truncation, reason = "each half was a u64")]
         Some(Held {
             hash: (both >> 64) as u64,
             digest: both as u64,

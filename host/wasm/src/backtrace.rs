@@ -81,8 +81,7 @@ fn calls(frame: &FrameInfo) -> Vec<Call<'_>> {
             line: symbol.file().zip(symbol.line()),
         })
     });
-    let is_std =
-        |call: &Call<'_>| call.line.is_some_and(|(file, _)| file.starts_with(LIBRARY));
+    let is_std = |call: &Call<'_>| call.line.is_some_and(|(file, _)| file.starts_with(LIBRARY));
     calls.filter(|call| !is_std(call)).collect()
 }
 

@@ -189,7 +189,12 @@ impl ComponentStore {
         }
     }
 
-    fn read_error(&self, digest: &str, path: PathBuf, source: std::io::Error) -> ComponentStoreError {
+    fn read_error(
+        &self,
+        digest: &str,
+        path: PathBuf,
+        source: std::io::Error,
+    ) -> ComponentStoreError {
         match source.kind() {
             std::io::ErrorKind::NotFound => ComponentStoreError::Missing {
                 digest: digest.to_owned(),

@@ -64,7 +64,9 @@ impl Declared {
             Ok(()) => Ok(declared),
             Err(error) => {
                 let stderr = scratch.into_data().into_stderr();
-                Err(LoadError::Describe(GuestError::from_wasmtime(&error, stderr)))
+                Err(LoadError::Describe(GuestError::from_wasmtime(
+                    &error, stderr,
+                )))
             }
         }
     }

@@ -528,7 +528,9 @@ fn describe(
         Ok(descriptor) => Ok(descriptor.into()),
         Err(error) => {
             let stderr = scratch.into_data().into_stderr();
-            Err(LoadError::Describe(GuestError::from_wasmtime(&error, stderr)))
+            Err(LoadError::Describe(GuestError::from_wasmtime(
+                &error, stderr,
+            )))
         }
     }
 }

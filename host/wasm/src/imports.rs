@@ -3,8 +3,8 @@
 
 mod effects;
 mod expiry;
-mod ranges;
 mod output;
+mod ranges;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

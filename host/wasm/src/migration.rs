@@ -76,7 +76,9 @@ impl Migrator {
     /// Starts a migrator for `guest`, which must export the migration interface.
     pub(super) fn of(guest: &Guest, budget: Duration) -> Result<Migrator, GuestError> {
         let Some(migration) = guest.migration() else {
-            return Err(GuestError::Contract("the guest does not export migrate".into()));
+            return Err(GuestError::Contract(
+                "the guest does not export migrate".into(),
+            ));
         };
         let pre = guest.scratch().instance_pre();
         Migrator::start(guest.engine(), pre, &migration.indices, budget)

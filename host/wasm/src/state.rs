@@ -25,7 +25,7 @@ use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
 use super::engine::Limits;
 use super::guest::Guest;
 use super::guest_log::GuestLog;
-use super::imports::{MemoryLimiter, GuestOutput};
+use super::imports::{GuestOutput, MemoryLimiter};
 use super::random::Random;
 use super::refusal::Refusal;
 use super::values::Values;

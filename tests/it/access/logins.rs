@@ -137,7 +137,11 @@ fn revocation_closes_open_connections_and_streams() {
         !stream.rest().ends_with("0\r\n\r\n"),
         "a revoked stream must not look like a complete response"
     );
-    assert_eq!(idle.run("SET k v"), Reply::ok(), "revoking tokens must not affect password logins");
+    assert_eq!(
+        idle.run("SET k v"),
+        Reply::ok(),
+        "revoking tokens must not affect password logins"
+    );
 
     admin.must(&node, "user set app --role read");
     assert!(waiter.try_reply().is_none_or(|reply| reply.is_error("ERR")));
@@ -154,7 +158,9 @@ fn a_dashboard_session_lasts_until_logout_or_revocation() {
     let app = admin.add(&node, "app", "--role read");
     let log_in = || {
         let body = format!(r#"{{"user": "app", "password": "{}"}}"#, app.password);
-        let response = User::ANONYMOUS.http(&node, "POST /v1/session", &body).rest();
+        let response = User::ANONYMOUS
+            .http(&node, "POST /v1/session", &body)
+            .rest();
         assert!(
             response.contains("; HttpOnly; SameSite=Strict"),
             "{response}"

@@ -126,7 +126,10 @@ fn backup_taken_with_a_node_down_restores_all_acknowledged_writes_elsewhere() {
 
 #[test]
 fn backup_with_messages_in_flight_preserves_the_total_of_all_wallets() {
-    let (old, folder) = (settled_cluster(3, &in_memory()), tempfile::tempdir().unwrap());
+    let (old, folder) = (
+        settled_cluster(3, &in_memory()),
+        tempfile::tempdir().unwrap(),
+    );
     let (node, at) = (old.node(1), folder.path().to_str().unwrap());
     // Messages carry their sender's service generation. Redeploy, so that it differs in the new
     // cluster.
@@ -194,13 +197,18 @@ fn messages_held_for_a_backup_survive_a_failover_and_fail_no_command() {
     assert_eq!(hold(node, 8, "renew"), 409);
     assert_eq!(balance(node, "bob"), 0);
     assert_eq!(hold(node, 7, "end"), 200);
-    eventually("the messages to be delivered", || (balance(node, "bob") > 10).then_some(()));
+    eventually("the messages to be delivered", || {
+        (balance(node, "bob") > 10).then_some(())
+    });
     assert_eq!(hold(node, 7, "renew"), 409);
 }
 
 #[test]
 fn backup_of_a_multi_page_tag_is_atomic_under_concurrent_writes() {
-    let (old, folder) = (settled_cluster(2, &in_memory()), tempfile::tempdir().unwrap());
+    let (old, folder) = (
+        settled_cluster(2, &in_memory()),
+        tempfile::tempdir().unwrap(),
+    );
     let (node, at) = (old.node(1), folder.path().to_str().unwrap());
     let services = [
         ("strong", ["--consistency", "strong"]),
@@ -218,13 +226,16 @@ fn backup_of_a_multi_page_tag_is_atomic_under_concurrent_writes() {
         }
     };
     under_load(deposit, |_| {
-        eventually("a backup that records writes made behind its scan cursor", || {
-            let backup = json(node, &["backup", "create", at, "--rate", "1MiB"]);
-            let manifest = manifest(folder.path(), &backup["id"]);
-            let all = manifest["services"].as_array().unwrap().iter();
-            let corrected = all.filter(|one| one["corrections"][0].is_object());
-            (corrected.count() == services.len()).then_some(())
-        });
+        eventually(
+            "a backup that records writes made behind its scan cursor",
+            || {
+                let backup = json(node, &["backup", "create", at, "--rate", "1MiB"]);
+                let manifest = manifest(folder.path(), &backup["id"]);
+                let all = manifest["services"].as_array().unwrap().iter();
+                let corrected = all.filter(|one| one["corrections"][0].is_object());
+                (corrected.count() == services.len()).then_some(())
+            },
+        );
     });
     drop(old);
 
@@ -266,7 +277,10 @@ fn backup_is_incomplete_if_a_down_node_may_have_the_only_copy_of_a_write() {
 
 #[test]
 fn a_restore_of_a_strong_service_deletes_nothing_while_a_member_is_down() {
-    let (mut cluster, folder) = (settled_cluster(3, &in_memory()), tempfile::tempdir().unwrap());
+    let (mut cluster, folder) = (
+        settled_cluster(3, &in_memory()),
+        tempfile::tempdir().unwrap(),
+    );
     let at = folder.path().to_str().unwrap();
     deploy(cluster.node(1), "wallet", &[]);
     await_in_sync(&cluster);

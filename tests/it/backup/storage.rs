@@ -22,7 +22,10 @@ fn incremental_backup_stores_only_changes_and_each_backup_restores_its_own_state
     let (first, before) = (json(&node, &["backup", "create", at]), export(&node, "kv"));
     assert_eq!(first["services"][0]["rows"], 3_000);
     let full = size_of(folder.path());
-    assert!(full < 2_400_000, "expected one compressed copy of 3 MB, found {full} bytes");
+    assert!(
+        full < 2_400_000,
+        "expected one compressed copy of 3 MB, found {full} bytes"
+    );
     assert_eq!(json(&node, &["backup", "create", at])["written_bytes"], 0);
 
     fill(&node, "kv", ("k", 30, 1_000));
@@ -61,7 +64,11 @@ fn a_damaged_backup_is_refused_before_anything_changes() {
     node.client().run("SET later 1");
     let files = tests::tree(folder.path()).into_iter();
     let files = Vec::from_iter(files.filter_map(|(path, bytes)| Some((path, bytes?))));
-    assert_eq!(files.len(), 3, "expected a manifest, a component and a chunk of rows");
+    assert_eq!(
+        files.len(),
+        3,
+        "expected a manifest, a component and a chunk of rows"
+    );
     for (path, bytes) in &files {
         let (mut flipped, middle) = (bytes.clone(), bytes.len() / 2);
         flipped[middle] ^= 0x55;

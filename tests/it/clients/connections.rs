@@ -49,7 +49,9 @@ fn idle_clients_leave_file_descriptors_for_the_journal_peers_and_health_checks()
     let command = || node.post(&super::kv_route("exists"), r#"{"args":["k"]}"#).0;
     assert_eq!(command(), 503);
     drop(idle);
-    eventually("HTTP commands to be accepted again", || (command() == 200).then_some(()));
+    eventually("HTTP commands to be accepted again", || {
+        (command() == 200).then_some(())
+    });
 }
 
 #[test]

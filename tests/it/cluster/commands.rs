@@ -37,7 +37,9 @@ fn info_reports_the_current_epoch_members_and_partitions() {
     let mut owned = 0;
     for node in cluster.nodes() {
         let text = node.client().run("INFO cluster").text();
-        let epoch = node.json("/v1/status")["epoch"].as_u64().expect("the JSON field is a number");
+        let epoch = node.json("/v1/status")["epoch"]
+            .as_u64()
+            .expect("the JSON field is a number");
         assert_eq!(number(&text, "ring_epoch"), epoch);
         assert_eq!(number(&text, "members_valid"), 3);
         assert_eq!(number(&text, "members_up"), 3);
@@ -134,9 +136,14 @@ fn any_node_lists_the_vnodes_of_all_nodes_and_the_source_of_each_coverage_part()
     for asked in cluster.nodes() {
         for other in cluster.nodes() {
             let found = asked.json(&format!("/v1/vnodes?node={}", other.name));
-            let vnodes = found["vnodes"].as_array().expect("the JSON field is an array");
+            let vnodes = found["vnodes"]
+                .as_array()
+                .expect("the JSON field is an array");
             let owned = vnodes.iter().filter(|vnode| vnode["kind"] == "primary");
-            let partitions = owners.as_array().expect("the JSON field is an array").iter();
+            let partitions = owners
+                .as_array()
+                .expect("the JSON field is an array")
+                .iter();
             let partitions = partitions.filter(|owner| **owner == *other.name).count();
             assert_eq!(owned.count(), partitions * SERVICES, "{}", other.name);
             assert!(
@@ -148,8 +155,11 @@ fn any_node_lists_the_vnodes_of_all_nodes_and_the_source_of_each_coverage_part()
         let path = "/v1/services/kv/commands/keys";
         let answer = asked.request("POST", path, Some(r#"{"stream": true}"#));
         for line in answer.body.lines() {
-            let part: serde_json::Value = serde_json::from_str(line).expect("the text is valid JSON");
-            let partition = part["partition"].as_u64().expect("the JSON field is a number");
+            let part: serde_json::Value =
+                serde_json::from_str(line).expect("the text is valid JSON");
+            let partition = part["partition"]
+                .as_u64()
+                .expect("the JSON field is a number");
             let partition = usize::try_from(partition).expect("the number is in range");
             assert_eq!(part["node"], owners[partition], "{part}");
         }

@@ -68,7 +68,9 @@ fn write_through_each(nodes: &[&Node], side: &str) -> Vec<String> {
 
 fn location(node: &Node, of: &str) -> Value {
     let view = node.json("/v1/cluster");
-    let members = view["members"].as_array().expect("the JSON field is an array");
+    let members = view["members"]
+        .as_array()
+        .expect("the JSON field is an array");
     let found = members.iter().find(|member| member["name"] == of);
     found.expect("the node is a member")["location"].clone()
 }
@@ -97,7 +99,9 @@ fn partitioned_minority_keeps_serving_commits_nothing_and_catches_up_after_heali
         }
         scope.spawn(|| {
             let committed = || many[0].cli(&["cluster", "commit"]).status.success();
-            eventually("the majority to commit under a new claimant", || committed().then_some(()));
+            eventually("the majority to commit under a new claimant", || {
+                committed().then_some(())
+            });
         });
     });
     let mut kept = write_through_each(&few, "few");

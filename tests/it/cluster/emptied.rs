@@ -264,7 +264,8 @@ fn replacing_a_node_that_held_the_only_replica_needs_an_operator() {
 #[test]
 fn replacing_a_node_that_held_one_services_only_replica_needs_an_operator() {
     let config = tempfile::NamedTempFile::new().expect("a temporary file can be created");
-    std::fs::write(&config, "[service.kv]\nn = 1\nr = 1\nw = 1\n").expect("the file can be written");
+    std::fs::write(&config, "[service.kv]\nn = 1\nr = 1\nw = 1\n")
+        .expect("the file can be written");
     give_up_the_only_copy(&["--config", arg(&config.path())]);
 }
 

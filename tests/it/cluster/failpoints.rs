@@ -71,10 +71,16 @@ fn assert_one_owner_per_partition(cluster: &Cluster) {
     let mut serving = 0;
     for node in cluster.nodes() {
         let view = node.json("/v1/vnodes");
-        let vnodes = view["vnodes"].as_array().expect("the JSON field is an array").iter();
+        let vnodes = view["vnodes"]
+            .as_array()
+            .expect("the JSON field is an array")
+            .iter();
         for vnode in vnodes.filter(|vnode| vnode["kind"] == "primary") {
-            let partition = vnode["partition"].as_u64().expect("the JSON field is a number");
-            let owner = &ring["owners"][usize::try_from(partition).expect("the number is in range")];
+            let partition = vnode["partition"]
+                .as_u64()
+                .expect("the JSON field is a number");
+            let owner =
+                &ring["owners"][usize::try_from(partition).expect("the number is in range")];
             assert_eq!(*owner, *node.name, "wrong owner of partition {partition}");
             serving += 1;
         }
@@ -123,17 +129,26 @@ fn crash_during_transfer(role: Role, place: &str, passes: usize) {
     cluster
         .node(1)
         .must(&["cluster", "wait", "--for", "settled", "--timeout", "60s"]);
-    eventually("all transfers to finish and retained rows to be removed", || {
-        let none = |node: &Node| {
-            let view = node.json("/v1/transfers");
-            view["transfers"] == serde_json::json!([]) && view["retained"] == serde_json::json!([])
-        };
-        cluster.nodes().all(none).then_some(())
-    });
+    eventually(
+        "all transfers to finish and retained rows to be removed",
+        || {
+            let none = |node: &Node| {
+                let view = node.json("/v1/transfers");
+                view["transfers"] == serde_json::json!([])
+                    && view["retained"] == serde_json::json!([])
+            };
+            cluster.nodes().all(none).then_some(())
+        },
+    );
     assert_one_owner_per_partition(&cluster);
     for node in cluster.nodes() {
         let mut client = node.client();
-        assert_eq!(retry_until_ok(&mut client, "DBSIZE").int(), 600, "{}", node.name);
+        assert_eq!(
+            retry_until_ok(&mut client, "DBSIZE").int(),
+            600,
+            "{}",
+            node.name
+        );
         for n in 0..KEYS {
             let held = retry_until_ok(&mut client, &format!("GET k{n}"));
             assert_eq!(held, value(n).as_str().into(), "{} k{n}", node.name);
@@ -163,7 +178,9 @@ fn receiver_crash_before_its_periodic_sync_loses_no_transferred_row() {
     for word in ["plan", "commit"] {
         cluster.node(1).must(&["cluster", word]);
     }
-    eventually("the node to exit at its failpoint", || cluster.node_mut(2).has_ended().then_some(()));
+    eventually("the node to exit at its failpoint", || {
+        cluster.node_mut(2).has_ended().then_some(())
+    });
     cluster.restart(2);
     cluster.agree();
     for n in 0..KEYS {
@@ -187,7 +204,9 @@ fn a_clear_that_timed_out_during_a_handoff_is_not_applied_later() {
     cluster.join(2);
     cluster.node(1).must(&["cluster", "plan"]);
     cluster.node(1).cli(&["cluster", "commit"]);
-    eventually("the node to exit at its failpoint", || cluster.node_mut(1).has_ended().then_some(()));
+    eventually("the node to exit at its failpoint", || {
+        cluster.node_mut(1).has_ended().then_some(())
+    });
     cluster.kill(2);
     cluster.restart(1);
     let refused = cluster.node(1).client().run("CLEAR");

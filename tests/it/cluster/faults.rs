@@ -36,8 +36,14 @@ fn cluster_serves_while_a_node_is_dead_and_the_node_returns_with_its_data() {
     // Fallbacks replace the dead node, so every key can be written and read.
     let mut client = cluster.node(1).client();
     for n in 0..100 {
-        assert_eq!(retry_until_ok(&mut client, &format!("SET new{n} v")), Reply::ok());
-        assert_eq!(retry_until_ok(&mut client, &format!("GET new{n}")), "v".into());
+        assert_eq!(
+            retry_until_ok(&mut client, &format!("SET new{n} v")),
+            Reply::ok()
+        );
+        assert_eq!(
+            retry_until_ok(&mut client, &format!("GET new{n}")),
+            "v".into()
+        );
     }
     let status = cluster.node(2).cli(&["status"]);
     assert_eq!(status.status.code(), Some(3), "{}", text(&status));
@@ -144,7 +150,10 @@ fn a_minority_keeps_serving_refuses_changes_and_converges_afterwards() {
     let mut client = cluster.node(3).client();
     for n in 0..30 {
         retry_until_ok(&mut client, &format!("SET alone{n} v"));
-        assert_eq!(retry_until_ok(&mut client, &format!("GET alone{n}")), "v".into());
+        assert_eq!(
+            retry_until_ok(&mut client, &format!("GET alone{n}")),
+            "v".into()
+        );
     }
     let leave = ["cluster", "leave", "node1@test"];
     cluster.node(3).refuses(&leave, &["majority of the voters"]);
@@ -168,7 +177,9 @@ fn a_node_rejoins_at_a_new_address_after_the_claimant_restarted() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     let claimant = cluster.claimant();
-    let moves = (1..=3).find(|number| *number != claimant).expect("a node other than the claimant");
+    let moves = (1..=3)
+        .find(|number| *number != claimant)
+        .expect("a node other than the claimant");
     cluster.kill(moves);
     cluster.kill(claimant);
     cluster.restart(claimant);

@@ -48,7 +48,10 @@ fn joining_a_resp_address_is_refused_with_an_explanation() {
     assert_eq!(started.status.code(), Some(1));
     let said = tests::text(&started);
     assert!(said.contains(words[0]), "{said}");
-    assert!(!data.exists(), "a refused start must not create the data directory");
+    assert!(
+        !data.exists(),
+        "a refused start must not create the data directory"
+    );
 }
 
 #[test]
@@ -116,7 +119,7 @@ fn joining_a_port_of_another_program_reports_what_answered() {
         (
             b"SSH-2.0-OpenSSH_9.2\r\n",
             2,
-            "is that of another program than a node",
+            "belongs to a program that is not a node",
         ),
         (b"", 3, "gave no answer to a hello"),
     ] {
@@ -137,9 +140,10 @@ fn an_uncommitted_join_can_be_cancelled() {
     }
     cluster.join(2);
     cluster.join(3);
-    eventually("the joining node's keys to be visible in the cluster", || {
-        (cluster.node(1).client().run("DBSIZE") == Reply::Int(300)).then_some(())
-    });
+    eventually(
+        "the joining node's keys to be visible in the cluster",
+        || (cluster.node(1).client().run("DBSIZE") == Reply::Int(300)).then_some(()),
+    );
     // Node 3 cancels its own join, and a member cancels node 2's.
     cluster.node(3).must(&["cluster", "leave"]);
     cluster.node(1).must(&["cluster", "leave", "node2@test"]);

@@ -237,7 +237,9 @@ impl Scenario {
         assert_eq!(Owners::of(self.cluster.node(1)).now, expected);
         for node in self.cluster.nodes() {
             let view = node.json("/v1/cluster");
-            let members = view["members"].as_array().expect("the JSON field is an array");
+            let members = view["members"]
+                .as_array()
+                .expect("the JSON field is an array");
             assert!(members.iter().all(|member| member["status"] == "valid"));
             assert_eq!(members.len(), self.cluster.nodes().count());
         }
@@ -256,7 +258,8 @@ impl Scenario {
                     let traced = client.run(&format!("VNODE.TRACE GET {key}")).items();
                     let right = !matches!(traced[0], Reply::Error(_)) && {
                         let step = traced[1].clone().items()[0].clone().items();
-                        let partition = usize::try_from(step[1].int()).expect("the number is in range");
+                        let partition =
+                            usize::try_from(step[1].int()).expect("the number is in range");
                         let owner = step[0].text() == owners[partition];
                         owner && step[2].text() == "primary" && self.registers.fit(key, &traced[0])
                     };
@@ -283,12 +286,19 @@ fn epoch(node: &Node) -> u64 {
 }
 
 fn staged(view: &Value) -> Vec<(&str, &str)> {
-    let staged = view["staged"].as_array().expect("the JSON field is an array");
+    let staged = view["staged"]
+        .as_array()
+        .expect("the JSON field is an array");
     staged
         .iter()
         .map(|change| {
-            let action = change["action"].as_str().expect("the JSON field is a string");
-            (action, change["node"].as_str().expect("the JSON field is a string"))
+            let action = change["action"]
+                .as_str()
+                .expect("the JSON field is a string");
+            (
+                action,
+                change["node"].as_str().expect("the JSON field is a string"),
+            )
         })
         .collect()
 }
@@ -302,10 +312,15 @@ struct Owners {
 impl Owners {
     fn of(node: &Node) -> Owners {
         let ring = node.json("/v1/ring");
-        let owners = ring["owners"].as_array().expect("the JSON field is an array");
+        let owners = ring["owners"]
+            .as_array()
+            .expect("the JSON field is an array");
         let now: Vec<String> = owners.iter().map(name).collect();
         let mut next = now.clone();
-        for transfer in ring["pending"].as_array().expect("the JSON field is an array") {
+        for transfer in ring["pending"]
+            .as_array()
+            .expect("the JSON field is an array")
+        {
             next[partition(transfer)] = name(&transfer["to"]);
         }
         Owners { now, next }
@@ -313,7 +328,9 @@ impl Owners {
 
     /// The owner of each partition after `plan` is committed.
     fn after(&self, plan: &Value) -> Vec<String> {
-        let moves = plan["moves"].as_array().expect("the JSON field is an array");
+        let moves = plan["moves"]
+            .as_array()
+            .expect("the JSON field is an array");
         let to: BTreeMap<usize, String> = moves
             .iter()
             .map(|step| (partition(step), name(&step["to"])))
@@ -333,10 +350,15 @@ impl Owners {
 }
 
 fn name(value: &Value) -> String {
-    value.as_str().expect("the JSON field is a string").to_owned()
+    value
+        .as_str()
+        .expect("the JSON field is a string")
+        .to_owned()
 }
 
 fn partition(value: &Value) -> usize {
-    let number = value["partition"].as_u64().expect("the JSON field is a number");
+    let number = value["partition"]
+        .as_u64()
+        .expect("the JSON field is a number");
     usize::try_from(number).expect("the number is in range")
 }

@@ -134,7 +134,9 @@ fn counters_and_keys_stay_exact_while_a_node_joins() {
             let mut client = cluster.node(2).client();
             for (writer, counted) in counted.into_iter().enumerate() {
                 let sum: i64 = (0..10)
-                    .map(|n| retry_until_ok(&mut client, &format!("COUNT counter-{writer}-{n}")).int())
+                    .map(|n| {
+                        retry_until_ok(&mut client, &format!("COUNT counter-{writer}-{n}")).int()
+                    })
                     .sum();
                 assert_eq!(sum, counted, "wrong total for writer {writer}");
             }

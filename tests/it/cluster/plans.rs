@@ -12,7 +12,10 @@ use super::{MEMORY, seen_unreachable};
 fn held(node: &Node) -> BTreeMap<u64, (u64, u64)> {
     let view = node.json("/v1/vnodes");
     let mut held: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
-    for vnode in view["vnodes"].as_array().expect("the JSON field is an array") {
+    for vnode in view["vnodes"]
+        .as_array()
+        .expect("the JSON field is an array")
+    {
         let number = |what: &str| vnode[what].as_u64().expect("the JSON field is a number");
         let all = held.entry(number("partition")).or_default();
         *all = (all.0 + number("objects"), all.1 + number("bytes"));
@@ -21,7 +24,9 @@ fn held(node: &Node) -> BTreeMap<u64, (u64, u64)> {
 }
 
 fn moves(plan: &Value) -> &[Value] {
-    plan["moves"].as_array().expect("the JSON field is an array")
+    plan["moves"]
+        .as_array()
+        .expect("the JSON field is an array")
 }
 
 #[test]
@@ -38,7 +43,8 @@ fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
     for node in cluster.nodes() {
         let plan = eventually("the joiner to know the plan", || {
             let (status, body) = node.get("/v1/plan");
-            (status == 200).then(|| serde_json::from_str::<Value>(&body).expect("the text is valid JSON"))
+            (status == 200)
+                .then(|| serde_json::from_str::<Value>(&body).expect("the text is valid JSON"))
         });
         let (mut objects, mut bytes) = (0, 0);
         for step in moves(&plan) {
@@ -66,8 +72,12 @@ fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
             (&pair["objects"], &pair["bytes"]),
             (&objects.into(), &bytes.into())
         );
-        let rate = total["rate_bytes_per_second"].as_f64().expect("the JSON field is a number");
-        let seconds = total["estimated_seconds"].as_f64().expect("the JSON field is a number");
+        let rate = total["rate_bytes_per_second"]
+            .as_f64()
+            .expect("the JSON field is a number");
+        let seconds = total["estimated_seconds"]
+            .as_f64()
+            .expect("the JSON field is a number");
         #[allow(clippy::cast_precision_loss, reason = "few bytes")]
         let expected = bytes as f64 / rate;
         assert!((seconds - expected).abs() < 0.002, "{seconds} {expected}");
@@ -94,7 +104,7 @@ fn a_plan_counts_the_partitions_whose_size_is_unknown() {
         assert_eq!(step["bytes"].is_null(), from_third(&step), "{step}");
     }
     let text = first.must(&["cluster", "plan"]);
-    let words = format!("what {unknown} of them hold, as their owners do not answer\n");
+    let words = format!("the size of {unknown} partitions, whose owners do not answer\n");
     assert!(text.contains(&words), "{words:?} is not in {text}");
 }
 

@@ -3,7 +3,9 @@
 
 use tests::{Cluster, arg, eventually, run, text};
 
-use super::{DISK, get_everywhere, retry_until_ok, seen_unreachable, set_and_get_everywhere, shares};
+use super::{
+    DISK, get_everywhere, retry_until_ok, seen_unreachable, set_and_get_everywhere, shares,
+};
 
 fn recover(cluster: &Cluster, number: usize) {
     let data = arg(&cluster.node(number).data);

@@ -116,7 +116,9 @@ impl Writer {
     pub(super) fn stop_before(self, event: impl FnOnce()) -> Registers {
         self.stop.store(true, Ordering::SeqCst);
         event();
-        self.thread.join().expect("the writer thread does not panic")
+        self.thread
+            .join()
+            .expect("the writer thread does not panic")
     }
 }
 

@@ -36,7 +36,12 @@ fn assert_all_keys(cluster: &Cluster) {
 fn assert_keys_on(node: &Node, count: usize) {
     let mut client = node.client();
     let keys = i64::try_from(count).expect("the number is in range");
-    assert_eq!(retry_until_ok(&mut client, "DBSIZE").int(), keys, "{}", node.name);
+    assert_eq!(
+        retry_until_ok(&mut client, "DBSIZE").int(),
+        keys,
+        "{}",
+        node.name
+    );
     let listed: Vec<String> = retry_until_ok(&mut client, "KEYS *")
         .items()
         .iter()
@@ -117,7 +122,9 @@ fn under_load(cluster: &mut Cluster, number: usize, act: impl FnOnce(&mut Cluste
         act(cluster);
         drop(stopping);
         let seen = watching.map(|one| one.join().expect("the client thread does not panic"));
-        seen.into_iter().reduce(Observed::and).expect("at least one client")
+        seen.into_iter()
+            .reduce(Observed::and)
+            .expect("at least one client")
     });
     Observed { before, ..seen }
 }
@@ -142,7 +149,8 @@ fn assert_consistent(cluster: &Cluster, seen: &Observed) {
     for node in cluster.nodes() {
         let mut client = node.client();
         for (n, (acknowledged, unknown)) in seen.counts.iter().enumerate() {
-            let sum = retry_until_ok(&mut client, &format!("COUNT counter-{n}")).int() - seen.before[n];
+            let sum =
+                retry_until_ok(&mut client, &format!("COUNT counter-{n}")).int() - seen.before[n];
             assert!(
                 (*acknowledged..=acknowledged + unknown).contains(&sum),
                 "counter-{n} is {sum} on {}: {acknowledged} acknowledged, {unknown} unknown",
@@ -487,7 +495,10 @@ fn commands_waiting_for_rows_from_the_old_ring_time_out() {
 /// The number of rows that a node still retains after handing them off.
 fn retained(node: &Node) -> u64 {
     let transfers = node.json("/v1/transfers");
-    let rows = transfers["retained"].as_array().expect("the JSON field is an array").iter();
+    let rows = transfers["retained"]
+        .as_array()
+        .expect("the JSON field is an array")
+        .iter();
     rows.map(|row| row["objects"].as_u64().expect("the JSON field is a number"))
         .sum()
 }
@@ -501,7 +512,10 @@ fn a_resize_keeps_the_rows_retained_after_a_handoff() {
     cluster.seated();
     settled(&cluster, 16);
     let before = retained(cluster.node(1));
-    assert!(before > 0, "node1 should retain the rows that it handed off");
+    assert!(
+        before > 0,
+        "node1 should retain the rows that it handed off"
+    );
     stage(cluster.node(1), 32);
     cluster.node(1).must(&["cluster", "commit"]);
     settled(&cluster, 32);

@@ -84,7 +84,7 @@ fn nodes_with_and_without_tls_reject_each_other() {
             advice,
         ],
         &[
-            "a connection was not let in",
+            "rejected a peer connection",
             "secure@test takes nodes over TLS only",
         ],
     );
@@ -93,7 +93,7 @@ fn nodes_with_and_without_tls_reject_each_other() {
         node("plain@test", &[]),
         &["does not speak TLS, and this node does", advice],
         &[
-            "a connection was not let in",
+            "rejected a peer connection",
             "plain@test does not speak TLS, and you do",
         ],
     );
@@ -115,7 +115,7 @@ fn a_node_with_a_certificate_from_another_ca_is_rejected() {
             &format!("its certificate is signed by no CA of {}", ca.display()),
             advice,
         ],
-        &["a connection was not let in", "no TLS: it does not trust"],
+        &["rejected a peer connection", "no TLS: it does not trust"],
     );
     // A joiner that trusts both CAs but has the foreign CA's certificate is rejected by the member
     // instead.
@@ -210,7 +210,8 @@ impl Wiretap {
                     continue;
                 };
                 if let Ok(far) = TcpStream::connect(target) {
-                    let copy = |stream: &TcpStream| stream.try_clone().expect("the handle can be cloned");
+                    let copy =
+                        |stream: &TcpStream| stream.try_clone().expect("the handle can be cloned");
                     let (near_too, far_too) = (copy(&near), copy(&far));
                     let (recorded, recorded_too) = (Arc::clone(&recorded), Arc::clone(&recorded));
                     thread::spawn(move || forward(near, far, &recorded));
@@ -251,7 +252,9 @@ fn tapped(more: &[&str]) -> Wiretap {
     let address = tap.address.to_string();
     let near = node("near@test", more);
     let far = node("far@test", &[more, &["--advertise", &address]].concat());
-    tap.target.set(far.peer).expect("the proxy's target is set only once");
+    tap.target
+        .set(far.peer)
+        .expect("the proxy's target is set only once");
     far.must(&["cluster", "join", &near.http.to_string()]);
     near.must(&["cluster", "plan"]);
     near.must(&["cluster", "commit", "--wait", "50s"]);

@@ -18,7 +18,10 @@ fn fill(client: &mut Client, count: usize) {
 
 fn transfers(node: &Node) -> Vec<Value> {
     let view = node.json("/v1/transfers");
-    view["transfers"].as_array().expect("the JSON field is an array").clone()
+    view["transfers"]
+        .as_array()
+        .expect("the JSON field is an array")
+        .clone()
 }
 
 fn settle(cluster: &Cluster) {
@@ -87,7 +90,7 @@ fn a_throttled_transfer_reports_each_phase_and_speeds_up_when_unthrottled() {
     });
     eventually("a queued transfer to report the concurrency limit", || {
         let mut all = transfers(cluster.node(1)).into_iter();
-        all.find(|one| one["reason"] == "this node sends 1 of 1 at once")
+        all.find(|one| one["reason"] == "1 of 1 outgoing slots are in use")
     });
     let limit = ["transfers", "limit", "4", "--rate", "0"];
     assert_eq!(
@@ -96,7 +99,12 @@ fn a_throttled_transfer_reports_each_phase_and_speeds_up_when_unthrottled() {
     );
     settle(&cluster);
     let mut events = cluster.node(1).events();
-    for phase in ["is copying", "is dual", "is flip", "is over"] {
+    for phase in [
+        "entered the copying phase",
+        "entered the dual phase",
+        "entered the flip phase",
+        "finished: the partition has its new owner",
+    ] {
         events.wait_for(phase);
     }
     let sent = r#"vnode_transfer_rows_total{kind="ownership"}"#;
@@ -174,7 +182,10 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
     // A write is acknowledged before its third replica has it.
     let copies = |node: &Node| -> u64 {
         let vnodes = node.json("/v1/vnodes");
-        let vnodes = vnodes["vnodes"].as_array().expect("the JSON field is an array").iter();
+        let vnodes = vnodes["vnodes"]
+            .as_array()
+            .expect("the JSON field is an array")
+            .iter();
         let vnodes = vnodes.filter(|vnode| vnode["service"] == "kv" && vnode["kind"] == "primary");
         vnodes.filter_map(|vnode| vnode["objects"].as_u64()).sum()
     };
@@ -183,9 +194,14 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
     });
     let owned = |node: &Node, least: u64| {
         let vnodes = node.json("/v1/vnodes");
-        let vnodes = vnodes["vnodes"].as_array().expect("the JSON field is an array").clone();
+        let vnodes = vnodes["vnodes"]
+            .as_array()
+            .expect("the JSON field is an array")
+            .clone();
         let mut full = vnodes.into_iter().filter(move |vnode| {
-            let objects = vnode["objects"].as_u64().expect("the JSON field is a number");
+            let objects = vnode["objects"]
+                .as_u64()
+                .expect("the JSON field is a number");
             vnode["service"] == "kv" && vnode["kind"] == "primary" && objects >= least
         });
         full.next()
@@ -213,7 +229,10 @@ fn see_repaired(cluster: &Cluster, (partition, objects): (Value, Value)) {
     });
     eventually("the partition to have its rows", || {
         let vnodes = cluster.node(3).json("/v1/vnodes");
-        let vnodes = vnodes["vnodes"].as_array().expect("the JSON field is an array").iter();
+        let vnodes = vnodes["vnodes"]
+            .as_array()
+            .expect("the JSON field is an array")
+            .iter();
         let mut vnodes = vnodes.filter(|vnode| vnode["service"] == "kv");
         let found = vnodes.find(|vnode| vnode["partition"] == partition);
         (found.expect("the repaired vnode is listed")["objects"] == objects).then_some(())
@@ -339,7 +358,11 @@ fn come_and_go(nodes: usize) {
                 while !stop.load(Ordering::Relaxed) {
                     let reply = client.run(&format!("INCR visits-{writer}"));
                     counted += 1;
-                    assert_eq!(reply, Reply::Int(counted), "wrong count for writer {writer}");
+                    assert_eq!(
+                        reply,
+                        Reply::Int(counted),
+                        "wrong count for writer {writer}"
+                    );
                     let n = counted % 300;
                     let value = format!("{n:08}").repeat(128);
                     assert_eq!(client.run(&format!("GET k{n}")), value.as_str().into());

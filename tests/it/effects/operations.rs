@@ -95,6 +95,8 @@ fn removing_a_command_reports_the_pending_effects_that_call_it() {
     assert_prints(node, &["service", "remove", "clerk"], "call clerk.ADD");
     deploy(node, "clerk-two", &[]);
     node.must(&["effects", "resume", "courier"]);
-    eventually("the pending messages to be delivered", || (counts(node) == [0, 0]).then_some(()));
+    eventually("the pending messages to be delivered", || {
+        (counts(node) == [0, 0]).then_some(())
+    });
     assert_eq!(retry(node, "CLERK.BALANCE k"), Reply::Int(12));
 }

@@ -29,7 +29,10 @@ fn a_timer_is_replaced_or_cancelled_by_its_name_within_its_tag() {
             .clone();
         let own = vnodes.iter().filter(|vnode| vnode["service"] == "courier");
         let keys: u64 = own.filter_map(|vnode| vnode["objects"].as_u64()).sum();
-        assert_eq!(keys, 1, "a timer must not count as a key in a {mode} service");
+        assert_eq!(
+            keys, 1,
+            "a timer must not count as a key in a {mode} service"
+        );
     }
 }
 

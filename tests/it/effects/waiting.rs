@@ -54,7 +54,9 @@ fn a_blocking_command_times_out_and_a_disconnected_waiter_consumes_nothing() {
     };
     assert!(shows_blocked(0));
     let leaving = waiter(node, "TAKE k 0");
-    tests::eventually("INFO to count one blocked client", || shows_blocked(1).then_some(()));
+    tests::eventually("INFO to count one blocked client", || {
+        shows_blocked(1).then_some(())
+    });
     await_waiters(&cluster, 1);
     drop(leaving);
     await_waiters(&cluster, 0);

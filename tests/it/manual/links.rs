@@ -16,7 +16,11 @@ fn markdown_files(folder: &Path) -> Vec<PathBuf> {
         if name.starts_with('.') || SKIPPED.contains(&name.as_str()) {
             continue;
         }
-        if entry.file_type().expect("the file type is readable").is_dir() {
+        if entry
+            .file_type()
+            .expect("the file type is readable")
+            .is_dir()
+        {
             files.extend(markdown_files(&entry.path()));
         } else if name.ends_with(".md") {
             files.push(entry.path());

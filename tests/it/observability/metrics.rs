@@ -68,11 +68,14 @@ fn clock_skew_is_measured_and_reported_until_it_is_corrected() {
     eventually("the clock skew to be measured and reported", || {
         let skew = node.metric(r#"vnode_peer_clock_skew_seconds{peer="node2@test"}"#)?;
         let status = text(&node.cli(&["status"]));
-        let is_reported = status.contains("the clock of node2@test is") && status.contains("behind");
+        let is_reported =
+            status.contains("the clock of node2@test is") && status.contains("behind");
         ((skew + 3600.0).abs() < 2.0 && is_reported && has_problem()).then_some(())
     });
     distortion.shift_clock(2, 0);
-    eventually("the clock skew problem to clear", || (!has_problem()).then_some(()));
+    eventually("the clock skew problem to clear", || {
+        (!has_problem()).then_some(())
+    });
 }
 
 #[test]

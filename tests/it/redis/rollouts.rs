@@ -57,7 +57,9 @@ fn rollback_with_restore_does_not_revive_a_collection_whose_pages_were_freed() {
             .node(1)
             .metric(r#"vnode_tasks_pending{service="redis",kind="timer"}"#)
     };
-    eventually("the large set's timer to be pending", || (timers() == Some(1.0)).then_some(()));
+    eventually("the large set's timer to be pending", || {
+        (timers() == Some(1.0)).then_some(())
+    });
     upgrade(&cluster, "SET");
     run(client, "SET big replaced");
     eventually("the pages to be freed", || {

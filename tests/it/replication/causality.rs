@@ -6,8 +6,8 @@ use tests::resp::{Client, Reply};
 use tests::{Cluster, eventually};
 
 use super::{
-    ALWAYS, ReplicaValues, MEMORY, all_equal, equal, hints, await_no_hints, replicas, seen_down, set_on_all_replicas,
-    with_all,
+    ALWAYS, MEMORY, ReplicaValues, all_equal, await_no_hints, equal, hints, replicas, seen_down,
+    set_on_all_replicas, with_all,
 };
 
 fn versions(client: &mut Client, key: &str) -> (String, BTreeSet<String>) {
@@ -93,8 +93,9 @@ fn assert_everywhere(cluster: &Cluster, count: usize, value: Option<&str>) {
     let mut client = cluster.node(1).client();
     for n in 0..count {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
-        let right =
-            |held: &ReplicaValues| held.values == value.map(Vec::from).into_iter().collect::<Vec<_>>();
+        let right = |held: &ReplicaValues| {
+            held.values == value.map(Vec::from).into_iter().collect::<Vec<_>>()
+        };
         assert!(held.iter().all(right), "{held:?}");
     }
     let size = i64::try_from(value.map_or(0, |_| count)).expect("the number is in range");

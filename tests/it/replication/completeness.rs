@@ -60,7 +60,9 @@ fn an_interrupted_refill_is_reported_by_readyz_status_and_cluster_wait() {
     eventually("the node to report replicas_incomplete", || {
         problem(third, "replicas_incomplete").filter(|hint| hint.contains("paused"))
     });
-    eventually("a peer to report member_degraded", || problem(first, "member_degraded"));
+    eventually("a peer to report member_degraded", || {
+        problem(first, "member_degraded")
+    });
     assert_eq!(
         third.get("/readyz"),
         (503, "[-]replicas failed\nnot ready\n".into())

@@ -11,7 +11,11 @@ use super::{ALWAYS, await_no_hints, replicas, seen_down, set_on_all_replicas};
 /// Returns the items as a set of strings, and asserts that there are no duplicates.
 fn distinct(reply: &[Reply], what: &str) -> BTreeSet<String> {
     let texts: BTreeSet<String> = reply.iter().map(Reply::text).collect();
-    assert_eq!(texts.len(), reply.len(), "{what}: the reply contains a duplicate");
+    assert_eq!(
+        texts.len(),
+        reply.len(),
+        "{what}: the reply contains a duplicate"
+    );
     texts
 }
 
@@ -113,7 +117,8 @@ fn emptied(cluster: &Cluster, keys: &BTreeSet<String>) {
         // A replica outside the write quorum may still be applying the delete.
         tests::eventually(&format!("{key} to be gone"), || {
             let held = replicas(&mut client, key, "kv");
-            let empty = |held: &super::ReplicaValues| held.error.is_none() && held.values.is_empty();
+            let empty =
+                |held: &super::ReplicaValues| held.error.is_none() && held.values.is_empty();
             (held.len() == 3 && held.iter().all(empty)).then_some(())
         });
     }
@@ -131,7 +136,9 @@ fn a_partial_scan_terminates_when_its_last_range_is_unavailable() {
     }
     // Kill the node that owns the last range of the scan.
     let ring = cluster.node(1).json("/v1/ring");
-    let owner = ring["owners"][0].as_str().expect("the JSON field is a string");
+    let owner = ring["owners"][0]
+        .as_str()
+        .expect("the JSON field is a string");
     let (gone, stays) = match owner {
         "node1@test" => (1, 2),
         _ => (2, 1),

@@ -10,8 +10,8 @@ use tests::{Cluster, Node, eventually, signal};
 use super::healing::check_history;
 use super::sessions::{Run, lossless_workloads};
 use super::{
-    ALWAYS, MEMORY, all_equal, healed, healed_by_all, hints, await_no_hints, replicas, seen_down,
-    set_on_all_replicas, assert_values_everywhere, with_all,
+    ALWAYS, MEMORY, all_equal, assert_values_everywhere, await_no_hints, healed, healed_by_all,
+    hints, replicas, seen_down, set_on_all_replicas, with_all,
 };
 
 /// Starts three nodes with a hundred keys, kills node 3 and waits until it is seen as down.
@@ -88,7 +88,9 @@ fn commands_that_timed_out_in_a_partition_do_not_run_after_it_heals() {
     });
     cluster.network().heal();
     eventually("the kernel to finish with the closed connections", || {
-        pending_retransmissions(cluster.node(1)).is_empty().then_some(())
+        pending_retransmissions(cluster.node(1))
+            .is_empty()
+            .then_some(())
     });
     cluster.agree();
     await_no_hints(&cluster);
@@ -101,7 +103,10 @@ fn send_failing_deletes(cluster: &Cluster, client: &mut Client) {
     let deletes: String = (0..100).map(|n| format!("DEL k{n}\r\n")).collect();
     client.send(deletes.as_bytes());
     let given_up = (0..100).filter(|_| matches!(client.reply(), Reply::Error(_)));
-    assert!(given_up.count() > 0, "the deletes that node3 coordinates must fail");
+    assert!(
+        given_up.count() > 0,
+        "the deletes that node3 coordinates must fail"
+    );
     seen_down(cluster, &[3]);
 }
 
@@ -157,7 +162,11 @@ fn keys_stay_available_while_an_owner_is_down_and_hints_return_to_it() {
     assert!(listing.contains("node3@test"), "{listing}");
     let status = cluster.node(1).client().run("VNODE.STATUS");
     assert_eq!(status.at("verdict"), Some(&"degraded".into()), "{status:?}");
-    let objects = |hint: &serde_json::Value| hint["objects"].as_u64().expect("the JSON field is a number");
+    let objects = |hint: &serde_json::Value| {
+        hint["objects"]
+            .as_u64()
+            .expect("the JSON field is a number")
+    };
     let objects: u64 = waiting.iter().map(objects).sum();
     assert_eq!(
         healed_by_all(&cluster, "hint"),
@@ -258,13 +267,24 @@ fn hints_survive_a_restart_of_their_holder() {
     write(&cluster, &[1, 2], 100);
     for holder in [1, 2] {
         let before = hints(cluster.node(holder));
-        assert!(!before.is_empty(), "node {holder} should hold hints for node3");
+        assert!(
+            !before.is_empty(),
+            "node {holder} should hold hints for node3"
+        );
         cluster.kill(holder);
         cluster.restart(holder);
         let partitions = |hints: Vec<serde_json::Value>| -> BTreeSet<(String, u64)> {
             let place = |hint: &serde_json::Value| {
-                let service = hint["service"].as_str().expect("the JSON field is a string").to_owned();
-                (service, hint["partition"].as_u64().expect("the JSON field is a number"))
+                let service = hint["service"]
+                    .as_str()
+                    .expect("the JSON field is a string")
+                    .to_owned();
+                (
+                    service,
+                    hint["partition"]
+                        .as_u64()
+                        .expect("the JSON field is a number"),
+                )
             };
             hints.iter().map(place).collect()
         };
@@ -304,10 +324,7 @@ fn hinted_handoff_resumes_after_the_owner_is_killed_while_receiving() {
             break;
         }
     }
-    assert!(
-        interrupted > 0,
-        "no kill interrupted a hinted handoff"
-    );
+    assert!(interrupted > 0, "no kill interrupted a hinted handoff");
     write(&cluster, &[1, 2], 100);
     cluster.restart(3);
     cluster.agree();
@@ -332,7 +349,8 @@ fn a_fallback_used_twice_does_not_overwrite_its_earlier_writes() {
             let nodes: BTreeSet<_> = held.iter().map(|held| held.node.clone()).collect();
             nodes == BTreeSet::from([3, 4, 5].map(|number| format!("node{number}@test")))
         };
-        keys.find(away).expect("some key has its replicas on nodes 3, 4 and 5")
+        keys.find(away)
+            .expect("some key has its replicas on nodes 3, 4 and 5")
     };
     let (key, counted) = (far(&mut client, "kv"), far(&mut client, "counter"));
     for turn in ["1", "2"] {

@@ -12,7 +12,7 @@ use tests::resp::{Client, Reply, encode};
 use tests::workload::commands::{End, keys};
 use tests::{Cluster, eventually};
 
-use super::{ReplicaValues, equal, hints, await_no_hints, replicas};
+use super::{ReplicaValues, await_no_hints, equal, hints, replicas};
 
 /// The time limit for replicas to converge after the faults stop.
 const HEALED_WITHIN: Duration = Duration::from_secs(30);
@@ -127,10 +127,15 @@ fn check_convergence(cluster: &Cluster, held: &BTreeMap<&str, Vec<ReplicaValues>
     let owners = cluster.node(1).json("/v1/ring")["owners"].clone();
     let ring_size = owners.as_array().map_or(0, Vec::len);
     let ring_size = u32::try_from(ring_size).expect("the number is in range");
-    let owner = |partition: u32| owners[partition as usize].as_str().expect("the JSON field is a string");
+    let owner = |partition: u32| {
+        owners[partition as usize]
+            .as_str()
+            .expect("the JSON field is a string")
+    };
     let state = |node: &tests::Node| {
         let ring = node.json("/v1/ring");
-        let bytes = |hint: &serde_json::Value| hint["bytes"].as_u64().expect("the JSON field is a number");
+        let bytes =
+            |hint: &serde_json::Value| hint["bytes"].as_u64().expect("the JSON field is a number");
         let mut replicas = Vec::new();
         for range in 0..ring_size {
             for partition in (range..range + 3).map(|partition| partition % ring_size) {

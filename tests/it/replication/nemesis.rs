@@ -181,7 +181,10 @@ fn strict_quorums_give_read_your_writes_and_monotonic_reads_under_faults() {
     let seed = seeds()[0];
     let schedule = Schedule::new(seed, &limits(cuts));
     println!("{schedule}");
-    let mut plans: Vec<Plan> = lossless_workloads().into_iter().map(|plan| plan.reading(5)).collect();
+    let mut plans: Vec<Plan> = lossless_workloads()
+        .into_iter()
+        .map(|plan| plan.reading(5))
+        .collect();
     plans.push(Plan::new(Kind::Register));
     let run = Run::new(addresses(&cluster), plans, seed);
     let history = run.record_during(CLIENTS, schedule.to_string(), || {
@@ -205,10 +208,13 @@ fn checker_detects_that_last_write_wins_is_not_linearizable_in_a_partition() {
     let history = run.record_during(4 * CLIENTS, String::new(), || {
         run.await_operations(200);
         cluster.network().cut(&[1], &[2, 3]);
-        eventually("each side of the partition to see the other as down", || {
-            let seen = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len();
-            (seen(1) == 1 && seen(2) == 2).then_some(())
-        });
+        eventually(
+            "each side of the partition to see the other as down",
+            || {
+                let seen = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len();
+                (seen(1) == 1 && seen(2) == 2).then_some(())
+            },
+        );
         // Both sides keep serving, and neither sees the other's writes.
         run.await_operations(500);
         cluster.network().heal();

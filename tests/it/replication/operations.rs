@@ -43,7 +43,8 @@ fn routine_operations_in_many_orders_lose_no_acknowledged_write() {
 }
 
 fn seeds(usual: Range<u64>) -> Range<u64> {
-    let chosen = std::env::var("OPERATIONS_SEED").map(|seed| seed.parse().expect("the text is a number"));
+    let chosen =
+        std::env::var("OPERATIONS_SEED").map(|seed| seed.parse().expect("the text is a number"));
     chosen.map_or(usual, |seed| seed..seed + 1)
 }
 

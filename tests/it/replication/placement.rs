@@ -74,7 +74,9 @@ fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
         .data(&second.data)
         .start();
     tests::agree(&[first, &without]);
-    eventually("the node to report service_missing", || problem(&without, "service_missing"));
+    eventually("the node to report service_missing", || {
+        problem(&without, "service_missing")
+    });
     first.must(&["cluster", "leave", "node2@test"]);
     let reason = "node2@test stores rows of counter but does not run it";
     let plan = first.must(&["cluster", "plan"]);

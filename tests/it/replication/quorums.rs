@@ -7,7 +7,10 @@ use serde_json::{Value, json};
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node, signal};
 
-use super::{ALWAYS, ReplicaValues, MEMORY, replicas, seen_down, set_on_all_replicas, steps, assert_values_everywhere};
+use super::{
+    ALWAYS, MEMORY, ReplicaValues, assert_values_everywhere, replicas, seen_down,
+    set_on_all_replicas, steps,
+};
 
 #[test]
 fn each_key_has_n_replicas_on_its_ring_owners_and_is_readable_from_every_node() {
@@ -47,7 +50,10 @@ fn each_key_has_n_replicas_on_its_ring_owners_and_is_readable_from_every_node() 
 fn traced(client: &mut Client, words: &str) -> (Reply, Vec<(String, i64, String, String)>) {
     let mut parts = client.run(words).items();
     let steps = steps(parts.pop().expect("a traced reply has a result and steps"));
-    (parts.pop().expect("a traced reply has a result and steps"), steps)
+    (
+        parts.pop().expect("a traced reply has a result and steps"),
+        steps,
+    )
 }
 
 #[test]
@@ -153,7 +159,7 @@ fn impossible_quorum_options_are_refused_and_named_in_the_error() {
         ("VNODE.WITH R -1 -- GET k", knows),
         (
             "VNODE.WITH R 2 -- PING",
-            "ERR 'PING' is no command of a guest",
+            "ERR 'PING' is not a guest command",
         ),
         (
             "VNODE.WITH R 2 -- GET",
@@ -183,7 +189,10 @@ fn impossible_quorum_options_are_refused_and_named_in_the_error() {
 fn post(node: &Node, command: &str, body: &Value) -> (u16, Value) {
     let path = format!("/v1/services/kv/commands/{command}");
     let (status, body) = node.post(&path, &body.to_string());
-    (status, serde_json::from_str(&body).expect("the text is valid JSON"))
+    (
+        status,
+        serde_json::from_str(&body).expect("the text is valid JSON"),
+    )
 }
 
 #[test]
@@ -272,7 +281,10 @@ fn a_quorum_that_needs_a_dead_owner_fails_at_once_and_writes_nothing() {
                 text.starts_with(&format!("NOREPLICAS wanted {wanted}, ")),
                 "{command}: {text}"
             );
-            assert!(!text.contains("timeout"), "the refusal must not be due to a timeout: {text}");
+            assert!(
+                !text.contains("timeout"),
+                "the refusal must not be due to a timeout: {text}"
+            );
             let all = text.contains("(fallback, node3@test is down)")
                 && text.contains("node1@test")
                 && text.contains("node2@test");
@@ -365,11 +377,21 @@ fn all_interfaces_list_a_keys_replicas_in_the_same_order() {
         let listed: Vec<Entry> = listed.into_iter().map(entry).collect();
         assert_eq!(listed, held, "{key}");
         let body = node.json(&format!("/v1/ring/preflist?key={key}"));
-        let text = |value: &Value| value.as_str().expect("the JSON field is a string").to_owned();
-        let shown = body["replicas"].as_array().expect("the JSON field is an array").iter();
+        let text = |value: &Value| {
+            value
+                .as_str()
+                .expect("the JSON field is a string")
+                .to_owned()
+        };
+        let shown = body["replicas"]
+            .as_array()
+            .expect("the JSON field is an array")
+            .iter();
         let shown: Vec<Entry> = shown
             .map(|one| {
-                let partition = one["partition"].as_u64().expect("the JSON field is a number");
+                let partition = one["partition"]
+                    .as_u64()
+                    .expect("the JSON field is a number");
                 (partition, text(&one["node"]), text(&one["kind"]))
             })
             .collect();
@@ -390,7 +412,9 @@ fn a_fallback_for_a_stalled_owner_does_not_count_towards_pw() {
         held[0].node != "node3@test" && nodes.len() == 3
     };
     let mut keys = (0..).map(|n| format!("k{n}"));
-    let key = keys.find(|key| fits(key)).expect("some key has a matching preflist");
+    let key = keys
+        .find(|key| fits(key))
+        .expect("some key has a matching preflist");
     let frozen = cluster.node(3).pid().to_string();
     signal("STOP", &frozen);
     let reply = client.run(&format!("VNODE.WITH PW 3 TIMEOUT 5000 -- SET {key} v"));
@@ -409,7 +433,10 @@ fn wait_returns_the_number_of_other_nodes_that_have_the_write() {
         assert!(client.run("WAIT 1 0").int() >= 1, "{write}");
     }
     assert_eq!(client.run("VNODE.WITH W 1 -- SET k v"), Reply::ok());
-    assert!(client.run("WAIT 1 0").int() >= 1, "WAIT must wait for a second replica after a write with W 1");
+    assert!(
+        client.run("WAIT 1 0").int() >= 1,
+        "WAIT must wait for a second replica after a write with W 1"
+    );
     cluster.kill(2);
     cluster.kill(3);
     seen_down(&cluster, &[2, 3]);
@@ -431,7 +458,9 @@ fn forwarded_writes_do_not_leak_a_links_in_flight_slots() {
     let mut client = cluster.node(1).client();
     let mut is_forwarded = |key: &String| replicas(&mut client, key, "kv")[0].node != "node1@test";
     let mut keys = (0..).map(|n| format!("k{n}"));
-    let key = keys.find(|key| is_forwarded(key)).expect("some key has a matching preflist");
+    let key = keys
+        .find(|key| is_forwarded(key))
+        .expect("some key has a matching preflist");
     // A link allows 65 536 requests in flight.
     for round in 0..70 {
         let writes = (0..1000).map(|nth| line(&format!("SET {key} {round}-{nth}")));

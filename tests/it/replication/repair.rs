@@ -6,8 +6,8 @@ use tests::Cluster;
 use tests::resp::Reply;
 
 use super::{
-    ALWAYS, MEMORY, all_equal, healed_by_all, await_no_hints, replicas, seen_down, set_on_all_replicas, assert_values_everywhere,
-    with_all,
+    ALWAYS, MEMORY, all_equal, assert_values_everywhere, await_no_hints, healed_by_all, replicas,
+    seen_down, set_on_all_replicas, with_all,
 };
 
 /// Starts three nodes and writes `count` keys to all their replicas.
@@ -51,7 +51,11 @@ fn read_repair_refills_a_replica_that_restarted_empty() {
     let repaired = healed_by_all(&cluster, "read");
     assert!(repaired > 0, "no row was read-repaired");
     assert_values_everywhere(&cluster, "k", 100);
-    assert_eq!(healed_by_all(&cluster, "read"), repaired, "rows were repaired twice");
+    assert_eq!(
+        healed_by_all(&cluster, "read"),
+        repaired,
+        "rows were repaired twice"
+    );
     assert_eq!(healed_by_all(&cluster, "hint"), 0);
 }
 

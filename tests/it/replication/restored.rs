@@ -245,7 +245,9 @@ fn a_quarantined_node_does_not_use_its_own_replicas() {
         .named(&second.name)
         .data(&second.data)
         .start();
-    eventually("the node to report restored_copy", || problem(&quarantined, "restored_copy"));
+    eventually("the node to report restored_copy", || {
+        problem(&quarantined, "restored_copy")
+    });
     for command in ["GET gone#", "VNODE.WITH R 1 W 1 -- SET gone# new"] {
         for reply in for_each(&quarantined, command, 0..KEYS) {
             assert!(matches!(reply, Reply::Error(_)), "{command}: {reply:?}");

@@ -3,7 +3,7 @@
 use tests::resp::{Client, Reply};
 use tests::{Cluster, copy, eventually, signal};
 
-use super::{MEMORY, hints, await_no_hints, seen_down, set_on_all_replicas};
+use super::{MEMORY, await_no_hints, hints, seen_down, set_on_all_replicas};
 
 const KEYS: usize = 60;
 
@@ -71,7 +71,10 @@ fn writes_through_a_just_restarted_node_create_no_hints() {
             wrote += 1;
         }
     }
-    assert_eq!(wrote, KEYS, "all writes must succeed, because the peers are up");
+    assert_eq!(
+        wrote, KEYS,
+        "all writes must succeed, because the peers are up"
+    );
     assert_eq!(hints(cluster.node(3)), Vec::<serde_json::Value>::new());
 }
 
@@ -90,9 +93,10 @@ fn a_plain_write_replaces_values_written_while_the_owner_was_down() {
     assert_eq!(waits["reason"], "node3@test is not up");
     assert!(waits["since"].is_string(), "{waits}");
     let waited = "vnode_transfer_oldest_wait_seconds";
-    eventually("the metric of the oldest hint's wait to rise above zero", || {
-        (cluster.node(1).metric(waited)? > 0.0).then_some(())
-    });
+    eventually(
+        "the metric of the oldest hint's wait to rise above zero",
+        || (cluster.node(1).metric(waited)? > 0.0).then_some(()),
+    );
     cluster.restart(3);
     let mut third = cluster.node(3).client();
     for n in 0..600 {

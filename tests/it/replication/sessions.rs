@@ -52,7 +52,12 @@ impl Run {
     }
 
     /// Runs `clients` clients per workload while `happens` runs, and returns the recorded history.
-    pub(super) fn record_during(&self, clients: u32, note: String, happens: impl FnOnce()) -> History {
+    pub(super) fn record_during(
+        &self,
+        clients: u32,
+        note: String,
+        happens: impl FnOnce(),
+    ) -> History {
         std::thread::scope(|scope| {
             for client in 0..clients {
                 for (nth, plan) in (0..).zip(&self.plans) {

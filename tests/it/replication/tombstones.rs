@@ -3,7 +3,9 @@
 use tests::resp::Reply;
 use tests::{Cluster, Node, eventually};
 
-use super::{ALWAYS, MEMORY, equal, await_no_hints, replicas, seen_down, set_on_all_replicas, with_all};
+use super::{
+    ALWAYS, MEMORY, await_no_hints, equal, replicas, seen_down, set_on_all_replicas, with_all,
+};
 
 const KEYS: usize = 60;
 /// The shortest grace period, so that a tombstone is never kept because of its age.
@@ -18,7 +20,10 @@ fn reaped(node: &Node) -> f64 {
 fn bytes(cluster: &Cluster) -> u64 {
     let of = |node: &Node| {
         let view = node.json("/v1/vnodes");
-        let vnodes = view["vnodes"].as_array().expect("the JSON field is an array").clone();
+        let vnodes = view["vnodes"]
+            .as_array()
+            .expect("the JSON field is an array")
+            .clone();
         let kv = vnodes.iter().filter(|vnode| vnode["service"] == "kv");
         kv.map(|vnode| vnode["bytes"].as_u64().expect("the JSON field is a number"))
             .sum::<u64>()
@@ -49,7 +54,10 @@ fn tombstones_are_collected_and_their_keys_can_be_written_again() {
     }
     all_reaped(&cluster, KEYS as f64);
     let left = bytes(&cluster);
-    assert!(left > 0 && left < before_deletes / 10, "{left} of {before_deletes}");
+    assert!(
+        left > 0 && left < before_deletes / 10,
+        "{left} of {before_deletes}"
+    );
     for n in 0..KEYS {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
         assert!(held.iter().all(|held| held.values.is_empty()), "{held:?}");
@@ -79,7 +87,10 @@ fn a_down_member_blocks_tombstone_gc_and_resurrects_no_key() {
         assert_eq!(client.run(&format!("DEL k{n}")), 1.into());
     }
     let so_far: f64 = cluster.alive().map(reaped).sum();
-    assert!(so_far <= 1.0, "{so_far} tombstones were collected while a node was down");
+    assert!(
+        so_far <= 1.0,
+        "{so_far} tombstones were collected while a node was down"
+    );
     cluster.restart(3);
     cluster.agree();
     await_no_hints(&cluster);
@@ -144,7 +155,9 @@ fn a_node_that_loses_unsynced_writes_resurrects_no_key() {
     }
     // A clean shutdown syncs the old values to disk.
     cluster.node(3).ask_to_end();
-    eventually("the node to exit", || cluster.node_mut(3).has_ended().then_some(()));
+    eventually("the node to exit", || {
+        cluster.node_mut(3).has_ended().then_some(())
+    });
     cluster.restart(3);
     cluster.agree();
     await_no_hints(&cluster);

@@ -82,7 +82,9 @@ fn start(cluster: &mut Cluster, number: usize, program: &Path) {
     cluster.use_program(program);
     cluster.restart(number);
     let node = cluster.node(number);
-    eventually("the node to be ready", || (node.get("/readyz").0 == 200).then_some(()));
+    eventually("the node to be ready", || {
+        (node.get("/readyz").0 == 200).then_some(())
+    });
     let limit = (number + 1).to_string();
     eventually("a change to be committed", || {
         node.cli(&["transfers", "limit", &limit])
@@ -168,7 +170,11 @@ fn upgrade_one_by_one(release: &Release) {
     let mut cluster = released_cluster(release, 3);
     let vaults = (release.level >= 2).then(|| crate::strong::load_vaults(&cluster));
     let id = cluster.node(1).json("/v1/cluster")["cluster"].clone();
-    let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), lossless_workloads(), 1);
+    let run = Run::new(
+        cluster.nodes().map(|node| node.resp).collect(),
+        lossless_workloads(),
+        1,
+    );
     let history = run.record_during(2, "rolling upgrade".into(), || {
         let (old, new) = (&release.program, &host());
         // Node 1 is also downgraded once, which is allowed until the last node is upgraded.
@@ -213,7 +219,11 @@ fn upgrade_one_by_one(release: &Release) {
 /// Starts two released nodes, then joins a current node and a third released node under load.
 fn mixed_cluster(release: &Release) -> Cluster {
     let mut cluster = released_cluster(release, 2);
-    let run = Run::new(cluster.nodes().map(|node| node.resp).collect(), lossless_workloads(), 2);
+    let run = Run::new(
+        cluster.nodes().map(|node| node.resp).collect(),
+        lossless_workloads(),
+        2,
+    );
     let history = run.record_during(1, "mixed joins".into(), || {
         // Each node joins through a member of the other version.
         for (program, contact) in [(&host(), 1), (&release.program, 3)] {

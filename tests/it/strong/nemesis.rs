@@ -173,10 +173,13 @@ fn the_checker_detects_violations_in_a_partitioned_causal_service() {
     };
     deploy(cluster.node(1), "vault", &[]);
     cluster.network().cut(&[1], &[2, 3]);
-    eventually("each side of the partition to see the other as down", || {
-        let seen = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len();
-        (seen(1) == 1 && seen(2) == 2).then_some(())
-    });
+    eventually(
+        "each side of the partition to see the other as down",
+        || {
+            let seen = |number: usize| up(&cluster.node(number).json("/v1/cluster")).len();
+            (seen(1) == 1 && seen(2) == 2).then_some(())
+        },
+    );
     let mut load = Load::start(cluster.nodes(), false);
     let verdict = eventually("both sides to serve one vault", || {
         let verdict = load.calls.check();

@@ -87,7 +87,7 @@ fn a_version_that_rejects_valid_commands_is_stopped_at_the_canaries() {
     // The gate may first notice either the higher error rate or a reply that differs from the old
     // version's.
     let seen = [
-        "failed; of the old version",
+        "failed; with the old version",
         "answers ERR this make refuses",
     ];
     assert!(seen.iter().any(|words| why.contains(words)), "{why}");
@@ -101,7 +101,7 @@ fn a_version_with_wrong_replies_is_stopped_at_the_canaries() {
     let why = call_until_rollback(&cluster, |n| format!("BALANCE k{n}"));
     assert!(why.starts_with("canary:"), "{why}");
     assert!(
-        why.contains("BALANCE did not end as with the old version"),
+        why.contains("BALANCE results differed from the old version"),
         "{why}"
     );
     assert!(why.contains("7: answers 1, the old version 0)"), "{why}");

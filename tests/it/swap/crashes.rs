@@ -5,7 +5,10 @@ use tests::resp::Reply;
 use tests::{Cluster, eventually};
 
 use super::schemas::all_store;
-use super::{NO_LATENCY_GATES, LoadClient, await_version, cluster, done, guest, upgrade_to_second_version, rollout, assert_total};
+use super::{
+    LoadClient, NO_LATENCY_GATES, assert_total, await_version, cluster, done, guest, rollout,
+    upgrade_to_second_version,
+};
 
 const FLAGS: &[&str] = &["--sync", "always"];
 
@@ -89,7 +92,12 @@ fn other_nodes_keep_serving_when_a_node_dies_during_a_rollout() {
 /// and a survivor's number.
 fn cluster_with_failpoint(place: &str, passes: usize, driver: bool) -> (Cluster, usize, usize) {
     let one = guest("clerk");
-    let flags = [&["--vnode", &one, "--ring-size", "8"], NO_LATENCY_GATES, FLAGS].concat();
+    let flags = [
+        &["--vnode", &one, "--ring-size", "8"],
+        NO_LATENCY_GATES,
+        FLAGS,
+    ]
+    .concat();
     let cluster = Cluster::faulty(3, &flags);
     for number in 2..=3 {
         cluster.join(number);
@@ -118,10 +126,18 @@ fn restart_after_crash(cluster: &mut Cluster, victim: usize, place: &str) {
 /// Crashes a node at a failpoint of a rollout. Asserts that the rollout completes, that all vnodes
 /// run the new version, and that no data is lost.
 fn crash_at(place: &str, passes: usize, driver: bool) {
-    assert_rollout_completes(cluster_with_failpoint(place, passes, driver), place, "clerk-two");
+    assert_rollout_completes(
+        cluster_with_failpoint(place, passes, driver),
+        place,
+        "clerk-two",
+    );
 }
 
-fn assert_rollout_completes((mut cluster, victim, other): (Cluster, usize, usize), place: &str, variant: &str) {
+fn assert_rollout_completes(
+    (mut cluster, victim, other): (Cluster, usize, usize),
+    place: &str,
+    variant: &str,
+) {
     let words = ["guest", "upgrade", &guest(variant), "--soak", "300ms"];
     cluster.node(other).must(&words);
     restart_after_crash(&mut cluster, victim, place);
@@ -144,7 +160,11 @@ fn rollout_survives_a_crash_after_a_node_fetches_the_new_version() {
 #[test]
 fn rollout_survives_a_crash_during_the_trial_migration() {
     let place = "migration-tried";
-    assert_rollout_completes(cluster_with_failpoint(place, 1, false), place, "clerk-migrates");
+    assert_rollout_completes(
+        cluster_with_failpoint(place, 1, false),
+        place,
+        "clerk-migrates",
+    );
 }
 
 #[test]

@@ -10,8 +10,8 @@ use tests::resp::{Client, Reply};
 use tests::{Cluster, eventually};
 
 use super::{
-    await_version, another_kv, cluster, done, guest, replace_at_once, upgrade_to_second_version, rollout, running,
-    assert_total, load_clients,
+    another_kv, assert_total, await_version, cluster, done, guest, load_clients, replace_at_once,
+    rollout, running, upgrade_to_second_version,
 };
 
 const MEMORY: &[&str] = &["--storage", "memory"];
@@ -65,7 +65,9 @@ fn repeated_upgrades_and_a_rollback_on_three_nodes_fail_no_command() {
         ];
         node.must(&words);
         await_version(cluster.nodes(), version);
-        load_clients.iter().for_each(|load_client| load_client.await_progress(100));
+        load_clients
+            .iter()
+            .for_each(|load_client| load_client.await_progress(100));
     }
     let node = cluster.node(3);
     node.must(&["guest", "rollback"]);
@@ -73,7 +75,9 @@ fn repeated_upgrades_and_a_rollback_on_three_nodes_fail_no_command() {
     eventually("the rollout to be rolled back", || {
         (rollout(node)["state"] == "rolled-back").then_some(())
     });
-    load_clients.iter().for_each(|load_client| load_client.await_progress(100));
+    load_clients
+        .iter()
+        .for_each(|load_client| load_client.await_progress(100));
     assert_total(&cluster, load_clients);
 }
 
@@ -193,7 +197,9 @@ fn damage_components(cluster: &Cluster, number: usize) {
 fn files(cluster: &Cluster, number: usize, folder: &str) -> BTreeSet<PathBuf> {
     let folder = cluster.folder().join(format!("node{number}@test/{folder}"));
     let files = fs::read_dir(folder).expect("the directory is readable");
-    files.map(|file| file.expect("the directory entry is readable").path()).collect()
+    files
+        .map(|file| file.expect("the directory entry is readable").path())
+        .collect()
 }
 
 #[test]
@@ -205,7 +211,9 @@ fn a_refused_version_leaves_no_component_or_cache_file() {
     let before = kept();
     let other = guest("clerk-wrong");
     node.refuses(&["guest", "upgrade", &other], &["is under way"]);
-    eventually("the refused version's files to be removed", || (kept() == before).then_some(()));
+    eventually("the refused version's files to be removed", || {
+        (kept() == before).then_some(())
+    });
 }
 
 #[test]
@@ -213,9 +221,10 @@ fn a_new_rollout_does_not_inherit_the_previous_rollouts_gate_state() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");
-    eventually("the first rollout's gate to reach the guarding state", || {
-        (rollout(node)["gate"]["state"] == "guarding").then_some(())
-    });
+    eventually(
+        "the first rollout's gate to reach the guarding state",
+        || (rollout(node)["gate"]["state"] == "guarding").then_some(()),
+    );
     let next = [
         "guest",
         "upgrade",

@@ -4,7 +4,8 @@ use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually};
 
 use super::{
-    NO_LATENCY_GATES, await_version, cluster, done, guest, replace_at_once, rollout, assert_total, load_clients,
+    NO_LATENCY_GATES, assert_total, await_version, cluster, done, guest, load_clients,
+    replace_at_once, rollout,
 };
 
 const MEMORY: &[&str] = &["--storage", "memory", "--ring-size", "16"];

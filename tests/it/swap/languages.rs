@@ -37,13 +37,24 @@ impl Writer {
         let done = Arc::new(AtomicU64::new(0));
         let (stopped, counted) = (Arc::clone(&stop), Arc::clone(&done));
         let thread = std::thread::spawn(move || {
-            let stream = std::net::TcpStream::connect(address).expect("the node accepts connections");
+            let stream =
+                std::net::TcpStream::connect(address).expect("the node accepts connections");
             let mut client = Client::new(stream);
             let mut expected = Expected::new();
             for round in 1_i64.. {
                 for n in 0..KEYS {
-                    increment(&mut client, &format!("{name}-number-{n}"), round, &mut expected);
-                    overwrite(&mut client, &format!("{name}-text-{n}"), round, &mut expected);
+                    increment(
+                        &mut client,
+                        &format!("{name}-number-{n}"),
+                        round,
+                        &mut expected,
+                    );
+                    overwrite(
+                        &mut client,
+                        &format!("{name}-text-{n}"),
+                        round,
+                        &mut expected,
+                    );
                     std::thread::sleep(PAUSE);
                 }
                 counted.fetch_add(1, Ordering::Relaxed);
@@ -67,7 +78,9 @@ impl Writer {
 
     fn finish(self) -> Expected {
         self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().expect("the writer got only correct replies")
+        self.thread
+            .join()
+            .expect("the writer got only correct replies")
     }
 }
 
@@ -104,7 +117,10 @@ fn overwrite(client: &mut Client, key: &str, round: i64, expected: &mut Expected
 /// Runs a command, and asserts its reply and that every replica reports guest version `version`.
 fn assert_answered_by(client: &mut Client, version: &str, words: &str, reply: &Reply) {
     let mut traced = client.run(&format!("VNODE.TRACE {words}")).items();
-    let steps = traced.pop().expect("a traced reply has a result and steps").items();
+    let steps = traced
+        .pop()
+        .expect("a traced reply has a result and steps")
+        .items();
     assert_eq!(traced.first(), Some(reply), "{words}");
     assert!(!steps.is_empty(), "{words}");
     for step in steps {
@@ -117,7 +133,14 @@ fn assert_answered_by(client: &mut Client, version: &str, words: &str, reply: &R
 /// progress meanwhile.
 fn upgrade(node: &Node, variant: &str, writers: &[Writer]) {
     let endpoint = format!("http://{}", node.http);
-    let words = ["guest", "upgrade", &guest(variant), "--soak", "0s", "--wait"];
+    let words = [
+        "guest",
+        "upgrade",
+        &guest(variant),
+        "--soak",
+        "0s",
+        "--wait",
+    ];
     let mut command = tests::command();
     let mut upgrading = command
         .args(["-e", &endpoint])
@@ -126,13 +149,22 @@ fn upgrade(node: &Node, variant: &str, writers: &[Writer]) {
         .stderr(Stdio::piped())
         .spawn()
         .expect("the program starts");
-    while upgrading.try_wait().expect("the process status is readable").is_none() {
+    while upgrading
+        .try_wait()
+        .expect("the process status is readable")
+        .is_none()
+    {
         writers.iter().for_each(|writer| writer.await_progress(1));
     }
-    let output = upgrading.wait_with_output().expect("the process output is readable");
+    let output = upgrading
+        .wait_with_output()
+        .expect("the process output is readable");
     let shown = tests::text(&output);
     assert!(output.status.success(), "{variant}: {shown}");
-    assert!(shown.contains("done   8/8 partitions"), "{variant}: {shown}");
+    assert!(
+        shown.contains("done   8/8 partitions"),
+        "{variant}: {shown}"
+    );
 }
 
 /// Asserts that the node serves exactly the expected keys and values.
@@ -224,5 +256,7 @@ fn replace_each_other(nodes: usize) {
     for writer in writers {
         expected.extend(writer.finish());
     }
-    cluster.nodes().for_each(|node| assert_contents(node, &expected));
+    cluster
+        .nodes()
+        .for_each(|node| assert_contents(node, &expected));
 }

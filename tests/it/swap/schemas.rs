@@ -3,7 +3,7 @@
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, eventually, signal};
 
-use super::{await_version, another_kv, cluster, done, guest, rollout, assert_total, load_clients};
+use super::{another_kv, assert_total, await_version, cluster, done, guest, load_clients, rollout};
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 const KEYS: usize = 100;
@@ -66,7 +66,9 @@ fn values_are_migrated_on_read_and_rewritten_after_finalization() {
     all_store(&cluster, "k2", "n=8");
     assert_eq!(client.run("ADD k3 1"), Reply::Int(8));
     all_store(&cluster, "k3", "n=8");
-    load_clients.iter().for_each(|load_client| load_client.await_progress(100));
+    load_clients
+        .iter()
+        .for_each(|load_client| load_client.await_progress(100));
     node.refuses(
         &["guest", "upgrade", &guest("clerk"), "--service", "clerk"],
         &["schemas up to 1, and 2 is stored"],
@@ -138,15 +140,18 @@ fn writes_by_a_node_that_missed_the_finalization_are_migrated_too() {
     for n in 0..KEYS {
         // Ignore the reply: the write may be refused because the node was seen as down.
         client.reply();
-        eventually(&format!("k{n} to be in the new schema on all replicas"), || {
-            let stored = stored(node, &format!("k{n}"));
-            let new = |one: &Reply| {
-                ["n=7", "n=8"]
-                    .map(|value| Reply::Array(vec![value.into()]))
-                    .contains(one)
-            };
-            stored.iter().all(new).then_some(())
-        });
+        eventually(
+            &format!("k{n} to be in the new schema on all replicas"),
+            || {
+                let stored = stored(node, &format!("k{n}"));
+                let new = |one: &Reply| {
+                    ["n=7", "n=8"]
+                        .map(|value| Reply::Array(vec![value.into()]))
+                        .contains(one)
+                };
+                stored.iter().all(new).then_some(())
+            },
+        );
     }
 }
 

@@ -4,7 +4,7 @@ use serde_json::json;
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, Starter, eventually};
 
-use super::{cluster, guest, assert_total, load_clients};
+use super::{assert_total, cluster, guest, load_clients};
 
 const SMALL: &[&str] = &["--ring-size", "16"];
 const ROWS: usize = 100;
@@ -85,7 +85,9 @@ fn deploys_and_removals_fail_no_command_of_other_services() {
     assert!(!service(node, "list").contains("carts"));
     service(node, "deploy kv --as carts");
     assert_eq!(cluster.node(3).client().run("CARTS.DBSIZE"), Reply::Int(0));
-    load_clients.iter().for_each(|load_client| load_client.await_progress(50));
+    load_clients
+        .iter()
+        .for_each(|load_client| load_client.await_progress(50));
     assert_total(&cluster, load_clients);
 }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tests::resp::Reply;
 use tests::{Node, eventually, text};
 
-use super::{await_version, cluster, done, guest, rollout, assert_total, load_clients};
+use super::{assert_total, await_version, cluster, done, guest, load_clients, rollout};
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 
@@ -18,7 +18,10 @@ fn report(node: &Node) -> Value {
 
 /// The report's row for one command.
 fn row<'a>(report: &'a Value, command: &str) -> &'a Value {
-    let mut rows = report["commands"].as_array().expect("the JSON field is an array").iter();
+    let mut rows = report["commands"]
+        .as_array()
+        .expect("the JSON field is an array")
+        .iter();
     rows.find(|row| row["command"] == command)
         .unwrap_or_else(|| panic!("no {command}: {report}"))
 }
@@ -44,7 +47,10 @@ fn run_shadow(node: &Node, variant: &str, enough: impl Fn(&Value) -> bool) -> (S
             // Require the state "running", so that an earlier run's report is not mistaken for this
             // one's.
             let report: Value = serde_json::from_str(&body).expect("the text is valid JSON");
-            assert!(!over.load(Ordering::Relaxed), "the shadow run ended early: {report}");
+            assert!(
+                !over.load(Ordering::Relaxed),
+                "the shadow run ended early: {report}"
+            );
             (status == 200 && report["state"] == "running" && enough(&report)).then_some(())
         });
         node.cli(&["guest", "shadow", "--stop"]);
@@ -103,7 +109,9 @@ fn shadow_reports_wrong_replies_by_command_and_key() {
     assert_eq!(balance["replies_differ"], balance["differ"]);
     assert_eq!(balance["effects_differ"], 0);
     assert_eq!(row(&report, "ADD")["differ"], 0, "{report}");
-    let examples = report["examples"].as_array().expect("the JSON field is an array");
+    let examples = report["examples"]
+        .as_array()
+        .expect("the JSON field is an array");
     assert!((1..=3).contains(&examples.len()), "{examples:?}");
     for example in examples {
         let key = example["key"].as_str().expect("the JSON field is a string");
@@ -150,8 +158,14 @@ fn a_shadow_that_traps_is_abandoned_and_fails_no_command() {
     assert!(count(&report["total"], "traps") >= 12, "{report}");
     assert_eq!(report["total"]["compared"], 0);
     let vnodes = cluster.node(1).json("/v1/vnodes");
-    for vnode in vnodes["vnodes"].as_array().expect("the JSON field is an array") {
-        assert_eq!(vnode["traps"], 0, "the serving guest must not trap: {vnode}");
+    for vnode in vnodes["vnodes"]
+        .as_array()
+        .expect("the JSON field is an array")
+    {
+        assert_eq!(
+            vnode["traps"], 0,
+            "the serving guest must not trap: {vnode}"
+        );
     }
     assert_total(&cluster, load_clients);
 }

@@ -37,11 +37,18 @@ fn at_the_canaries() -> (Cluster, Running) {
 
 fn vnodes(node: &Node) -> Vec<((String, i64), String)> {
     let view = node.json("/v1/vnodes");
-    let vnodes = view["vnodes"].as_array().expect("the JSON field is an array").iter();
+    let vnodes = view["vnodes"]
+        .as_array()
+        .expect("the JSON field is an array")
+        .iter();
     let vnodes = vnodes.filter(|vnode| vnode["service"] == "clerk");
     let of = |vnode: &Value| {
-        let partition = vnode["partition"].as_i64().expect("the JSON field is a number");
-        let version = vnode["version"].as_str().expect("the JSON field is a string");
+        let partition = vnode["partition"]
+            .as_i64()
+            .expect("the JSON field is a number");
+        let version = vnode["version"]
+            .as_str()
+            .expect("the JSON field is a string");
         ((node.name.clone(), partition), version.to_owned())
     };
     vnodes.map(of).collect()
@@ -51,7 +58,10 @@ fn vnodes(node: &Node) -> Vec<((String, i64), String)> {
 fn reported(items: Vec<Reply>) -> Running {
     let of = |item: Reply| {
         let parts = item.items();
-        let version = parts.last().expect("a trace item ends with a version").text();
+        let version = parts
+            .last()
+            .expect("a trace item ends with a version")
+            .text();
         ((parts[0].text(), parts[1].int()), version)
     };
     items.into_iter().map(of).collect()
@@ -61,7 +71,12 @@ fn reported(items: Vec<Reply>) -> Running {
 /// the reply and the versions.
 fn traced(client: &mut Client, words: &str, running: &Running) -> (Reply, BTreeSet<String>) {
     let mut parts = client.run(&format!("VNODE.TRACE {words}")).items();
-    let reported = reported(parts.pop().expect("a traced reply has a result and steps").items());
+    let reported = reported(
+        parts
+            .pop()
+            .expect("a traced reply has a result and steps")
+            .items(),
+    );
     check(&reported, running, words);
     (parts.remove(0), reported.into_values().collect())
 }
@@ -120,10 +135,20 @@ fn http_and_cli_traces_name_the_guest_version() {
         let (status, body) = node.post(path, &body.to_string());
         let body: Value = serde_json::from_str(&body).expect("the text is valid JSON");
         assert_eq!(status, 200, "{body}");
-        let steps = body["replicas"].as_array().expect("the JSON field is an array").iter();
+        let steps = body["replicas"]
+            .as_array()
+            .expect("the JSON field is an array")
+            .iter();
         let reported = steps.map(|step| {
-            let partition = step["partition"].as_i64().expect("the JSON field is a number");
-            let text = |name: &str| step[name].as_str().expect("the JSON field is a string").to_owned();
+            let partition = step["partition"]
+                .as_i64()
+                .expect("the JSON field is a number");
+            let text = |name: &str| {
+                step[name]
+                    .as_str()
+                    .expect("the JSON field is a string")
+                    .to_owned()
+            };
             ((text("node"), partition), text("version"))
         });
         check(&reported.collect(), &running, "by HTTP");
@@ -143,8 +168,12 @@ fn counted(cluster: &Cluster, command: &str) -> BTreeMap<String, f64> {
             line.starts_with("vnode_version_commands_total{service=\"clerk\"")
                 && line.contains(&format!("command=\"{command}\",outcome=\"ok\""))
         }) {
-            let (_, rest) = line.split_once("version=\"").expect("the sample has a version label");
-            let (version, _) = rest.split_once('"').expect("the sample has a version label");
+            let (_, rest) = line
+                .split_once("version=\"")
+                .expect("the sample has a version label");
+            let (version, _) = rest
+                .split_once('"')
+                .expect("the sample has a version label");
             let (_, count) = line.rsplit_once(' ').expect("the sample has a value");
             *counted.entry(version.to_owned()).or_default() +=
                 count.parse::<f64>().expect("the text is a number");

@@ -27,7 +27,9 @@ fn probes_accept_any_host_header_and_other_routes_only_allowed_ones() {
         "https://ops.example",
     ];
     let node = Starter::new(&[KV, &allow].concat()).start();
-    eventually("the node to be ready", || (node.get("/readyz").0 == 200).then_some(()));
+    eventually("the node to be ready", || {
+        (node.get("/readyz").0 == 200).then_some(())
+    });
     for (path, headers, expected) in [
         ("/healthz", "Host: other.example", 200),
         ("/readyz", "Host: other.example", 200),

@@ -49,7 +49,11 @@ impl Display for Element {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.added {
             Some(operation) => write!(f, "{operation}"),
-            None => write!(f, "{} of {:?}, which no client added", self.element, self.key),
+            None => write!(
+                f,
+                "{} of {:?}, which no client added",
+                self.element, self.key
+            ),
         }
     }
 }
@@ -144,10 +148,7 @@ impl Verdict for AckedSet {
         let mut lines = Lines::default();
         let text = |element: &Element| element.to_string();
         lines.cases("acknowledged and lost", self.lost.iter().map(text));
-        lines.cases(
-            "present but never added",
-            self.phantom.iter().map(text),
-        );
+        lines.cases("present but never added", self.phantom.iter().map(text));
         let surfaced = self.failed_present.iter().map(text);
         lines.cases("present although the add failed", surfaced);
         let unread = self.unread.iter().map(|key| format!("{key:?}"));

@@ -138,7 +138,10 @@ impl Verdict for Convergence {
     fn explanation(&self) -> String {
         let mut lines = Lines::default();
         if self.nodes_missing > 0 || self.nodes == 0 {
-            lines.line(&format!("nodes that did not report: {}", self.nodes_missing));
+            lines.line(&format!(
+                "nodes that did not report: {}",
+                self.nodes_missing
+            ));
         }
         let rings = self.rings.iter();
         let rings = rings.map(|(ring, nodes)| format!("{ring} at {}", nodes.join(", ")));

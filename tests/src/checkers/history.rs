@@ -421,7 +421,10 @@ mod tests {
         assert!(refused(&text[..text.len() - 9]).starts_with("history, line 7: "));
         assert_eq!(refused(""), "history, line 1: the file is empty");
         let newer = text.replacen("\"history\":1", "\"history\":2", 1);
-        assert_eq!(refused(&newer), "history, line 1: format version is 2, not 1");
+        assert_eq!(
+            refused(&newer),
+            "history, line 1: format version is 2, not 1"
+        );
     }
 
     #[test]

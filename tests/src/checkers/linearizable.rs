@@ -12,7 +12,7 @@ mod search;
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 
-use self::search::{Call, SearchResult, Content, search};
+use self::search::{Call, Content, SearchResult, search};
 use super::history::{Action, Answer, History, Operation};
 use super::{Judgement, Lines, Verdict};
 

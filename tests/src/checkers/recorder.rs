@@ -46,7 +46,10 @@ impl Recorder {
         let mut operations = self.operations();
         let operation = operations.get_mut(ticket.0);
         let operation = operation.expect("the ticket belongs to this recorder");
-        assert!(operation.invoked <= now, "completed at {now}, before its invocation: {operation}");
+        assert!(
+            operation.invoked <= now,
+            "completed at {now}, before its invocation: {operation}"
+        );
         operation.completed = Some(now);
         operation.outcome = outcome;
     }

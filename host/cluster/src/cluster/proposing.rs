@@ -8,10 +8,10 @@ use tokio::time::{Instant, timeout_at};
 use vnode_ring::{MapError, MapEvent, NodeName};
 
 use super::Cluster;
-use crate::rpc::{Answer, ControlRequest};
 use crate::failpoint::failpoint;
 use crate::peers::PeerError;
 use crate::raft::Proposal;
+use crate::rpc::{Answer, ControlRequest};
 
 /// Time limit for committing a change of the map.
 pub(crate) const PROPOSE_WITHIN: Duration = Duration::from_secs(5);
@@ -219,7 +219,12 @@ impl Cluster {
         self.send_proposal(leader, &rpc, until).await
     }
 
-    async fn send_proposal(&self, node: &NodeName, rpc: &ControlRequest, until: Instant) -> Proposed {
+    async fn send_proposal(
+        &self,
+        node: &NodeName,
+        rpc: &ControlRequest,
+        until: Instant,
+    ) -> Proposed {
         match self.rpc(node, rpc, until).await {
             Ok(Answer::Proposed(outcome)) => Proposed::Done(outcome),
             Ok(Answer::Unknown) | Err(PeerError::Timeout { .. } | PeerError::Lost { .. }) => {

@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep};
 use vnode_ring::NodeName;
 
 use super::Cluster;
-use crate::rpc::{Answer, ControlRequest};
 use crate::raft::memory::{Memory, Record, Report, file};
+use crate::rpc::{Answer, ControlRequest};
 use crate::{FeatureLevel, simulation};
 
 /// The interval between a voter's marks. Peers detect any restored copy older than two intervals.

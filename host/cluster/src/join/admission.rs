@@ -8,8 +8,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{ClusterMap, MapEvent, NodeName};
 
-use crate::rpc::{Answer, ControlRequest};
 use crate::cluster::{Cluster, Vnodes};
+use crate::rpc::{Answer, ControlRequest};
 
 /// A user's credentials, in a form that [`Vnodes::admit`] understands. They are never printed.
 #[derive(Clone, Serialize, Deserialize)]
@@ -53,8 +53,9 @@ impl Cluster {
         request: &[u8],
         vnodes: &impl Vnodes,
     ) -> Result<ControlRequest, Answer> {
-        let decode =
-            |bytes: &[u8]| ControlRequest::decode(bytes).map_err(|error| Answer::Failed(error.to_string()));
+        let decode = |bytes: &[u8]| {
+            ControlRequest::decode(bytes).map_err(|error| Answer::Failed(error.to_string()))
+        };
         let (credentials, rpc) = match decode(request)? {
             ControlRequest::WithCredentials(credentials, rpc) => (Some(credentials), decode(&rpc)?),
             rpc => (None, rpc),

@@ -21,11 +21,11 @@ use vnode_ring::{HashId, NodeName, RingSize};
 
 use super::JoinError;
 use super::probe::{Introduction, Prober, Reply, Role, Survey};
-use crate::rpc::{Answer, ControlRequest};
 use crate::hello::Me;
-use crate::reconnect::BACKOFF_MAX;
 use crate::net::TcpListener;
 use crate::peers::{Doors, Peers};
+use crate::reconnect::BACKOFF_MAX;
+use crate::rpc::{Answer, ControlRequest};
 use crate::tls::Tls;
 
 /// How long founding must remain unopposed. A cluster that lists this node dials or probes it
@@ -188,7 +188,9 @@ impl Discovery {
 
     fn answer(&self, request: &[u8]) -> Answer {
         let mut state = self.state();
-        let (Ok(ControlRequest::Introduce(caller)), false) = (ControlRequest::decode(request), state.decided) else {
+        let (Ok(ControlRequest::Introduce(caller)), false) =
+            (ControlRequest::decode(request), state.decided)
+        else {
             return Answer::Failed("it is still starting".into());
         };
         let is_relevant = match &caller.role {

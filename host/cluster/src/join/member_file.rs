@@ -15,8 +15,8 @@ use std::{fs, io};
 use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
 use super::remote::{ABOUT_TIMEOUT, RemoteNode};
-use crate::rpc::{Answer, ControlRequest};
 use crate::cluster::Cluster;
+use crate::rpc::{Answer, ControlRequest};
 use crate::standing::StandingFile;
 
 const SUFFIX: &str = ".member";

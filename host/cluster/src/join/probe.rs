@@ -10,8 +10,8 @@ use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
 use super::JoinError;
 use super::remote::{ABOUT_TIMEOUT, RemoteNode};
-use crate::rpc::{Answer, ControlRequest};
 use crate::hello::Me;
+use crate::rpc::{Answer, ControlRequest};
 
 /// A node's description of itself, sent in a probe and in the reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

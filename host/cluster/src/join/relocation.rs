@@ -11,8 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 use vnode_ring::{ClusterMap, Member, NodeName};
 
 use super::probe::{Introduction, Prober, Role, Survey};
-use crate::rpc::Answer;
 use crate::cluster::Cluster;
+use crate::rpc::Answer;
 
 /// Peer addresses that are newer than those in the map.
 #[derive(Default)]

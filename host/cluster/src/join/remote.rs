@@ -6,9 +6,9 @@ use tokio::time::Instant;
 use vnode_ring::NodeName;
 
 use super::JoinError;
-use crate::rpc::{About, Answer, ControlRequest};
 use crate::hello::{self, DialError};
 use crate::link::Link;
+use crate::rpc::{About, Answer, ControlRequest};
 use crate::tls::Tls;
 use crate::wire::{Hello, PROTOCOL, Purpose};
 
@@ -60,7 +60,11 @@ impl RemoteNode {
         &self.node
     }
 
-    pub(super) async fn rpc(&self, rpc: &ControlRequest, within: Duration) -> Result<Answer, JoinError> {
+    pub(super) async fn rpc(
+        &self,
+        rpc: &ControlRequest,
+        within: Duration,
+    ) -> Result<Answer, JoinError> {
         let deadline = Instant::now() + within;
         match self.link.call(&rpc.encode(), deadline).await {
             Ok(answer) => Ok(Answer::decode(&answer)),

@@ -16,10 +16,10 @@ use vnode_ring::{
     Card, HashId, MapError, MapEvent, Member, MemberStatus, NodeName, RingSize, View,
 };
 
-use crate::rpc::Answer;
 use crate::cluster::{Cluster, ProposeError};
 use crate::features::FeatureLevel;
 use crate::hello;
+use crate::rpc::Answer;
 use crate::wire::Purpose;
 
 /// A node's request to replace the member that has its name.

@@ -160,8 +160,14 @@ fn refutations_are_rate_limited_under_constant_down_verdicts() {
 #[test]
 fn packets_are_ignored_while_a_refutation_is_pending() {
     let mut a = detector("a");
-    assert!(refutes_down_verdict(&mut a), "the first refutation is immediate");
-    assert!(!refutes_down_verdict(&mut a), "the second refutation is delayed");
+    assert!(
+        refutes_down_verdict(&mut a),
+        "the first refutation is immediate"
+    );
+    assert!(
+        !refutes_down_verdict(&mut a),
+        "the second refutation is delayed"
+    );
     let handles_packet = |a: &mut Detector| {
         let me = a.foca.identity().clone();
         a.take(&packet("c", &me, foca::Message::Announce));

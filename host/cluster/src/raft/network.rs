@@ -3,8 +3,8 @@
 use super::encoding::{EncodingError, decode, encode};
 use super::era::Fence;
 use super::{HEARTBEAT_MS, Peer, RPC_TIMEOUT_MIN, Raft, TypeConfig};
-use crate::rpc::{self, ControlRequest};
 use crate::peers::{PeerError, Peers};
+use crate::rpc::{self, ControlRequest};
 use openraft::error::{
     InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable,
 };

@@ -205,8 +205,9 @@ impl View<'_> {
 
     /// Whether an eligible non-voter is reachable, and so worth waiting for.
     fn has_pending_candidate(&self) -> bool {
-        let on_its_way =
-            |id: &u64| self.may_vote(*id) && self.is_reachable(*id) && !self.seats.voters.contains(id);
+        let on_its_way = |id: &u64| {
+            self.may_vote(*id) && self.is_reachable(*id) && !self.seats.voters.contains(id)
+        };
         self.members.keys().any(on_its_way)
     }
 

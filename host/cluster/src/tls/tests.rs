@@ -270,7 +270,8 @@ async fn a_certificate_of_another_ca_is_explained_on_both_sides() {
         let (a, b) = (Ca::new("ca").tls("a"), Ca::new(name).tls("b"));
         let (mut dialled, mut accepted) = sockets().await;
         let (here, there) = tokio::join!(a.connect(&mut dialled), b.accept(&mut accepted));
-        let (Err(HandshakeError::Tls(here)), Err(HandshakeError::Tls(there))) = (here, there) else {
+        let (Err(HandshakeError::Tls(here)), Err(HandshakeError::Tls(there))) = (here, there)
+        else {
             panic!("the handshake should fail on both sides");
         };
         let (here, there) = (a.explain(&here), b.explain(&there));

@@ -79,7 +79,10 @@ async fn cancelled_call_frees_its_in_flight_slot() {
     let mut calls = hold_all(&a, &handler).await;
     calls.shutdown().await;
     handler.go.notify_waiters();
-    until("a call is accepted again", async || call(&a, b"more").await.is_ok()).await;
+    until("a call is accepted again", async || {
+        call(&a, b"more").await.is_ok()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -87,7 +90,8 @@ async fn messages_arrive_without_a_reply() {
     let (a, handler, _served) = pair().await;
     until("a message has arrived", async || {
         a.tell(&name("b"), b"psst");
-        handler.told
+        handler
+            .told
             .lock()
             .unwrap()
             .first()

@@ -122,7 +122,10 @@ async fn tls_dialler_identifies_servers_of_other_protocols() {
             .await
             .unwrap_err();
         let error = error.to_string();
-        assert!(error.starts_with(&format!("{address} {expected}")), "{error}");
+        assert!(
+            error.starts_with(&format!("{address} {expected}")),
+            "{error}"
+        );
         serving.await.unwrap();
     }
 }

@@ -12,8 +12,8 @@ use vnode_cluster::peers::PeerError;
 use vnode_cluster::wire::{self, BODY_BYTES_MAX, Message};
 
 use super::nodes::{
-    CLUSTER, MockHandler, a_and_listener, call, frame, name, pair, peers, peers_in, serve_at, soon, until,
-    welcome,
+    CLUSTER, MockHandler, a_and_listener, call, frame, name, pair, peers, peers_in, serve_at, soon,
+    until, welcome,
 };
 
 #[tokio::test]

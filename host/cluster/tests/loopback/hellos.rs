@@ -20,7 +20,8 @@ async fn data_connections_reach_their_handler_with_the_hello() {
         .unwrap();
         assert_eq!((dialled.node, dialled.cluster), (name("b"), Some(CLUSTER)));
         until("the connection reaches its handler", async || {
-            handler.handed_on
+            handler
+                .handed_on
                 .lock()
                 .unwrap()
                 .iter()

@@ -102,7 +102,11 @@ impl Drop for Served {
     }
 }
 
-pub(super) async fn serve_at(address: &str, peers: &Arc<Peers>, handler: &Arc<MockHandler>) -> Served {
+pub(super) async fn serve_at(
+    address: &str,
+    peers: &Arc<Peers>,
+    handler: &Arc<MockHandler>,
+) -> Served {
     let listener = TcpListener::bind(address).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let task = tokio::spawn(Arc::clone(peers).serve(listener, handler.doors())).abort_handle();
@@ -131,7 +135,10 @@ pub(super) async fn call(a: &Peers, body: &[u8]) -> Result<Vec<u8>, PeerError> {
 }
 
 /// Starts the maximum number of in-flight calls, all held by the handler.
-pub(super) async fn hold_all(a: &Arc<Peers>, handler: &MockHandler) -> JoinSet<Result<Vec<u8>, PeerError>> {
+pub(super) async fn hold_all(
+    a: &Arc<Peers>,
+    handler: &MockHandler,
+) -> JoinSet<Result<Vec<u8>, PeerError>> {
     let mut calls = JoinSet::new();
     for _ in 0..IN_FLIGHT_MAX {
         let a = Arc::clone(a);

@@ -165,12 +165,18 @@ impl Board {
         let bytes = bincode::serde::encode_to_vec(&*map, config).unwrap();
         let key = (map.cluster(), map.epoch());
         if let Some(agreed) = self.maps.get(&key) {
-            assert_eq!(*agreed.map, *map, "{node} has a different map at the same epoch");
+            assert_eq!(
+                *agreed.map, *map,
+                "{node} has a different map at the same epoch"
+            );
             assert_eq!(agreed.bytes, bytes, "{node} encodes the map differently");
             return;
         }
         for owner in map.ring().owners() {
-            assert!(map.members().contains_key(owner), "owner {owner} is not a member");
+            assert!(
+                map.members().contains_key(owner),
+                "owner {owner} is not a member"
+            );
         }
         // Decoding a map validates its other invariants.
         let read: (ClusterMap, usize) = bincode::serde::decode_from_slice(&bytes, config).unwrap();

@@ -73,9 +73,11 @@ fn a_change_is_made_once_and_confirmed_whenever_the_claimant_crashes() {
         world.act("n3", Action::Commit);
         world.run_for(Duration::from_millis(moment));
         world.crash("n1");
-        world.until("the commit gets a response", Duration::from_secs(5), |world| {
-            commits(world) != (done, refused)
-        });
+        world.until(
+            "the commit gets a response",
+            Duration::from_secs(5),
+            |world| commits(world) != (done, refused),
+        );
         assert_eq!(commits(&world), (done + 1, refused));
         world.settle();
     }

@@ -81,9 +81,11 @@ fn returning_majority_follows_the_recovery_despite_a_crash() {
         start(&mut world, &LOST);
         change_at(&mut world, "n3", "given up, too");
         start(&mut world, &["n1"]);
-        world.until("n2 learns of the recovery", Duration::from_secs(10), |world| {
-            world.map("n2").unwrap().epoch() >= epoch
-        });
+        world.until(
+            "n2 learns of the recovery",
+            Duration::from_secs(10),
+            |world| world.map("n2").unwrap().epoch() >= epoch,
+        );
         world.run_for(Duration::from_millis(seed / 2 * 150));
         world.crash(["n1", "n2"][seed as usize % 2]);
         world.run_for(Duration::from_secs(2));
@@ -93,9 +95,11 @@ fn returning_majority_follows_the_recovery_despite_a_crash() {
             assert_eq!(map.members()[&node].location, None);
             assert!(map.staged().iter().all(|staged| staged.node != node));
         }
-        world.until("all nodes are voters again", Duration::from_secs(10), |world| {
-            world.board().live["n2"].cluster.voters().len() == 3
-        });
+        world.until(
+            "all nodes are voters again",
+            Duration::from_secs(10),
+            |world| world.board().live["n2"].cluster.voters().len() == 3,
+        );
         world.crash("n1");
         change_at(&mut world, "n2", "without the one that went on");
     }
@@ -131,9 +135,11 @@ fn later_of_two_recoveries_wins() {
         change_at(&mut world, "n1", "given up in turn");
         if has_heard_of_first {
             start(&mut world, &["n2"]);
-            world.until("n2 follows the first recovery", Duration::from_secs(10), |world| {
-                world.map("n2").unwrap().epoch() >= first
-            });
+            world.until(
+                "n2 follows the first recovery",
+                Duration::from_secs(10),
+                |world| world.map("n2").unwrap().epoch() >= first,
+            );
             world.crash("n2");
         }
         world.crash("n1");

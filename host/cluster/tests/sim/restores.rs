@@ -85,9 +85,11 @@ fn committed_change_survives_a_voters_data_loss_in_every_start_order() {
             if loss == Loss::Emptied {
                 world.act("n2", Action::Rejoin("n1"));
             }
-            world.until("all nodes have the committed change", Duration::from_secs(30), |world| {
-                order.iter().all(|node| has_committed_change(world, node))
-            });
+            world.until(
+                "all nodes have the committed change",
+                Duration::from_secs(30),
+                |world| order.iter().all(|node| has_committed_change(world, node)),
+            );
             world.until("n2 votes", Duration::from_secs(30), |world| {
                 let n2 = &world.board().live["n2"].cluster;
                 n2.voters().contains(&name("n2")) && n2.claimant().is_some()
@@ -108,9 +110,11 @@ fn recovery_releases_a_restored_voter_whose_peer_is_lost() {
     world.crash("n3");
     recover(&world.directory("n3"), &name("n3"), 1_700_000_100_000).unwrap();
     start(&mut world, "n3");
-    world.until("n2 follows the recovery", Duration::from_secs(30), |world| {
-        !world.board().live["n2"].cluster.awaits_voters()
-    });
+    world.until(
+        "n2 follows the recovery",
+        Duration::from_secs(30),
+        |world| !world.board().live["n2"].cluster.awaits_voters(),
+    );
     change_at(&mut world, "n2", "after the recovery");
 }
 

@@ -47,9 +47,11 @@ fn two_node_cluster_shrinks_to_one() {
         await_departure(&mut world, "n1");
         let before = world.map("n2").unwrap().epoch();
         world.act("n2", Action::Stage("n2", place("alone")));
-        world.until("n2 commits a change alone", Duration::from_secs(5), |world| {
-            world.map("n2").unwrap().epoch() > before
-        });
+        world.until(
+            "n2 commits a change alone",
+            Duration::from_secs(5),
+            |world| world.map("n2").unwrap().epoch() > before,
+        );
     }
 }
 
@@ -64,7 +66,10 @@ fn node_removed_while_cut_off_stops_once_the_network_heals() {
         world.run_for(Duration::from_secs(2));
         world.act("n2", Action::Commit);
         world.run_for(Duration::from_secs(5));
-        assert!(!world.board().gone.contains("n4"), "n4 cannot know of its removal while it is cut off");
+        assert!(
+            !world.board().gone.contains("n4"),
+            "n4 cannot know of its removal while it is cut off"
+        );
         world.heal();
         await_departure(&mut world, "n4");
         world.settle();
@@ -120,9 +125,11 @@ fn a_node_that_joins_late_gets_a_snapshot() {
     for count in 0..1200 {
         world.act("n1", Action::Stage("n1", place(&format!("rack {count}"))));
     }
-    world.until("all changes are committed", Duration::from_secs(60), |world| {
-        world.map("n1").unwrap().epoch() == 1201
-    });
+    world.until(
+        "all changes are committed",
+        Duration::from_secs(60),
+        |world| world.map("n1").unwrap().epoch() == 1201,
+    );
     for node in ["n2", "n3"] {
         world.act(node, Action::Join("n1"));
     }
@@ -229,9 +236,13 @@ fn node_that_restarted_and_left_rejoins_and_is_seen_as_up() {
         world.start("n3");
         world.run_for(Duration::from_secs(1));
         world.act("n3", Action::Join("n1"));
-        world.until("n3 has joined and is seen as up", Duration::from_secs(5), |world| {
-            let sees = |node: &str| world.board().live[node].sight.borrow().up.len() == 3;
-            world.members().len() == 3 && world.nodes.iter().all(|node| sees(node))
-        });
+        world.until(
+            "n3 has joined and is seen as up",
+            Duration::from_secs(5),
+            |world| {
+                let sees = |node: &str| world.board().live[node].sight.borrow().up.len() == 3;
+                world.members().len() == 3 && world.nodes.iter().all(|node| sees(node))
+            },
+        );
     }
 }

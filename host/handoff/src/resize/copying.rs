@@ -53,7 +53,10 @@ impl Resizer {
             let begun = Instant::now();
             let page = vnodes::with_vnode(&self.runtime, number, |vnode| vnode.rows_from(&cursor));
             let (rows, next) = page.await??;
-            last = self.merge_into_targets(number, source, split, &rows).await?.max(last);
+            last = self
+                .merge_into_targets(number, source, split, &rows)
+                .await?
+                .max(last);
             failpoint("resize-page");
             let amount = Amount {
                 objects: Changes::new(rows.as_bytes()).count() as u64,
@@ -93,7 +96,8 @@ impl Resizer {
                 });
             }
             if !rows.is_empty() {
-                self.merge_into_targets(number, source, split, &rows).await?;
+                self.merge_into_targets(number, source, split, &rows)
+                    .await?;
             }
             vnodes::with_vnode(&self.runtime, number, Vnode::confirm_changed).await?;
             pages += 1;

@@ -79,7 +79,11 @@ fn place_at(
 
 /// If all non-empty sources of a vnode only hold rows retained after a handoff, the vnode inherits
 /// their latest retention deadline. Otherwise its rows are ordinary hints.
-pub(crate) fn inherit_retention(runtime: &Runtime, successor: usize, sources: impl Iterator<Item = usize>) {
+pub(crate) fn inherit_retention(
+    runtime: &Runtime,
+    successor: usize,
+    sources: impl Iterator<Item = usize>,
+) {
     let sources = sources.filter_map(|number| {
         let cell = runtime.scheduler.cells().lock(number)?;
         (cell.figures().store.bytes > 0).then(|| cell.kept_until())

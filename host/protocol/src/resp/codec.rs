@@ -322,7 +322,9 @@ impl Skip {
                 Some(_) => {}
             }
             let (number, next) = match header(buf, at + 1) {
-                Header::Number { value, next } => (usize::try_from(value).map_err(|_| error)?, next),
+                Header::Number { value, next } => {
+                    (usize::try_from(value).map_err(|_| error)?, next)
+                }
                 Header::Partial => return Ok((at, false)),
                 Header::Malformed => return Err(error),
             };

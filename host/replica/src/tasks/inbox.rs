@@ -51,7 +51,7 @@ impl Ticket {
             // Either a late duplicate whose sender is no longer waiting, or the sender has lost
             // writes.
             _ => Some(Err(
-                "the receiver already has a later message from this sender".into()
+                "the receiver already has a later message from this sender".into(),
             )),
         }
     }

@@ -78,7 +78,11 @@ fn only_queue_heads_are_offered_and_again_when_their_lease_expires() {
     settle(&mut replica, &first[0], Settlement::Succeeded, NOW_MS);
     let next = take(&mut replica, Kind::Message, NOW_MS + LEASE_MS);
     assert_eq!(args(&next), [b"a2", b"b1"]);
-    assert_eq!(replica.store().stats().live, 0, "tasks do not count as keys");
+    assert_eq!(
+        replica.store().stats().live,
+        0,
+        "tasks do not count as keys"
+    );
 }
 
 #[test]

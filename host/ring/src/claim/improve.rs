@@ -99,7 +99,8 @@ pub(super) fn improve(ring: &mut Assignment, judge: &Judge<'_>, budget: &mut Bud
             if !budget.spend(ring.len() + recipients.len()) {
                 return;
             }
-            if let Some((step, moves_then)) = best_step(ring, judge, partition, &recipients, moves) {
+            if let Some((step, moves_then)) = best_step(ring, judge, partition, &recipients, moves)
+            {
                 step.take(ring, partition);
                 moves = moves_then;
                 owned = judge.members.owned(ring);

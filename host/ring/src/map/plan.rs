@@ -157,7 +157,9 @@ fn members_after(
         match change {
             Change::Join => after.set_status(node, MemberStatus::Valid)?,
             // Fails if the node was marked down after the change was staged.
-            Change::Leave | Change::Replace { .. } => after.set_status(node, MemberStatus::Leaving)?,
+            Change::Leave | Change::Replace { .. } => {
+                after.set_status(node, MemberStatus::Leaving)?
+            }
             Change::ForceReplace { .. } | Change::ForceRemove => {
                 if let Some(member) = after.members.get_mut(node) {
                     member.status = MemberStatus::Exiting;

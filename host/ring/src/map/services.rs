@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{ClusterMap, MapError, resize};
 use crate::member::{Member, MemberStatus};
-use crate::rollout::{self, RolloutEvent, ClusterState, Versions};
+use crate::rollout::{self, ClusterState, RolloutEvent, Versions};
 use crate::service::{
     Deployment, Entry, Guarding, Mode, ServiceError, ServiceEvent, Services, Settings,
 };
@@ -169,7 +169,8 @@ impl ClusterMap {
             self.check_unleased(service)?;
         }
         let before = self.versions.get(service).cloned();
-        let after = rollout::apply_event(service, before.clone(), event, &self.cluster_state(service))?;
+        let after =
+            rollout::apply_event(service, before.clone(), event, &self.cluster_state(service))?;
         if let Some(before) = before {
             self.services.follow_rollout(service, &before, &after);
         }

@@ -144,7 +144,11 @@ fn a_vnode_that_lost_its_store_needs_a_new_actor() {
     // superseded.
     let mut amnesiac = Object::default();
     write(&mut amnesiac, &Context::default(), (A, 1), "three");
-    assert_eq!(values(&merged(&replica, &amnesiac)), ["two"], "a reused dot loses the write");
+    assert_eq!(
+        values(&merged(&replica, &amnesiac)),
+        ["two"],
+        "a reused dot loses the write"
+    );
     let mut reborn = Object::default();
     write(&mut reborn, &Context::default(), (B, 1), "three");
     assert_eq!(
@@ -165,7 +169,10 @@ fn tombstone_gc_on_one_replica_does_not_lose_later_writes() {
     // does not cover.
     let mut fresh = Object::default();
     write(&mut fresh, &Context::default(), (A, 9), "again");
-    for both in [merged(&not_collected, &fresh), merged(&fresh, &not_collected)] {
+    for both in [
+        merged(&not_collected, &fresh),
+        merged(&fresh, &not_collected),
+    ] {
         assert_eq!(values(&both), ["again"]);
     }
 }

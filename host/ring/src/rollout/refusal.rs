@@ -104,7 +104,9 @@ pub enum RolloutError {
         why: String,
     },
     /// The rollout cannot be finalized before it is done.
-    #[error("the rollout is not done ({stage}): it can be finalized only when all partitions run the new version")]
+    #[error(
+        "the rollout is not done ({stage}): it can be finalized only when all partitions run the new version"
+    )]
     NotDone {
         /// The current stage, as text.
         stage: String,

@@ -204,7 +204,9 @@ impl Primary {
             }
         }
 
-        let in_sync = self.member_followers(context).all(|(_, one)| one.is_in_sync());
+        let in_sync = self
+            .member_followers(context)
+            .all(|(_, one)| one.is_in_sync());
         self.is_open |=
             is_complete && in_sync && context.group.is_enough(context.group.members.len());
     }

@@ -25,7 +25,11 @@ fn led_by(primary: MemberId, members: &[MemberId]) -> Vec<MemberId> {
 }
 
 /// Removes the members for which `should_remove` is true, except the primary, while enough remain.
-fn shrink(context: &Context, members: &mut Vec<MemberId>, should_remove: impl Fn(MemberId) -> bool) {
+fn shrink(
+    context: &Context,
+    members: &mut Vec<MemberId>,
+    should_remove: impl Fn(MemberId) -> bool,
+) {
     while context.group.is_enough(members.len() - 1)
         && let Some(at) = members
             .iter()

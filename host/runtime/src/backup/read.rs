@@ -172,7 +172,9 @@ impl Walk<'_> {
             watch: self.reader.zip(at.open.as_ref().map(|open| open.next_page)),
         };
         let sources = match at.open.as_ref().filter(|open| open.next_page > 0) {
-            Some(open) if open.sources.iter().all(|one| one.is_valid_in(&view)) => open.sources.clone(),
+            Some(open) if open.sources.iter().all(|one| one.is_valid_in(&view)) => {
+                open.sources.clone()
+            }
             Some(_) => return Err(ReadError::Interrupted),
             None => self.sources(&view, range)?,
         };
@@ -291,7 +293,8 @@ impl Walk<'_> {
             runtime, service, ..
         } = *self;
         if sources.is_empty() {
-            let answer = call_range(runtime, service, range, request, service.consistency()).await?;
+            let answer =
+                call_range(runtime, service, range, request, service.consistency()).await?;
             return Ok(vec![(answer, true)]);
         }
         let mut answers = Vec::new();

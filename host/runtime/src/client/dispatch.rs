@@ -22,7 +22,8 @@ use crate::client::info_details::is_info;
 use crate::client::key_order::KeyUse;
 use crate::client::transaction::Taken;
 use crate::client::{
-    ParsedRequests, Parsed, Place, Task, Time, cluster_client, node_commands, needs_client_list, slots,
+    Parsed, ParsedRequests, Place, Task, Time, cluster_client, needs_client_list, node_commands,
+    slots,
 };
 use crate::observe::hot_keys;
 use crate::observe::slow_log::SlowTimer;

@@ -17,7 +17,10 @@ use crate::client::slots;
 use crate::replication::replicas;
 
 /// VNODE.REPLICAS: `[[node, partition, kind, [value ...], version] ...]`.
-pub(crate) async fn inspect_replicas(runtime: &Runtime, words: &CommandArgs) -> Result<Vec<u8>, Failure> {
+pub(crate) async fn inspect_replicas(
+    runtime: &Runtime,
+    words: &CommandArgs,
+) -> Result<Vec<u8>, Failure> {
     let service = service_of(runtime, words)?;
     let replicas = replicas::inspect(runtime, service, words.get(1)).await?;
     let replicas = replicas.into_iter().map(|replica| {
@@ -74,7 +77,9 @@ pub(crate) fn run(
         NodeCommand::Wished
         | NodeCommand::Replicas
         | NodeCommand::Subscription
-        | NodeCommand::Watch => Err(Failure::Usage("this command cannot run in this context".into())),
+        | NodeCommand::Watch => Err(Failure::Usage(
+            "this command cannot run in this context".into(),
+        )),
         NodeCommand::Publish => {
             let receivers = runtime.pubsub.publish_one(words.get(1), words.get(2));
             Ok(Value::Int(i64::try_from(receivers).unwrap_or(i64::MAX)))

@@ -112,7 +112,10 @@ pub(crate) fn take(buffer: &mut BytesMut) -> Result<Frames, BadFrame> {
 
 impl Frames {
     /// Decodes the frames as requests that arrived at `arrived`. Callers stop at the first error.
-    pub(crate) fn requests(&self, arrived: Instant) -> impl Iterator<Item = Result<RequestFrame, BadFrame>> {
+    pub(crate) fn requests(
+        &self,
+        arrived: Instant,
+    ) -> impl Iterator<Item = Result<RequestFrame, BadFrame>> {
         self.read(move |reader| reader.request_frame(arrived))
     }
 
@@ -178,7 +181,9 @@ impl<'a> Reader<'a> {
                 Ok(RequestFrame::Services(end, services))
             }
             [COMMAND] => Ok(RequestFrame::Command(self.command(arrived)?)),
-            _ => Err(BadFrame("unexpected frame type; expected a command or a service list")),
+            _ => Err(BadFrame(
+                "unexpected frame type; expected a command or a service list",
+            )),
         }
     }
 

@@ -21,7 +21,7 @@ use vnode_ring::View;
 use crate::Runtime;
 use crate::client::connection::HOLD;
 use crate::client::outbox::{EAGER_BYTES, Outbox};
-use crate::peer::frame::{self, RequestFrame, Command, ServiceNames};
+use crate::peer::frame::{self, Command, RequestFrame, ServiceNames};
 use crate::peer::names::PeerNames;
 use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
 use crate::scheduler::executor::Executor;

@@ -95,7 +95,9 @@ impl Outbound {
 
     /// Whether the link broke recently and must not reconnect yet.
     fn is_backing_off(&self) -> bool {
-        self.broken_at.get().is_some_and(|at| at.elapsed() < RECONNECT_BACKOFF)
+        self.broken_at
+            .get()
+            .is_some_and(|at| at.elapsed() < RECONNECT_BACKOFF)
     }
 
     /// Buffers a command, and flushes if the buffer is large. Returns the number of pending ones.
@@ -258,7 +260,10 @@ impl OutboundLinks {
     /// Reconnects broken links. Routing avoids their nodes, so no command would reconnect them.
     pub(crate) fn reconnect(&mut self) {
         for link in self.links.values() {
-            if link.broken_at.get().is_some() && !link.is_backing_off() && !link.running.replace(true) {
+            if link.broken_at.get().is_some()
+                && !link.is_backing_off()
+                && !link.running.replace(true)
+            {
                 self.wanted.push(Rc::clone(link));
             }
         }
@@ -506,7 +511,11 @@ async fn serve(
 }
 
 /// Processes the answers in the buffer.
-fn process_answers(now: &mut Executor, link: &Outbound, buffer: &mut BytesMut) -> Result<(), frame::BadFrame> {
+fn process_answers(
+    now: &mut Executor,
+    link: &Outbound,
+    buffer: &mut BytesMut,
+) -> Result<(), frame::BadFrame> {
     for answer in frame::take(buffer)?.answers() {
         match answer? {
             Answer::Reply(id, reply) => {

@@ -50,7 +50,10 @@ pub async fn exchange(runtime: Arc<Runtime>) {
     let mut due = Instant::now();
     let mut activity = Activity::new(Instant::now());
     loop {
-        let turns = ranges_to_compare(&runtime, &mut activity).len().div_ceil(CONCURRENT_RANGES).max(1);
+        let turns = ranges_to_compare(&runtime, &mut activity)
+            .len()
+            .div_ceil(CONCURRENT_RANGES)
+            .max(1);
         // Keep to the schedule even if a turn was slow because a peer did not answer.
         due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
         tokio::time::sleep_until(due).await;
@@ -74,7 +77,10 @@ pub async fn exchange(runtime: Arc<Runtime>) {
 
 /// The ranges that this node compares: those whose first partition it owns, in every replicated
 /// service that is due.
-fn ranges_to_compare(runtime: &Runtime, activity: &mut Activity) -> Vec<(Arc<Service>, PartitionId)> {
+fn ranges_to_compare(
+    runtime: &Runtime,
+    activity: &mut Activity,
+) -> Vec<(Arc<Service>, PartitionId)> {
     let (view, now) = (runtime.view(), Instant::now());
     activity.follow(&view, now);
     let mine = |range: &PartitionId| view.owns(*range);

@@ -174,7 +174,9 @@ pub async fn entrust(
         on_disk: true,
         ..ReplicaRequest::of(Work::Merge, page_words(rows))
     };
-    send(runtime, service, range, to, replica_request).await.map(drop)
+    send(runtime, service, range, to, replica_request)
+        .await
+        .map(drop)
 }
 
 /// Fetches from one replica, which answers only once its data is on disk.

@@ -18,7 +18,10 @@ pub struct Rate {
 
 impl Rate {
     /// Records `bytes` sent at the time `now`, in milliseconds.
-    #[allow(clippy::cast_precision_loss, reason = "a moving average need not be exact")]
+    #[allow(
+        clippy::cast_precision_loss,
+        reason = "a moving average need not be exact"
+    )]
     pub fn add(&mut self, bytes: u64, now: u64) {
         self.weight = self.weight * decay(now.saturating_sub(self.last_ms)) + bytes as f64;
         self.first_ms.get_or_insert(now);
@@ -37,7 +40,10 @@ impl Rate {
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a moving average need not be exact")]
+#[allow(
+    clippy::cast_precision_loss,
+    reason = "a moving average need not be exact"
+)]
 fn decay(ms: u64) -> f64 {
     (-(ms as f64) / TIME_CONSTANT_MS).exp()
 }

@@ -163,9 +163,14 @@ impl Pass<'_> {
             .iter()
             .map(|(to, _)| replicas::confirm(self.runtime, service, range, *to, words.clone()));
         let mut agreed = keys.clone();
-        for (answer, (_, holds)) in join_all(calls.collect()).await.into_iter().zip(&candidate_vnodes) {
+        for (answer, (_, holds)) in join_all(calls.collect())
+            .await
+            .into_iter()
+            .zip(&candidate_vnodes)
+        {
             let answer = answer?;
-            let answers = fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
+            let answers =
+                fetched(&answer, keys.len()).ok_or_else(|| Failure::of_answer(&answer))?;
             for (key, found) in keys.keys().zip(answers) {
                 if !holds.allows(found) {
                     agreed.remove(key);

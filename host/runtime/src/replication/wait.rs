@@ -48,7 +48,10 @@ impl WriteSet {
     ) {
         if service.is_strong() {
             let followers = view.map().in_sync(service.name(), range).skip(1).count();
-            self.followers = Some(self.followers.map_or(followers, |least| least.min(followers)));
+            self.followers = Some(
+                self.followers
+                    .map_or(followers, |least| least.min(followers)),
+            );
             return;
         }
         self.unreplicated |= service.n() == 1;
@@ -83,7 +86,10 @@ impl WriteSet {
 
     /// The maximum that [`Self::replicas`] can reach with the current placement.
     pub(crate) fn replicas_max(&mut self, runtime: &Runtime) -> usize {
-        let (view, copies) = (runtime.view(), self.followers.map(|followers| followers + 1));
+        let (view, copies) = (
+            runtime.view(),
+            self.followers.map(|followers| followers + 1),
+        );
         let ranges = self.ranges(runtime, &view);
         let nodes = ranges
             .map(|(range, _)| range.owner_nodes())

@@ -441,7 +441,12 @@ fn page_source(
             within,
         });
     }
-    PageSource::Local(local_vnode(runtime, target.service, covered.partition, command))
+    PageSource::Local(local_vnode(
+        runtime,
+        target.service,
+        covered.partition,
+        command,
+    ))
 }
 
 fn local_vnode(
@@ -607,7 +612,8 @@ impl Reader<'_> {
                 Some(until) => until.saturating_duration_since(Instant::now()),
                 None => self.runtime.limits.coverage_timeout,
             };
-            let page_source = page_source(self.runtime, self.target, &self.covered, command, within);
+            let page_source =
+                page_source(self.runtime, self.target, &self.covered, command, within);
             let page = page_source.page(place.map(<[u8]>::to_vec)).await;
             match page {
                 Err(failure)

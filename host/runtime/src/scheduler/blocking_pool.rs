@@ -116,7 +116,8 @@ struct Queue {
 impl Queues {
     /// The next job, round-robin among the services that are below their thread limit.
     fn next(&mut self, threads_per_service: usize) -> Option<(u16, Loan)> {
-        let ready = |queue: &Queue| !queue.waiting.is_empty() && queue.running < threads_per_service;
+        let ready =
+            |queue: &Queue| !queue.waiting.is_empty() && queue.running < threads_per_service;
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
         let turn = self
             .services
@@ -145,7 +146,11 @@ impl BlockingPool {
     pub fn with_stack(threads: usize, stack_bytes: usize) -> std::io::Result<BlockingPool> {
         Ok(BlockingPool {
             slow: Arc::new(ThreadGroup::start("slow", threads.max(2), stack_bytes)?),
-            disk: Arc::new(ThreadGroup::start("disk", threads.max(DISK_THREADS), stack_bytes)?),
+            disk: Arc::new(ThreadGroup::start(
+                "disk",
+                threads.max(DISK_THREADS),
+                stack_bytes,
+            )?),
         })
     }
 

@@ -161,7 +161,8 @@ impl VnodeCell {
         self.frozen = false;
         self.kept_until = None;
         self.unannounced_owner = None;
-        self.mailbox.retain(|request| request.work != RequestWork::Forget);
+        self.mailbox
+            .retain(|request| request.work != RequestWork::Forget);
     }
 
     /// Records that another node owns the partition now. Returns the commands that must be
@@ -351,7 +352,10 @@ impl VnodeCell {
         self.paged = false;
         (self.cold, self.has_loaded) = (0, false);
         let checked = std::mem::take(&mut self.checked);
-        if self.offloaded_until.is_some_and(|until| Instant::now() < until) {
+        if self
+            .offloaded_until
+            .is_some_and(|until| Instant::now() < until)
+        {
             self.lent = true;
             let count = self.mailbox.len().min(LOAN_COMMANDS_MAX);
             let commands = self.mailbox.drain(..count).collect();
@@ -536,7 +540,10 @@ pub(crate) mod tests {
         let mut commands: VecDeque<_> = (0..3).map(request).collect();
         assert!(cell.enqueue_commands(&mut commands, 4).too_many.is_empty());
         let mut commands: VecDeque<_> = (3..6).map(request).collect();
-        assert_eq!(ids(&cell.enqueue_commands(&mut commands, 4).too_many), [4, 5]);
+        assert_eq!(
+            ids(&cell.enqueue_commands(&mut commands, 4).too_many),
+            [4, 5]
+        );
         assert_eq!(ids(&cell.mailbox), [0, 1, 2, 3]);
     }
 
@@ -565,7 +572,10 @@ pub(crate) mod tests {
             });
             cell.enqueue_commands(&mut VecDeque::from([request(1), patient, request(3)]), 10);
             let later = now + Duration::from_secs(5);
-            assert!(cell.take_late(later).is_empty(), "a running cell must not time requests out");
+            assert!(
+                cell.take_late(later).is_empty(),
+                "a running cell must not time requests out"
+            );
             wait(&mut cell);
             assert!(cell.take_late(now).is_empty());
             assert_eq!(ids(&cell.take_late(later)), [1, 3]);
@@ -659,11 +669,17 @@ pub(crate) mod tests {
             })
         };
         let (mut cell, later) = (cell(), Instant::now() + Duration::from_secs(60));
-        cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Forget), of(RequestWork::Page)]), 10);
+        cell.enqueue_commands(
+            &mut VecDeque::from([of(RequestWork::Forget), of(RequestWork::Page)]),
+            10,
+        );
         assert_eq!(cell.mailbox.len(), 1);
         assert!(cell.disown().is_empty());
         cell.keep_until(later);
-        cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Forget), of(RequestWork::Page)]), 10);
+        cell.enqueue_commands(
+            &mut VecDeque::from([of(RequestWork::Forget), of(RequestWork::Page)]),
+            10,
+        );
         assert_eq!(cell.kept_until(), Some(later));
         cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Merge)]), 10);
         assert_eq!(cell.kept_until(), None);

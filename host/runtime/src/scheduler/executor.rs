@@ -44,7 +44,7 @@ use crate::scheduler::cell::NO_CELL;
 use crate::scheduler::delivery::Delivery;
 use crate::scheduler::event_loop::{StallDetector, drive};
 use crate::scheduler::inbox::{Inbox, Message, ReplyBatch, Waiter};
-use crate::scheduler::load::{self, Rebalance, Meter};
+use crate::scheduler::load::{self, Meter, Rebalance};
 use crate::scheduler::staged::StagedForAll;
 use crate::strong::routing::Waiting;
 use crate::{Runtime, client};
@@ -405,7 +405,11 @@ impl Executor {
 
     /// Whether few clients are active, both here and on the peers that this node works with.
     pub(super) fn is_lightly_loaded(&self) -> bool {
-        let few = [self.due.len(), self.connections.count_dirty(), self.peer_backlog];
+        let few = [
+            self.due.len(),
+            self.connections.count_dirty(),
+            self.peer_backlog,
+        ];
         few.iter().all(|count| *count <= LIGHT_LOAD_MAX)
     }
 
@@ -549,7 +553,11 @@ impl Executor {
             return;
         };
         let saturated_samples = self.meter.sample(now, own);
-        let rebalance = Rebalance::of(saturated_samples, self.connections.count(), self.inbound.count());
+        let rebalance = Rebalance::of(
+            saturated_samples,
+            self.connections.count(),
+            self.inbound.count(),
+        );
         if (rebalance.clients || rebalance.links)
             && let Some(other) = load::underloaded_executor(inboxes, self.index)
         {

@@ -112,7 +112,11 @@ impl Meter {
             .is_none_or(|(before, idle)| thousandths(idle.saturating_sub(before), passed) >= IDLE);
         let needs_help = busy >= SATURATED && machine_has_time;
         (self.sampled_at, self.spent, self.idle) = (now, spent, idle);
-        self.saturated_samples = if needs_help { self.saturated_samples + 1 } else { 0 };
+        self.saturated_samples = if needs_help {
+            self.saturated_samples + 1
+        } else {
+            0
+        };
         inbox.load.set(busy, needs_help, monotonic_now());
         self.saturated_samples
     }
@@ -125,8 +129,8 @@ pub fn first_with_time(inboxes: &[Arc<Inbox>]) -> Option<&Arc<Inbox>> {
     let now = monotonic_now();
     let answers = || inboxes.iter().filter(|inbox| !inbox.is_stuck(STUCK));
     let serves = |inbox: &&Arc<Inbox>| inbox.connected() > 0;
-    let helps =
-        !answers().any(|inbox| serves(&inbox)) || inboxes.iter().any(|inbox| inbox.load.needs_help(now));
+    let helps = !answers().any(|inbox| serves(&inbox))
+        || inboxes.iter().any(|inbox| inbox.load.needs_help(now));
     answers()
         .filter(serves)
         .find(|inbox| inbox.load.get(now) < SATURATED)
@@ -149,7 +153,10 @@ impl Rebalance {
     /// links. If there are both, links move first, so that the clients stay together.
     pub(crate) fn of(saturated_samples: u32, clients: usize, links: usize) -> Rebalance {
         let both = clients > 0 && links > 1;
-        let (needs_help, long) = (saturated_samples > 0, saturated_samples >= SATURATED_SAMPLES_LONG);
+        let (needs_help, long) = (
+            saturated_samples > 0,
+            saturated_samples >= SATURATED_SAMPLES_LONG,
+        );
         Rebalance {
             clients: long || !both && needs_help,
             links: long || both && needs_help,
@@ -302,7 +309,10 @@ mod tests {
         let all = [inbox(9, 990), inbox(0, 400), inbox(0, 300)];
         assert_eq!(underloaded_executor(&all, 0), Some(2));
         assert_eq!(underloaded_executor(&all[..1], 0), None);
-        assert_eq!(underloaded_executor(&[inbox(9, 990), inbox(0, 600)], 0), None);
+        assert_eq!(
+            underloaded_executor(&[inbox(9, 990), inbox(0, 600)], 0),
+            None
+        );
     }
 
     #[test]
@@ -320,7 +330,11 @@ mod tests {
         let mut meter = Meter::start();
         let began = meter.sampled_at;
         assert_eq!(meter.sample(began + SAMPLE_EVERY / 2, &inbox), 0);
-        assert_eq!(inbox.load.at.load(Ordering::Relaxed), 0, "no sample is due yet");
+        assert_eq!(
+            inbox.load.at.load(Ordering::Relaxed),
+            0,
+            "no sample is due yet"
+        );
         let until = thread_busy_time() + SAMPLE_EVERY / 2;
         while thread_busy_time() < until {}
         meter.sample(began + SAMPLE_EVERY, &inbox);

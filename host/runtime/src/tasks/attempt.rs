@@ -45,7 +45,9 @@ impl From<Failure> for Failed {
 pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask, is_repeat: bool) {
     let StoredTask { version, task } = &stored;
     let attempts_max = service.settings().limits.delivery_attempts;
-    let attempts_max = attempts_max.map_or(ATTEMPTS_DEFAULT, |attempts_max| attempts_max.try_into().unwrap_or(u32::MAX));
+    let attempts_max = attempts_max.map_or(ATTEMPTS_DEFAULT, |attempts_max| {
+        attempts_max.try_into().unwrap_or(u32::MAX)
+    });
     let is_last = task.rejections + 1 >= attempts_max;
     let reject = |why: String, delay_ms| {
         let why: String = why.chars().take(ERROR_CHARS_MAX).collect();

@@ -22,7 +22,8 @@ pub async fn list(
     let mut found = Vec::new();
     for range in ranges {
         while found.len() < limit {
-            let listing = request_listing(runtime, service, range, &TaskRequest::DeadLetters(after)).await?;
+            let listing =
+                request_listing(runtime, service, range, &TaskRequest::DeadLetters(after)).await?;
             after = listing.tasks.last().map(|last| last.version.id).or(after);
             found.extend(listing.tasks);
             if listing.more_at_ms.is_none() {
@@ -47,5 +48,7 @@ pub async fn settle(
         return Ok(false);
     };
     let settle = TaskRequest::Settle(dead.version, settlement);
-    request_listing(runtime, service, range, &settle).await.map(|_| true)
+    request_listing(runtime, service, range, &settle)
+        .await
+        .map(|_| true)
 }

@@ -81,7 +81,10 @@ async fn apply(node: &Shared, request: ChangeRequest) -> Result<ChangeOutcome, P
         ChangeAction::Location => Change::Location(request.location.flatten()),
         ChangeAction::Weight => Change::Weight(request.weight.ok_or_else(|| missing("weight"))?),
         ChangeAction::Resize => Change::Resize {
-            partitions: check_resize_capacity(node, request.ring_size.ok_or_else(|| missing("ring_size"))?)?,
+            partitions: check_resize_capacity(
+                node,
+                request.ring_size.ok_or_else(|| missing("ring_size"))?,
+            )?,
             n: common_replica_count(node)?,
         },
         ChangeAction::Other(action) => {

@@ -263,22 +263,28 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
         None => Err(invalid(format!("set: {pair:.64} is not KEY=VALUE"))),
     });
     let unset = requested.unset.iter().map(|key| Ok((key.clone(), None)));
-    let mode = requested.consistency.as_ref().map(|requested| match requested {
-        api::Consistency::Causal => Ok(Mode::Causal),
-        api::Consistency::Strong => Ok(Mode::Strong),
-        other => Err(invalid(format!(
-            "consistency is causal or strong, not {:.64}",
-            other.as_str()
-        ))),
-    });
-    let placement = requested.placement.as_ref().map(|requested| match requested {
-        api::Placement::Sharded => Ok(Placement::Sharded),
-        api::Placement::Single => Ok(Placement::Single),
-        other => Err(invalid(format!(
-            "placement is sharded or single, not {:.64}",
-            other.as_str()
-        ))),
-    });
+    let mode = requested
+        .consistency
+        .as_ref()
+        .map(|requested| match requested {
+            api::Consistency::Causal => Ok(Mode::Causal),
+            api::Consistency::Strong => Ok(Mode::Strong),
+            other => Err(invalid(format!(
+                "consistency is causal or strong, not {:.64}",
+                other.as_str()
+            ))),
+        });
+    let placement = requested
+        .placement
+        .as_ref()
+        .map(|requested| match requested {
+            api::Placement::Sharded => Ok(Placement::Sharded),
+            api::Placement::Single => Ok(Placement::Single),
+            other => Err(invalid(format!(
+                "placement is sharded or single, not {:.64}",
+                other.as_str()
+            ))),
+        });
     requested
         .allow_http
         .iter()

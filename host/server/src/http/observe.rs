@@ -121,8 +121,9 @@ pub(super) async fn set_log_level(
     let JsonBody(wanted) = body.map_err(|problem| problem.hint(r#"send {"level": "debug"}"#))?;
     let control = node.coordinator.observer.log_level.get().ok_or_else(|| {
         let detail = "this node does not control the logging of its process";
-        Problem::new(StatusCode::CONFLICT, detail)
-            .hint("retry if the node has just started; if it is embedded, configure the host program")
+        Problem::new(StatusCode::CONFLICT, detail).hint(
+            "retry if the node has just started; if it is embedded, configure the host program",
+        )
     })?;
     control.set(&wanted.level).map_err(|why| {
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, format!("level: {why}"))

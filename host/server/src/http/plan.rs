@@ -59,7 +59,10 @@ fn started_resize(plan: &Plan) -> Option<&Resize> {
 }
 
 /// Estimates the data that a resize copies, from the partition sizes that the nodes reported.
-fn resize_estimate(resize: &Resize, holdings: &BTreeMap<NodeName, PartitionSizes>) -> PlannedResize {
+fn resize_estimate(
+    resize: &Resize,
+    holdings: &BTreeMap<NodeName, PartitionSizes>,
+) -> PlannedResize {
     let (mut all, mut longest) = (Amount::default(), 0);
     for sizes in holdings.values() {
         let bytes = sizes.values().map(|amount| amount.bytes).sum::<u64>();
@@ -123,7 +126,11 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
                 rollout.to.version, rollout.stage
             )
         });
-    lacking.chain(force_removed).chain(unreachable).chain(moving).collect()
+    lacking
+        .chain(force_removed)
+        .chain(unreachable)
+        .chain(moving)
+        .collect()
 }
 
 /// The total size of a group of moves, as far as their owners have reported it.

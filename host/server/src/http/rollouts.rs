@@ -345,7 +345,11 @@ pub(super) async fn list_writes(
     Ok(Json(report::writes(writes)))
 }
 
-async fn propose_rollout_event(node: &Shared, service: &Service, event: RolloutEvent) -> Result<(), Problem> {
+async fn propose_rollout_event(
+    node: &Shared,
+    service: &Service,
+    event: RolloutEvent,
+) -> Result<(), Problem> {
     let service = service.name().to_owned();
     propose(node, MapEvent::Rollout { service, event }).await?;
     Ok(())

@@ -152,6 +152,7 @@ pub(super) async fn body_timeout(State(node): Node, request: Request, next: Next
     if !late.load(Ordering::Relaxed) {
         return answer;
     }
-    let detail = format!("the body did not come in time (request_read_timeout is {read_timeout:?})");
+    let detail =
+        format!("the body did not come in time (request_read_timeout is {read_timeout:?})");
     Problem::new(StatusCode::REQUEST_TIMEOUT, detail).into_response()
 }

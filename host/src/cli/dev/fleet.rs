@@ -116,10 +116,7 @@ impl Fleet {
         ready: Sender<Started>,
     ) -> anyhow::Result<String> {
         let mut state = self.state();
-        let data = state
-            .data
-            .as_ref()
-            .context("`host dev` is shutting down")?;
+        let data = state.data.as_ref().context("`host dev` is shutting down")?;
         let name = format!("node{}", state.nodes.len() + 1);
         let program = std::env::current_exe().context("cannot find this program")?;
         let mut command = Command::new(program);
@@ -252,7 +249,10 @@ http      http://127.0.0.1:7380   dashboard, /metrics, /v1/openapi.json
 peer      127.0.0.1:7381
 ready     64/64 vnodes in 12 ms";
         let mut node = Started::default();
-        let readiness: Vec<bool> = banner.lines().map(|line| node.parse_banner_line(line)).collect();
+        let readiness: Vec<bool> = banner
+            .lines()
+            .map(|line| node.parse_banner_line(line))
+            .collect();
         assert_eq!(readiness, [false, false, false, false, false, true]);
         assert_eq!(node.port(), "7379");
         assert_eq!(node.http, "http://127.0.0.1:7380");

@@ -231,7 +231,10 @@ mod tests {
         assert_eq!(watch.settled_changes(first.clone()), None);
         assert_eq!(watch.settled_changes(half), None);
         assert_eq!(watch.settled_changes(whole.clone()), None);
-        assert_eq!(watch.settled_changes(whole.clone()), Some(paths(&["a", "b"])));
+        assert_eq!(
+            watch.settled_changes(whole.clone()),
+            Some(paths(&["a", "b"]))
+        );
         assert_eq!(watch.settled_changes(whole.clone()), None);
         // A change that is reverted before the files settle is not reported.
         assert_eq!(watch.settled_changes(first), None);

@@ -155,7 +155,10 @@ fn flipped_bits_never_yield_wrong_rows() {
             }
         }
     }
-    assert!(noticed > 20, "only {noticed} of {tried} flips were detected");
+    assert!(
+        noticed > 20,
+        "only {noticed} of {tried} flips were detected"
+    );
 }
 
 #[derive(Debug)]

@@ -299,11 +299,17 @@ fn estimated_size_is_zero_only_for_a_partition_without_rows() {
     batch.put(key(0, b"k"), &[7; 1000], live).unwrap();
     batch.remove(key(0, b"k"), true).unwrap();
     store.apply(&batch).unwrap();
-    assert!(store.stats().bytes > 0, "one row is left, so the size must not be 0");
+    assert!(
+        store.stats().bytes > 0,
+        "one row is left, so the size must not be 0"
+    );
     engine.close().unwrap();
     drop((engine, store));
     let (_engine, mut store) = reopen();
-    assert!(store.stats().bytes > 0, "one row is left, so the size must not be 0");
+    assert!(
+        store.stats().bytes > 0,
+        "one row is left, so the size must not be 0"
+    );
     batch.clear();
     batch.remove(key(1, b"k"), true).unwrap();
     store.apply(&batch).unwrap();

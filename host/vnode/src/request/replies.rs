@@ -128,7 +128,12 @@ impl HeldReplies {
     /// Passes each reply to `take`, with the replica that it was delegated to, if any.
     pub fn each(self, mut take: impl FnMut(ReplyTo, &[u8], Option<usize>)) {
         let mut start = 0;
-        for HeldReply { to, end, delegated_to } in self.waiting {
+        for HeldReply {
+            to,
+            end,
+            delegated_to,
+        } in self.waiting
+        {
             let reply = self.bytes.get(start..end).unwrap_or_default();
             take(to, reply, delegated_to);
             start = end;
@@ -166,7 +171,9 @@ impl HeldReplies {
     /// Cancels all delegations to `replica`.
     pub fn take_back(&mut self, replica: usize) {
         for held in &mut self.waiting {
-            held.delegated_to = held.delegated_to.filter(|delegated_to| *delegated_to != replica);
+            held.delegated_to = held
+                .delegated_to
+                .filter(|delegated_to| *delegated_to != replica);
         }
     }
 }
@@ -326,7 +333,11 @@ mod tests {
         };
         let left = replies.leave(4, received_over(1));
         let left: Vec<_> = left.iter().map(|one| (one.id, &one.reply[..])).collect();
-        assert_eq!(left, [(11, &b"+1"[..])], "a long reply must not be delegated");
+        assert_eq!(
+            left,
+            [(11, &b"+1"[..])],
+            "a long reply must not be delegated"
+        );
         assert_eq!(replies.leave(5, received_over(2)).len(), 1);
         assert!(!replies.are_left());
         replies.take_back(5);

@@ -291,7 +291,11 @@ mod tests {
         key.put(None, &nothing);
         let first = key.put(Some("first"), &nothing);
         let second = key.put(Some("second"), &first);
-        assert_eq!(key.values(), [b"second"], "a tombstone must not count as a sibling");
+        assert_eq!(
+            key.values(),
+            [b"second"],
+            "a tombstone must not count as a sibling"
+        );
         key.put(Some("unseen"), &nothing);
         let third = key.put(Some("third"), &second);
         assert_eq!(key.values(), [&b"third"[..], b"unseen"]);

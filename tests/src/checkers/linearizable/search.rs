@@ -60,7 +60,11 @@ type Configuration = (Content, u128);
 
 /// Searches for a linearization of `calls`, starting from any value in `start`. Subtracts its steps
 /// from `steps_left`.
-pub(super) fn search(calls: &[Call], start: &BTreeSet<Content>, steps_left: &mut usize) -> SearchResult {
+pub(super) fn search(
+    calls: &[Call],
+    start: &BTreeSet<Content>,
+    steps_left: &mut usize,
+) -> SearchResult {
     let (calls, values) = prepared(calls, start);
     let mut events: Vec<(u64, bool, usize)> = Vec::new();
     for (number, call) in calls.iter().enumerate() {
@@ -109,7 +113,10 @@ struct ValueStats {
 
 /// Drops unread writes of unknown outcome and gives the others a deadline where possible, as the
 /// module comment explains.
-fn prepared(calls: &[Call], start: &BTreeSet<Content>) -> (Vec<Call>, BTreeMap<Content, ValueStats>) {
+fn prepared(
+    calls: &[Call],
+    start: &BTreeSet<Content>,
+) -> (Vec<Call>, BTreeMap<Content, ValueStats>) {
     let mut values: BTreeMap<Content, ValueStats> = BTreeMap::new();
     let none = ValueStats {
         sources: 0,

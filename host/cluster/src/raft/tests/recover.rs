@@ -44,7 +44,10 @@ async fn recovered_node_is_the_only_voter_and_keeps_its_last_map() {
         let (log, machine) = machine::open(directory.path()).unwrap();
         let config = crate::raft::config("one").unwrap();
         let raft = Raft::new(2, config, network(), log, machine).await.unwrap();
-        raft.wait(None).current_leader(2, "the node is elected").await.unwrap();
+        raft.wait(None)
+            .current_leader(2, "the node is elected")
+            .await
+            .unwrap();
         let written = raft.client_write(proposal(10)).await.unwrap();
         assert_eq!(written.data, Ok(epoch + 1));
         let metrics = raft.metrics().borrow().clone();
@@ -92,7 +95,9 @@ async fn old_voter_does_not_campaign_until_its_log_reaches_the_recovery() {
         .await
         .unwrap();
         let wait = consensus.raft.wait(Some(Duration::from_secs(seconds)));
-        let elected = wait.current_leader(standing.number, "the node is elected").await;
+        let elected = wait
+            .current_leader(standing.number, "the node is elected")
+            .await;
         assert_eq!(elected.is_ok(), leads);
     }
 }

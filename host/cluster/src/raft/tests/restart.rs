@@ -99,7 +99,10 @@ async fn a_lone_voter_writes_snapshots_and_restarts() {
             raft.initialize(BTreeMap::from([(1, Peer::default())]))
                 .await
                 .unwrap();
-            raft.wait(None).current_leader(1, "the node is elected").await.unwrap();
+            raft.wait(None)
+                .current_leader(1, "the node is elected")
+                .await
+                .unwrap();
             for index in 0..changes {
                 raft.client_write(proposal(index))
                     .await

@@ -445,7 +445,10 @@ fn command_info_and_docs_describe_guest_commands_in_redis_format() {
     );
     let commands = TABLE.len() + 5 + 3;
     assert_eq!(node.send("command count"), format!(":{commands}\r\n"));
-    assert!(node.send("command").starts_with(&format!("*{commands}\r\n")));
+    assert!(
+        node.send("command")
+            .starts_with(&format!("*{commands}\r\n"))
+    );
 }
 
 #[test]

@@ -134,7 +134,10 @@ fn a_switch_replaces_all_services_and_keeps_the_storage_of_the_staged_ones() {
     assert_eq!(map.services().get("a"), after(&[]).services().get("a"));
     assert!(map.services().is_removed("a#1") && map.services().get("c").is_none());
     let groups = map.groups()["a#1"].clone();
-    assert!(map.apply(&switch(1, &["a"])).is_err(), "a switch must list every leased service");
+    assert!(
+        map.apply(&switch(1, &["a"])).is_err(),
+        "a switch must list every leased service"
+    );
 
     let (before, epoch) = (map.clone(), map.apply(&switch(1, &names)).unwrap());
     assert_eq!(Vec::from_iter(stored(&map)), ["a#1", "b", "c#1"]);
@@ -142,7 +145,11 @@ fn a_switch_replaces_all_services_and_keeps_the_storage_of_the_staged_ones() {
     assert_eq!(map.versions()["a"].current().digest, "new");
     assert_eq!(map.groups()["a"], groups);
     assert!(map.services().purged_on("a").is_some() && map.leases().is_empty());
-    assert_eq!(map.apply(&switch(1, &names)), Ok(epoch), "a repeated switch is a no-op");
+    assert_eq!(
+        map.apply(&switch(1, &names)),
+        Ok(epoch),
+        "a repeated switch is a no-op"
+    );
     assert_eq!(map.apply(&LeaseEvent::End(1).into()), Ok(epoch));
     assert_eq!(map.undone_by(&before).unwrap(), "a restore of a");
 }

@@ -334,7 +334,10 @@ mod tests {
         assert!(state.holds(now));
         assert!(!state.holds(now + HOLD));
         state.fulfil(2, b"+OK\r\n");
-        assert!(!state.holds(now), "a complete batch does not wait for the next batch");
+        assert!(
+            !state.holds(now),
+            "a complete batch does not wait for the next batch"
+        );
         assert_eq!(state.out.len(), 15);
     }
 

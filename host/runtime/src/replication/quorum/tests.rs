@@ -164,7 +164,8 @@ impl TestPort {
     fn take_sent(&mut self, replica: usize) -> Sent {
         let is_for_it = |sent: &Sent| sent.holder == self.holders[replica];
         let position = self.sent.iter().position(is_for_it);
-        self.sent.remove(position.expect("no request was sent to this replica"))
+        self.sent
+            .remove(position.expect("no request was sent to this replica"))
     }
 
     /// Makes a replica answer the oldest request that was sent to it.
@@ -187,7 +188,10 @@ impl TestPort {
 
     /// Removes the only reply, which must be a `NOREPLICAS` error.
     fn take_shortfall(&mut self) -> String {
-        let [error]: [String; 1] = self.take_replies().try_into().expect("expected exactly one reply");
+        let [error]: [String; 1] = self
+            .take_replies()
+            .try_into()
+            .expect("expected exactly one reply");
         assert!(error.starts_with("-NOREPLICAS "), "{error}");
         error
     }

@@ -379,7 +379,11 @@ mod tests {
         let second = first.next_generation(32).unwrap();
         let third = second.next_generation(16).unwrap();
         let cells = VnodeTable::new(2, first);
-        assert_eq!(cells.number(0, second.at(1)), NO_CELL, "ring not opened yet");
+        assert_eq!(
+            cells.number(0, second.at(1)),
+            NO_CELL,
+            "ring not opened yet"
+        );
         assert!(cells.open(second) && cells.open(third) && cells.open(first));
         let mut numbers: Vec<usize> = Vec::new();
         for size in [first, second, third] {

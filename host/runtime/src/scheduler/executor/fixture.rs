@@ -56,7 +56,9 @@ impl TestNode {
     }
 
     pub(crate) fn on_disk() -> TestNode {
-        TestNode::start(|path| Engine::disk(path, DiskSettings::default()).expect("open the disk store"))
+        TestNode::start(|path| {
+            Engine::disk(path, DiskSettings::default()).expect("open the disk store")
+        })
     }
 
     fn start(open_store: impl FnOnce(&Path) -> Engine) -> TestNode {
@@ -119,7 +121,9 @@ impl TestNode {
         let range = self.runtime.ring_size().range_of(hash);
         let (to, answer) = oneshot::channel();
         let request = Box::new(Request {
-            command: service.command_number("INCR").expect("the guest should have INCR"),
+            command: service
+                .command_number("INCR")
+                .expect("the guest should have INCR"),
             partition: range,
             range,
             hash,
@@ -154,7 +158,9 @@ pub(crate) fn socket_pair() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind a loopback port");
     let client = TcpStream::connect(listener.local_addr().expect("get the listener's address"));
     let client = client.expect("connect to the listener");
-    client.set_read_timeout(Some(WITHIN)).expect("set the read timeout");
+    client
+        .set_read_timeout(Some(WITHIN))
+        .expect("set the read timeout");
     let (accepted, _) = listener.accept().expect("accept the connection");
     accepted.set_nonblocking(true).expect("set a socket option");
     accepted.set_nodelay(true).expect("set a socket option");
@@ -173,7 +179,8 @@ static COUNTER: LazyLock<Arc<Guest>> = LazyLock::new(|| {
     let folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     let mut files = folders.map(|folder| folder.join("target/guests/counter.wasm"));
     let file = files.find(|file| file.exists());
-    let bytes = std::fs::read(file.expect("counter.wasm; run `make guests`")).expect("read counter.wasm");
+    let bytes =
+        std::fs::read(file.expect("counter.wasm; run `make guests`")).expect("read counter.wasm");
     let config = Config::default();
     let limits = vnode_wasm::Limits {
         memory_bytes_max: config.memory_per_vnode,
@@ -186,7 +193,8 @@ static COUNTER: LazyLock<Arc<Guest>> = LazyLock::new(|| {
         key_bytes_max: config.limits.key_bytes_max,
         value_bytes_max: config.limits.value_bytes_max,
     };
-    let engine = vnode_wasm::Engine::new(limits, RingSize::MAX as usize).expect("create the Wasm engine");
+    let engine =
+        vnode_wasm::Engine::new(limits, RingSize::MAX as usize).expect("create the Wasm engine");
     let components = ComponentStore::new(engine, PathBuf::new(), None, BTreeSet::new());
     with_guest_stack(|| components.load(&bytes).expect("load the counter guest"))
 });
@@ -229,7 +237,10 @@ fn create_vnodes(runtime: &Runtime) {
     );
     let names = size.partitions().map(|one| (service.name(), one.id()));
     let stores = runtime.engine.open_all(&names.collect::<Vec<_>>());
-    for (partition, store) in size.partitions().zip(stores.expect("open the partition stores")) {
+    for (partition, store) in size
+        .partitions()
+        .zip(stores.expect("open the partition stores"))
+    {
         let vnode = vnodes::create(runtime, service, (size, partition), store);
         let cell = runtime.scheduler.cell(0, partition);
         let cells = runtime.scheduler.cells();

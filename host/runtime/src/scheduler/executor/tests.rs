@@ -51,12 +51,16 @@ fn client_moved_between_executors_loses_no_requests() {
         let burst: String = (0..20).map(|_| "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").collect();
         // The last request of a burst comes in two parts, with the move in between.
         let (first, rest) = burst.split_at(burst.len() - 7);
-        client.write_all(first.as_bytes()).expect("write to the socket");
+        client
+            .write_all(first.as_bytes())
+            .expect("write to the socket");
         let (from, to) = (round % 2, (round + 1) % 2);
         node.inspect(from, move |executor| {
             executor.connections().move_to(to, |_| true)
         });
-        client.write_all(rest.as_bytes()).expect("write to the socket");
+        client
+            .write_all(rest.as_bytes())
+            .expect("write to the socket");
         expected.clear();
         (0..20).for_each(|nth| expected += &format!(":{}\r\n", round * 20 + nth + 1));
         read_exactly(&mut client, &expected);
@@ -64,7 +68,9 @@ fn client_moved_between_executors_loses_no_requests() {
             std::thread::yield_now();
         }
     }
-    client.write_all(b"CLIENT GETNAME\r\n").expect("write to the socket");
+    client
+        .write_all(b"CLIENT GETNAME\r\n")
+        .expect("write to the socket");
     read_exactly(&mut client, "$8\r\nwanderer\r\n");
     drop((client, other));
     node.drain();
@@ -116,7 +122,10 @@ fn peer_link_moved_between_executors_loses_no_commands() {
         let count = link.read(&mut chunk).expect("read replies from the socket");
         assert!(count > 0, "the link closed after {} replies", replies.len());
         buffer.extend_from_slice(&chunk[..count]);
-        for reply in frame::take(&mut buffer).expect("decode reply frames").answers() {
+        for reply in frame::take(&mut buffer)
+            .expect("decode reply frames")
+            .answers()
+        {
             let Ok(Answer::Reply(id, reply)) = reply else {
                 panic!("{reply:?}");
             };
@@ -134,7 +143,10 @@ fn peer_link_moved_between_executors_loses_no_commands() {
 fn ready_replies_are_sent_while_a_later_command_is_blocked() {
     let node = TestNode::in_memory();
     let runtime = &node.runtime;
-    let placement = &runtime.service_at(0).expect("service 0 should exist").placement;
+    let placement = &runtime
+        .service_at(0)
+        .expect("service 0 should exist")
+        .placement;
     let range_of = |key: &str| {
         let hash = placement.hash_of(key.as_bytes());
         runtime.ring_size().range_of(hash)
@@ -147,7 +159,9 @@ fn ready_replies_are_sent_while_a_later_command_is_blocked() {
     runtime.scheduler.set_frozen(range, true);
     let mut client = node.connect();
     let burst = format!("INCR k\r\nINCR k\r\nINCR {slow}\r\nINCR k\r\n");
-    client.write_all(burst.as_bytes()).expect("write to the socket");
+    client
+        .write_all(burst.as_bytes())
+        .expect("write to the socket");
     read_exactly(&mut client, ":1\r\n:2\r\n");
     runtime.scheduler.set_frozen(range, false);
     read_exactly(&mut client, ":1\r\n:3\r\n");
@@ -180,7 +194,9 @@ fn reply_waits_until_the_data_it_read_is_on_disk() {
     let ((write, written), (read, seen)) = (node.incr("k"), node.incr("k"));
     let service = &node.runtime.registry.initial()[0];
     let read = Box::new(Request {
-        command: service.command_number("COUNT").expect("the guest should have COUNT"),
+        command: service
+            .command_number("COUNT")
+            .expect("the guest should have COUNT"),
         words: CommandArgs::copy([b"COUNT".as_slice(), b"k"]),
         ..*read
     });
@@ -204,7 +220,10 @@ fn reply_waits_until_the_data_it_read_is_on_disk() {
     assert_eq!(waiting, 2);
     // The real disk's handle is back, so this pass releases the parked replies.
     node.inspect(0, Executor::pass);
-    assert_eq!(written.blocking_recv().expect("receive the reply"), b":2\r\n");
+    assert_eq!(
+        written.blocking_recv().expect("receive the reply"),
+        b":2\r\n"
+    );
     assert_eq!(seen.blocking_recv().expect("receive the reply"), b":2\r\n");
     node.drain();
 }
@@ -221,7 +240,10 @@ fn commands_sharing_a_quorum_read_use_the_latest_deadline() {
         Replicator::on_keys_looked_up(executor, [first, last].map(|one| (not_found(one), None)));
         executor.refuse_overdue();
     });
-    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
+    assert_eq!(
+        answer.blocking_recv().expect("receive the reply"),
+        b":1\r\n"
+    );
     node.drain();
 }
 
@@ -267,7 +289,10 @@ fn writes_of_one_guest_call_use_the_latest_deadline() {
     }
     node.inspect(0, Executor::refuse_overdue);
     runtime.scheduler.set_frozen(behind, false);
-    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
+    assert_eq!(
+        answer.blocking_recv().expect("receive the reply"),
+        b":1\r\n"
+    );
     node.drain();
 }
 
@@ -290,14 +315,20 @@ fn write_timestamp_exceeds_merged_timestamps_even_if_the_clock_is_behind() {
             ..*first
         }));
     });
-    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
+    assert_eq!(
+        answer.blocking_recv().expect("receive the reply"),
+        b":1\r\n"
+    );
     let others = (0..).map(|n| node.incr(&format!("k{n}")));
     let mut others = others.filter(|(request, _)| request.range == behind);
     let (second, answer) = others.next().expect("find a key in the range");
     node.inspect(0, move |executor| {
         executor.submit(Box::new(Request { now_ms, ..*second }));
     });
-    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
+    assert_eq!(
+        answer.blocking_recv().expect("receive the reply"),
+        b":1\r\n"
+    );
     let (to, answer) = oneshot::channel();
     let page = Box::new(Request {
         work: Work::Page,
@@ -373,6 +404,8 @@ fn busy_count(service: &Service, command: u16) -> u64 {
 
 fn read_exactly(client: &mut TcpStream, expected: &str) {
     let mut reply = vec![0; expected.len()];
-    client.read_exact(&mut reply).expect("read replies from the socket");
+    client
+        .read_exact(&mut reply)
+        .expect("read replies from the socket");
     assert_eq!(String::from_utf8_lossy(&reply), expected);
 }

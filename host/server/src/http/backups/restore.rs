@@ -27,7 +27,7 @@ use super::super::body::JsonBody;
 use super::super::deploys::{component, refused, unfit};
 use super::super::problem::Problem;
 use super::super::{Node, services};
-use super::leases::{require_unleased, holder, lapsed};
+use super::leases::{holder, lapsed, require_unleased};
 use super::{DONE, invalid, unavailable};
 use crate::capacity::Capacity;
 use crate::shared::Shared;

@@ -51,7 +51,10 @@ pub(super) fn has(version: u64) -> Vec<u8> {
 pub(super) fn get(port: &mut TestPort, version: Option<u64>) {
     let command = port.command(GET);
     Replicator::on_command(port, command);
-    let request = port.queued.pop().expect("the command should be queued locally");
+    let request = port
+        .queued
+        .pop()
+        .expect("the command should be queued locally");
     assert_eq!(request.work, Work::Look);
     let digest = |version| ObjectRef::parse(&object(version)).unwrap().digest();
     let held = Held {

@@ -49,7 +49,9 @@ fn rerouted_merge_cancels_its_delegated_replies() {
                 reply_to: executor.replicator.address(id, 1),
                 ..*request(2)
             }));
-            let ended = in_flight(executor).take_purpose(id).expect("request should be in flight");
+            let ended = in_flight(executor)
+                .take_purpose(id)
+                .expect("request should be in flight");
             matches!(ended, Purpose::Write(written) if written.replies.are_left())
         });
         assert!(!is_left, "reply still delegated for partition {partition}");
@@ -105,6 +107,9 @@ fn command_fails_over_if_the_local_store_refuses_the_merge() {
 
     let forwarded = first.take_sent(1).request;
     second.inspect(0, |executor| Replicator::on_command(executor, forwarded));
-    assert_eq!(answer.blocking_recv().expect("receive the reply"), b":1\r\n");
+    assert_eq!(
+        answer.blocking_recv().expect("receive the reply"),
+        b":1\r\n"
+    );
     second.drain();
 }

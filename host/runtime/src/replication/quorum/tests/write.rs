@@ -41,7 +41,10 @@ pub(super) fn set(port: &mut TestPort, change: impl FnOnce(&mut Request)) {
     let mut command = port.command(SET);
     change(&mut command);
     Replicator::on_command(port, command);
-    let command = port.queued.pop().expect("the command should be queued locally");
+    let command = port
+        .queued
+        .pop()
+        .expect("the command should be queued locally");
     assert_eq!(command.work, Work::Command);
     commit(port, command);
 }
