@@ -14,16 +14,18 @@ use tests::{arg, host, root, tool};
 
 use shell::Shell;
 
-/// The repository. Cargo runs a test in the folder of its package.
+/// The repository root. Cargo runs tests in their package's folder, one level below it.
 fn repository() -> PathBuf {
-    Path::new("..").canonicalize().expect("the repository")
+    Path::new("..")
+        .canonicalize()
+        .expect("the repository root exists")
 }
 
 /// A shell in a folder that has the binary where `make run` and `make build` leave it.
 fn shell_in(folder: &Path) -> Shell {
     for built in ["target/debug", "target/release"].map(|built| folder.join(built)) {
-        fs::create_dir_all(&built).expect("a folder");
-        std::os::unix::fs::symlink(host(), built.join("host")).expect("a link");
+        fs::create_dir_all(&built).expect("the directory can be created");
+        std::os::unix::fs::symlink(host(), built.join("host")).expect("the symlink can be created");
     }
     Shell::start(folder)
 }
@@ -38,10 +40,10 @@ fn fill_project(shell: &mut Shell, markdown: &str, target: &Path) {
     shell.run("export CARGO_PROFILE_RELEASE_LTO=false");
     let project = PathBuf::from(shell.run("pwd").trim_end());
     let lock = repository().join("tests/guests/Cargo.lock");
-    fs::copy(lock, project.join("Cargo.lock")).expect("a lock file");
-    let (_, block) = markdown.split_once("```rust,ignore\n").expect("a guest");
-    let (source, _) = block.split_once("```").expect("the end of the block");
-    fs::write(project.join("src/lib.rs"), source).expect("the source");
+    fs::copy(lock, project.join("Cargo.lock")).expect("the lock file can be copied");
+    let (_, block) = markdown.split_once("```rust,ignore\n").expect("the page shows a guest");
+    let (source, _) = block.split_once("```").expect("the code block ends");
+    fs::write(project.join("src/lib.rs"), source).expect("the source can be written");
 }
 
 /// Runs `setup` and then the commands of the pages, in one shell.
@@ -49,7 +51,7 @@ fn paste(setup: &[&str], pages: &[&str]) {
     if tool("redis-cli").is_none() || tool("curl").is_none() {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let mut shell = shell_in(folder.path());
     shell.run("export TMPDIR=$PWD");
     for command in setup {
@@ -58,7 +60,7 @@ fn paste(setup: &[&str], pages: &[&str]) {
     let target = root().join("target/test-guests");
     let built = format!("'{}'/wasm32-wasip2", arg(&target));
     for page in pages {
-        let markdown = fs::read_to_string(repository().join(page)).expect("the page");
+        let markdown = fs::read_to_string(repository().join(page)).expect("the page is readable");
         let steps = transcript::steps(&markdown);
         assert!(!steps.is_empty(), "{page} has no commands");
         for mut step in steps {

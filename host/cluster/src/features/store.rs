@@ -1,4 +1,4 @@
-//! What a node knows about versions: its own levels, on disk, and the other members' host versions.
+//! A node's version state: its own feature levels, on disk, and the other members' host versions.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -76,7 +76,7 @@ impl FeatureStore {
         lock(&self.versions).get(node).cloned()
     }
 
-    /// Members of `map` that did not answer keep their last version.
+    /// Records the reported versions. Members of `map` that did not answer keep their last version.
     pub(super) fn record_versions(&self, map: &ClusterMap, reports: &Reports) {
         let mut versions = lock(&self.versions);
         versions.retain(|node, _| map.members().contains_key(node));

@@ -6,7 +6,7 @@
 //! founding, because the cluster may be behind it.
 //!
 //! Two nodes with a seed in common cannot both found. Whichever probes that seed second is referred
-//! to the other and probes it too. Either the other has decided and says so, or it records the
+//! to the other and probes it too. Either the other has decided and reports that, or it records the
 //! caller before it decides, and then both compare the same ranks.
 
 use std::collections::BTreeMap;
@@ -21,15 +21,15 @@ use vnode_ring::{HashId, NodeName, RingSize};
 
 use super::JoinError;
 use super::probe::{Introduction, Prober, Reply, Role, Survey};
-use crate::ask::{Answer, Ask};
 use crate::hello::Me;
-use crate::keeper::BACKOFF_MAX;
 use crate::net::TcpListener;
 use crate::peers::{Doors, Peers};
+use crate::reconnect::BACKOFF_MAX;
+use crate::rpc::{Answer, ControlRequest};
 use crate::tls::Tls;
 
-/// How long nothing may speak against founding. A cluster that misses this node dials or probes
-/// it sooner, even if each attempt first waits for a dead address.
+/// How long founding must remain unopposed. A cluster that lists this node dials or probes it
+/// within this time, even if each attempt first waits for a dead address.
 const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(3);
 /// A caller that has stopped probing is forgotten after this time, so that it cannot block forever.
 const CALLER_EXPIRY: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ pub enum Decision {
     Join(Target),
     /// Found a new cluster.
     Found,
-    /// Probe again. The text tells operators why.
+    /// Probe again, for the reason given to operators.
     Wait(String),
 }
 
@@ -188,7 +188,9 @@ impl Discovery {
 
     fn answer(&self, request: &[u8]) -> Answer {
         let mut state = self.state();
-        let (Ok(Ask::Introduce(caller)), false) = (Ask::decode(request), state.decided) else {
+        let (Ok(ControlRequest::Introduce(caller)), false) =
+            (ControlRequest::decode(request), state.decided)
+        else {
             return Answer::Failed("it is still starting".into());
         };
         let is_relevant = match &caller.role {
