@@ -213,7 +213,8 @@ impl Frame {
         }
     }
 
-    /// The first slot of `key`, so a key given twice has one effect. Nearly all commands have one key.
+    /// The first slot of `key`, so a key given twice has one effect. Nearly all commands have one
+    /// key.
     #[inline]
     fn find(&mut self, key: &[u8]) -> Result<usize> {
         match (0..self.slots.len()).find(|at| self.is_at(*at, key)) {

@@ -285,7 +285,8 @@ impl CommandSpec {
     pub(crate) const fn validation_error(&self) -> Option<&'static str> {
         if !is_name(self.name, true) {
             return Some(
-                "a command's name must be 1 to 32 of A-Z, 0-9, `.`, `-` or `_`, starting with a letter",
+                "a command's name must be 1 to 32 of A-Z, 0-9, `.`, `-` or `_`, starting with a \
+                 letter",
             );
         }
         if self.arity == 0 {
@@ -308,7 +309,8 @@ impl CommandSpec {
             }
             Some(keys) if keyed && !keys.prefix.is_empty() => {
                 return Some(
-                    "only an `any` command can have a .prefix(): others run where their keys are stored",
+                    "only an `any` command can have a .prefix(): others run where their keys are \
+                     stored",
                 );
             }
             Some(keys)
@@ -329,7 +331,8 @@ impl CommandSpec {
         }
         match self.aggregate {
             Aggregate::Single if self.covers() => Some(
-                "a coverage command has no aggregate: add .sum(), .concat(), .all_ok() or .cursor()",
+                "a coverage command has no aggregate: add .sum(), .concat(), .all_ok() or \
+                 .cursor()",
             ),
             Aggregate::Cursor if !matches!(self.kind, Kind::Coverage) => {
                 Some("only a coverage command can have .cursor()")

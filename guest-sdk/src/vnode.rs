@@ -83,8 +83,8 @@ pub trait Vnode: Default {
         Details::NONE
     }
 
-    /// Called once before the first command. The store may be read. An error keeps the vnode from serving and is
-    /// shown to the operator.
+    /// Called once before the first command. The store may be read. An error keeps the vnode from
+    /// serving and is shown to the operator.
     fn init(&mut self, identity: &Identity) -> Result<(), String> {
         let _ = identity;
         Ok(())
@@ -230,7 +230,8 @@ impl Page {
     }
 }
 
-/// Fails to compile when the host would refuse the vnode. `export!` and the test kit evaluate it as a constant.
+/// Fails to compile when the host would refuse the vnode. `export!` and the test kit evaluate it as
+/// a constant.
 #[expect(
     clippy::panic,
     reason = "evaluated by the compiler only, where a panic is a compile error"

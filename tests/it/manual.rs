@@ -41,7 +41,9 @@ fn fill_project(shell: &mut Shell, markdown: &str, target: &Path) {
     let project = PathBuf::from(shell.run("pwd").trim_end());
     let lock = repository().join("tests/guests/Cargo.lock");
     fs::copy(lock, project.join("Cargo.lock")).expect("the lock file can be copied");
-    let (_, block) = markdown.split_once("```rust,ignore\n").expect("the page shows a guest");
+    let (_, block) = markdown
+        .split_once("```rust,ignore\n")
+        .expect("the page shows a guest");
     let (source, _) = block.split_once("```").expect("the code block ends");
     fs::write(project.join("src/lib.rs"), source).expect("the source can be written");
 }

@@ -16,7 +16,8 @@ use crate::disk::Disk;
 use crate::node::{self, DesiredState, Served, Setup};
 use crate::{board, deploys, world};
 
-/// Both the step of the simulation and the latency, so a message is in flight after exactly one step.
+/// Both the step of the simulation and the latency, so a message is in flight after exactly one
+/// step.
 const TICK: Duration = Duration::from_millis(5);
 const WITHIN: Duration = Duration::from_secs(120);
 const IDLE_FOR: Duration = Duration::from_secs(10);

@@ -108,7 +108,8 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The workload of one client. Equal arguments, and equal outcomes of reads, give equal requests.
+    /// The workload of one client. Equal arguments, and equal outcomes of reads, give equal
+    /// requests.
     pub fn new(plan: &Plan, seed: u64, client: u32) -> Workload {
         Workload {
             plan: plan.clone(),

@@ -52,7 +52,8 @@ pub use workload::Workload;
 pub enum BenchError {
     /// The connection to a node failed.
     #[error(
-        "no node answers Redis clients\n  in: {node}\n  next: is it running? name another with --node ADDR, or the cluster's HTTP address with -e URL"
+        "no node answers Redis clients\n  in: {node}\n  next: is it running? name another with \
+         --node ADDR, or the cluster's HTTP address with -e URL"
     )]
     Connect {
         /// The node's RESP address.
@@ -62,7 +63,8 @@ pub enum BenchError {
     },
     /// The TLS handshake failed.
     #[error(
-        "no TLS connection\n  in: {node}\n  next: an https:// endpoint makes all connections use TLS; check --ca-cert and the node's --client-tls-dir"
+        "no TLS connection\n  in: {node}\n  next: an https:// endpoint makes all connections use \
+         TLS; check --ca-cert and the node's --client-tls-dir"
     )]
     Tls {
         /// The node's RESP address.
@@ -72,7 +74,8 @@ pub enum BenchError {
     },
     /// The connections exceed the process's open-file limit.
     #[error(
-        "the open-file limit is too low for this many connections\n  next: `ulimit -n 65536` raises it in this shell; or use fewer --workers"
+        "the open-file limit is too low for this many connections\n  next: `ulimit -n 65536` \
+         raises it in this shell; or use fewer --workers"
     )]
     Files(#[source] std::io::Error),
     /// The run was interrupted before measurement began.
@@ -80,7 +83,8 @@ pub enum BenchError {
     Stopped,
     /// A node returned an error or an unexpected reply while the run was being prepared.
     #[error(
-        "cannot prepare the run: {words}\n  in: {node}\n  next: `host status` shows a node's problems; --timeout waits longer"
+        "cannot prepare the run: {words}\n  in: {node}\n  next: `host status` shows a node's \
+         problems; --timeout waits longer"
     )]
     Refused {
         /// The node's RESP address.
@@ -96,7 +100,8 @@ pub enum BenchError {
     Keys(String),
     /// A scheduled fault cannot be injected.
     #[error(
-        "cannot {label:?}: {why}\n  next: `host cluster status` has the names of nodes; only nodes on this machine can be signalled"
+        "cannot {label:?}: {why}\n  next: `host cluster status` has the names of nodes; only nodes \
+         on this machine can be signalled"
     )]
     Fault {
         /// A short description of the fault.

@@ -87,7 +87,8 @@ fn operations(out: &mut String, report: &Report) -> std::fmt::Result {
         );
         writeln!(
             out,
-            "| {} | {per_second} | {failed} | {min} | {mean} | {p50} | {p95} | {p99} | {p99_9} | {max} |",
+            "| {} | {per_second} | {failed} | {min} | {mean} | {p50} | {p95} | {p99} | {p99_9} | \
+             {max} |",
             text(&operation.name)
         )?;
     }

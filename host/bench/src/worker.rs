@@ -147,8 +147,8 @@ impl Worker {
         });
     }
 
-    /// Draws an operation and its key. Redraws `get-history-puts` until the worker has an acknowledged
-    /// put.
+    /// Draws an operation and its key. Redraws `get-history-puts` until the worker has an
+    /// acknowledged put.
     fn draw(&mut self, shared: &Shared) -> (usize, u64) {
         loop {
             let number = shared.workload.draw(&mut self.rng);

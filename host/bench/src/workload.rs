@@ -52,12 +52,14 @@ pub struct Workload {
 pub enum WorkloadError {
     /// No workload has that name.
     #[error(
-        "there is no workload {0:?}\n  next: choose one of rkv, read, write, mixed, counter, scan, or write commands with --command"
+        "there is no workload {0:?}\n  next: choose one of rkv, read, write, mixed, counter, scan, \
+         or write commands with --command"
     )]
     Unknown(String),
     /// A command template cannot be parsed.
     #[error(
-        "{template:?} is not a valid command: {why}\n  next: write it as in redis-cli, with {{key}} and {{value}} where a key and a value go"
+        "{template:?} is not a valid command: {why}\n  next: write it as in redis-cli, with \
+         {{key}} and {{value}} where a key and a value go"
     )]
     Template {
         /// The template as written.
@@ -67,7 +69,8 @@ pub enum WorkloadError {
     },
     /// The weights given with `--mix` do not fit the operations.
     #[error(
-        "{mix:?} is not a valid mix: {why}\n  next: name operations with their weights, such as {example}"
+        "{mix:?} is not a valid mix: {why}\n  next: name operations with their weights, such as \
+         {example}"
     )]
     Mix {
         /// The mix as written.

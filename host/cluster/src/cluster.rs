@@ -65,7 +65,9 @@ pub enum ClusterError {
     },
     /// The data directory is a copy of a running member's.
     #[error(
-        "{node} is running at {address}, and this data directory is a copy of its own\n  next: for one more node, use another --name and an empty directory; to move that node, stop it and copy again"
+        "{node} is running at {address}, and this data directory is a copy of its own\n  next: for \
+         one more node, use another --name and an empty directory; to move that node, stop it and \
+         copy again"
     )]
     Copy {
         /// The member.

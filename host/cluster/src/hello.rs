@@ -131,7 +131,8 @@ impl Me {
 pub enum DialError {
     /// The TCP connection failed.
     #[error(
-        "{address} does not accept connections ({kind}); is the node running, and is this its address?"
+        "{address} does not accept connections ({kind}); is the node running, and is this its \
+         address?"
     )]
     Connect {
         /// The dialled address.
@@ -173,7 +174,8 @@ pub enum DialError {
     },
     /// This node uses TLS and the peer does not.
     #[error(
-        "{address} does not speak TLS, and this node does; start every node of the cluster with --tls-dir, or none"
+        "{address} does not speak TLS, and this node does; start every node of the cluster with \
+         --tls-dir, or none"
     )]
     NoTls {
         /// The dialled address.
@@ -189,7 +191,8 @@ pub enum DialError {
     },
     /// The peer's certificate names another node.
     #[error(
-        "{address} claims to be {node} but presents a certificate for {names}; give it one for {node}"
+        "{address} claims to be {node} but presents a certificate for {names}; give it one for \
+         {node}"
     )]
     OtherCertificate {
         /// The dialled address.
@@ -519,7 +522,8 @@ async fn greet_without_timeout(
         }
         Err(WireError::FrameTooLong { found, .. }) if stream::is_tls(head(found)) => {
             let reason = format!(
-                "{} does not speak TLS, and you do; start every node of the cluster with --tls-dir, or none",
+                "{} does not speak TLS, and you do; start every node of the cluster with \
+                 --tls-dir, or none",
                 me.name
             );
             return Err(refuse(&mut stream.into_socket(), reason).await);
@@ -569,7 +573,8 @@ async fn admit(socket: &mut TcpStream, me: &Me, tls: &Tls) -> Result<Session, Gr
         .into()),
         Err(HandshakeError::Plain(_)) => {
             let reason = format!(
-                "{} takes nodes over TLS only; start every node of the cluster with --tls-dir, or none",
+                "{} takes nodes over TLS only; start every node of the cluster with --tls-dir, or \
+                 none",
                 me.name
             );
             Err(refuse(socket, reason).await)
@@ -600,7 +605,8 @@ fn validate_hello(
     let newest = me.levels().supported.protocol();
     if !(PROTOCOL..=newest).contains(&protocol) {
         return Ok(Err(format!(
-            "{name} speaks protocol {newest}, you speak {protocol}; run the same version on both nodes"
+            "{name} speaks protocol {newest}, you speak {protocol}; run the same version on both \
+             nodes"
         )));
     }
     let hello = wire::hello(frame)?;
@@ -638,6 +644,7 @@ fn validate_hello(
 /// The refusal for a peer that has this node's name and is not in another cluster.
 pub(crate) fn namesake(name: &NodeName) -> String {
     format!(
-        "you and I are both {name}; either this is your own address, or two nodes have one name: rename one of them"
+        "you and I are both {name}; either this is your own address, or two nodes have one name: \
+         rename one of them"
     )
 }

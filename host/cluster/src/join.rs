@@ -85,7 +85,8 @@ pub enum JoinError {
     },
     /// This node is already in a cluster with other members.
     #[error(
-        "this node is in a cluster with {others} other members; let it leave first: `host cluster leave`"
+        "this node is in a cluster with {others} other members; let it leave first: `host cluster \
+         leave`"
     )]
     HasMembers {
         /// The number of other members.
@@ -96,12 +97,14 @@ pub enum JoinError {
     AlreadyMember,
     /// This node was removed from that cluster, and its rows predate later deletions there.
     #[error(
-        "this node was removed from that cluster and still has rows, which would bring back what was deleted there since; start it with an empty data directory to let it join"
+        "this node was removed from that cluster and still has rows, which would bring back what \
+         was deleted there since; start it with an empty data directory to let it join"
     )]
     Removed,
     /// This node is already joining a cluster.
     #[error(
-        "this node is joining a cluster already; wait until `host cluster status` shows it, or cancel the join with `host cluster leave`"
+        "this node is joining a cluster already; wait until `host cluster status` shows it, or \
+         cancel the join with `host cluster leave`"
     )]
     Joining,
     /// The address is this node's own.
@@ -168,7 +171,9 @@ impl JoinError {
 /// other.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n {theirs}, or with n = {theirs} in [service.{service}]; to change it, run `host service set {service} --n {ours}`"
+    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n \
+     {theirs}, or with n = {theirs} in [service.{service}]; to change it, run `host service set \
+     {service} --n {ours}`"
 )]
 pub struct OtherReplicas {
     service: String,
@@ -468,7 +473,8 @@ impl Cluster {
             ))),
             Answer::Failed(why) => Err(remote.failed(why)),
             _ => Err(remote.failed(format!(
-                "it was not confirmed within {PROPOSE_WITHIN:?} and may still be staged; see `host cluster plan` there before trying again"
+                "it was not confirmed within {PROPOSE_WITHIN:?} and may still be staged; see `host \
+                 cluster plan` there before trying again"
             ))),
         }
     }

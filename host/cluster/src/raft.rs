@@ -163,7 +163,8 @@ pub enum ConsensusError {
     Config(#[from] Box<ConfigError>),
     /// Raft has stopped, usually because the disk failed.
     #[error(
-        "Raft has stopped on this node: {0}\n  next: check the disk; a running node retries by itself"
+        "Raft has stopped on this node: {0}\n  next: check the disk; a running node retries by \
+         itself"
     )]
     Stopped(#[source] Box<Fatal<u64>>),
 }

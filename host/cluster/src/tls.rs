@@ -49,7 +49,8 @@ pub const CERTIFICATE_FILE: &str = "node.pem";
 /// The key of the node's certificate.
 pub const KEY_FILE: &str = "node-key.pem";
 
-/// The certificate for clients. It also serves for peers in a directory without [`CERTIFICATE_FILE`].
+/// The certificate for clients. It also serves for peers in a directory without
+/// [`CERTIFICATE_FILE`].
 pub const CLIENT_CERTIFICATE_FILE: &str = "tls.crt";
 
 /// The key of [`CLIENT_CERTIFICATE_FILE`].
@@ -139,7 +140,8 @@ impl Tls {
         let file = |name| files.path(name).display().to_string();
         match error {
             Error::InvalidCertificate(error) if is_foreign(error) => format!(
-                "its certificate is signed by no CA of {}; give all nodes of the cluster certificates of one CA",
+                "its certificate is signed by no CA of {}; give all nodes of the cluster \
+                 certificates of one CA",
                 file(files.ca)
             ),
             Error::InvalidCertificate(error) => format!("its certificate is refused: {error}"),
@@ -283,7 +285,8 @@ impl Files {
         is_for(own, node).map_err(|names| {
             let why = format!("it is for {names}, and this node is {node}");
             let next = format!(
-                "make a certificate with the URI {URI_SCHEME}{node} as a subject alternative name, or rename the node with --name"
+                "make a certificate with the URI {URI_SCHEME}{node} as a subject alternative name, \
+                 or rename the node with --name"
             );
             self.unusable(self.certificate, why, next)
         })

@@ -42,7 +42,8 @@ const FRAME_BYTES_FIRST: usize = 16 * 1024;
 pub enum WireError {
     /// A frame claims to be longer than its purpose allows.
     #[error(
-        "frame of {found} bytes, at most {max} are allowed here; the sender does not speak the node protocol"
+        "frame of {found} bytes, at most {max} are allowed here; the sender does not speak the \
+         node protocol"
     )]
     FrameTooLong {
         /// The claimed length.
@@ -167,7 +168,8 @@ fn as_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Erro
 /// Appends a hello as one frame.
 ///
 /// # Errors
-/// Only if it does not fit into a frame, which names of legal length never cause. `out` is unchanged then.
+/// Only if it does not fit into a frame, which names of legal length never cause. `out` is
+/// unchanged then.
 pub fn put_hello(hello: &Hello, out: &mut Vec<u8>) -> Result<(), WireError> {
     put(hello, HELLO_BYTES_MAX, out)
 }

@@ -352,7 +352,8 @@ impl Codec for NodeName {
             Ok(Some(text.to_owned()))
         } else {
             Err(format!(
-                "{text:?} is not a node name: 1 to 128 letters, digits and .-_@:[], not starting with a dot"
+                "{text:?} is not a node name: 1 to 128 letters, digits and .-_@:[], not starting \
+                 with a dot"
             ))
         }
     }

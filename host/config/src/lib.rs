@@ -44,7 +44,8 @@ pub struct Config {
     /// Guests to serve, one service each. Earlier guests have priority for short command names.
     /// Default none.
     pub vnodes: Vec<GuestSource>,
-    /// Identity in the cluster; `None` is `node@` and the advertised peer address. See [`Config::node_name`].
+    /// Identity in the cluster; `None` is `node@` and the advertised peer address. See
+    /// [`Config::node_name`].
     pub name: Option<String>,
     /// Base port for the RESP, HTTP and peer listeners; 0 lets the system pick all three.
     /// Default 7379. The listen addresses are already derived from it.

@@ -152,7 +152,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("data", "data", "VNODE_DATA", Directory, "DIR", data,
         "Data directory, created on first use and locked [default: ./data/<name>]"),
     setting!("join", "join", "VNODE_JOIN", Contact, "HOST:PORT,...", join,
-        "Peer or HTTP addresses of the cluster's nodes, or a DNS name for them; may include this node"),
+        "Peer or HTTP addresses of the cluster's nodes, or a DNS name for them; may include this \
+         node"),
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
     setting!("founding_delay", "founding-delay", "VNODE_FOUNDING_DELAY", Time<0, HOUR>, "TIME", founding_delay,
@@ -161,21 +162,26 @@ pub const SETTINGS: &[Setting] = &[
     setting!("assume_restored", "assume-restored", "VNODE_ASSUME_RESTORED", Switch, "BOOL", assume_restored,
         "Treat the data directory as an older copy, as after a rollback to a disk snapshot"),
     setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,
-        "After a lost admin password: let HTTP clients on loopback manage users without credentials"),
+        "After a lost admin password: let HTTP clients on loopback manage users without \
+         credentials"),
     setting!("tls_dir", "tls-dir", "VNODE_TLS_DIR", Directory, "DIR", tls_dir,
         "Directory with ca.pem, node.pem and node-key.pem (or ca.crt, tls.crt and tls.key) for mutual \
          TLS between nodes; `host tls dev DIR` creates test certificates [default: no TLS]"),
     setting!("client_tls_dir", "client-tls-dir", "VNODE_CLIENT_TLS_DIR", Directory, "DIR", client_tls_dir,
-        "Directory with tls.crt and tls.key; RESP and HTTP clients must then use TLS [default: no TLS]"),
+        "Directory with tls.crt and tls.key; RESP and HTTP clients must then use TLS [default: no \
+         TLS]"),
     setting!("client_tls_optional", "client-tls-optional", "VNODE_CLIENT_TLS_OPTIONAL", Switch, "BOOL", client_tls_optional,
-        "With --client-tls-dir: also serve clients without TLS on the same ports, while they migrate"),
+        "With --client-tls-dir: also serve clients without TLS on the same ports, while they \
+         migrate"),
     setting!("tls_expiry_warning", "tls-expiry-warning", "VNODE_TLS_EXPIRY_WARNING", Time<0, YEAR>, "TIME", tls_expiry_warning,
         "How long before its expiry `host status` reports a certificate"),
     HTTP_ALLOW,
     setting!("ring_size", "ring-size", "VNODE_RING_SIZE", RingSize, "N", ring_size,
-        "Partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 up to 100"),
+        "Partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 \
+         up to 100"),
     setting!("hash", "hash", "VNODE_HASH", Word<super::HashId>, "ID", hash,
-        "Key hash of a new cluster: v1, slots for Redis Cluster clients, or etf-sha1 to place keys as riak_core does"),
+        "Key hash of a new cluster: v1, slots for Redis Cluster clients, or etf-sha1 to place keys \
+         as riak_core does"),
     setting!("n", "n", "VNODE_N", Replicas, "N", replication.n,
         "Replicas of each key, unless the service sets its own"),
     setting!("r", "r", "VNODE_R", Replicas, "R", replication.r, "Replicas that a read waits for"),
@@ -206,7 +212,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("guest_gc", "guest-gc", "VNODE_GUEST_GC", Switch, "BOOL", guest_gc,
         "Accept guests that use WebAssembly's garbage collection proposal"),
     setting!("dead_node_timeout", "dead-node-timeout", "VNODE_DEAD_NODE_TIMEOUT", Time<0, YEAR>, "TIME", dead_node_timeout,
-        "Replace the replicas and the vote of a node that has been down for this long, until it returns; 0s disables this"),
+        "Replace the replicas and the vote of a node that has been down for this long, until it \
+         returns; 0s disables this"),
     setting!("location", "location", "VNODE_LOCATION", Label, "PLACE", location,
         "Rack or zone of the node; replicas are spread over different locations [default: none]"),
     setting!("log", "log", "VNODE_LOG", LogFilter, "FILTER", log,

@@ -104,7 +104,8 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
     let sources = sources(handoff, partition);
     let Some(first) = sources.first() else {
         return Err(format!(
-            "partition {partition} has no other replica that is up: there is nothing to repair it from"
+            "partition {partition} has no other replica that is up: there is nothing to repair it \
+             from"
         ));
     };
     // Register the transfer even if a limit refuses it now: the task below retries.

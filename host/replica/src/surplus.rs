@@ -35,8 +35,8 @@ impl Replica {
     }
 
     /// Updates [`has_surplus`](Self::has_surplus) with a few seeks. The replicated ranges form one
-    /// arc of the ring, so a surplus begins at the very first row, at the first after the arc, or at
-    /// the first of an idle range.
+    /// arc of the ring, so a surplus begins at the very first row, at the first after the arc, or
+    /// at the first of an idle range.
     pub fn check_surplus(&mut self) {
         let (size, partition, idle) = (self.ring_size, self.partition, self.idle);
         let (_, arc_end) = size.hash_range(partition);

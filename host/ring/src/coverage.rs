@@ -39,7 +39,8 @@ pub struct CoveragePlan {
 pub enum CoverageError {
     /// All owners of some ranges are down.
     #[error(
-        "none of the {n} replicas is up for keys of {}; bring a node back or ask for partial results",
+        "none of the {n} replicas is up for keys of {}; bring a node back or ask for partial \
+         results",
         Named(partitions)
     )]
     Missing {
@@ -236,7 +237,8 @@ mod tests {
         let error = planned(&ring, "d", 3, 5).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "none of the 3 replicas is up for keys of partitions 0, 4; bring a node back or ask for partial results"
+            "none of the 3 replicas is up for keys of partitions 0, 4; bring a node back or ask \
+             for partial results"
         );
         let plan = partial_coverage_plan(&ring, &|node| node.as_str() == "d", 3, 5);
         assert_eq!(

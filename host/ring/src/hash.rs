@@ -1,7 +1,7 @@
 //! The frozen hash functions by which keys are placed on the ring.
 //!
-//! They hash explicit bytes only, never a runtime's encoding of a value: whatever changes that encoding would silently move every
-//! key. A hash id, once released, never changes meaning.
+//! They hash explicit bytes only, never a runtime's encoding of a value: whatever changes that
+//! encoding would silently move every key. A hash id, once released, never changes meaning.
 
 use std::fmt;
 use std::str::FromStr;
@@ -49,7 +49,8 @@ pub enum HashId {
     #[default]
     #[serde(rename = "v1")]
     V1,
-    /// SHA-1 over the Erlang external term format of `{Bucket, Key}` as binaries: where Erlang's riak_core puts the key.
+    /// SHA-1 over the Erlang external term format of `{Bucket, Key}` as binaries: where Erlang's
+    /// riak_core puts the key.
     #[serde(rename = "etf-sha1")]
     EtfSha1,
     /// [`V1`](Self::V1) with the first 12 bits taken from the bucket alone, so that all its keys
@@ -57,8 +58,8 @@ pub enum HashId {
     /// of a ring.
     #[serde(rename = "single")]
     Single,
-    /// [`V1`](Self::V1) with the first 14 bits replaced by the key's [`slot`], so that each range is
-    /// a run of Redis Cluster's slots.
+    /// [`V1`](Self::V1) with the first 14 bits replaced by the key's [`slot`], so that each range
+    /// is a run of Redis Cluster's slots.
     #[serde(rename = "slots")]
     Slots,
 }

@@ -157,9 +157,11 @@ impl RingSize {
         self.at(partition.number().wrapping_sub(steps))
     }
 
-    /// The partition that holds the first replica of a key: the one at the next boundary after the key's hash.
+    /// The partition that holds the first replica of a key: the one at the next boundary after the
+    /// key's hash.
     ///
-    /// This is riak's rule (`chash:successors`): with `inc = 2^160 / N` it is `(hash / inc + 1) mod N`.
+    /// This is riak's rule (`chash:successors`): with `inc = 2^160 / N` it is
+    /// `(hash / inc + 1) mod N`.
     #[must_use]
     pub fn first_replica(self, hash: &KeyHash) -> PartitionId {
         self.range_of(hash.prefix())
@@ -174,9 +176,11 @@ impl RingSize {
         self.at(segment.wrapping_add(1))
     }
 
-    /// The first and the last hash prefix (both included) of the keys whose first replica is on `partition`.
+    /// The first and the last hash prefix (both included) of the keys whose first replica is on
+    /// `partition`.
     ///
-    /// The range never wraps: partition 0, being the boundary after the top of the hash space, takes the last segment.
+    /// The range never wraps: partition 0, being the boundary after the top of the hash space,
+    /// takes the last segment.
     #[must_use]
     pub fn hash_range(self, partition: PartitionId) -> (u64, u64) {
         let segment = u64::from(self.after(partition, self.partitions - 1).number());

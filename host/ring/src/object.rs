@@ -44,7 +44,8 @@ pub enum ObjectError {
     },
     /// This build does not support the leading format number.
     #[error(
-        "cannot read the {what}: its format is {found}, this build reads {expected}; use a build that knows format {found}"
+        "cannot read the {what}: its format is {found}, this build reads {expected}; use a build \
+         that knows format {found}"
     )]
     UnknownFormat {
         /// The kind of item being decoded.
@@ -87,12 +88,14 @@ pub enum ObjectError {
     },
     /// A client's context token fails its checksum: it is damaged, or belongs to another key.
     #[error(
-        "the context is damaged or belongs to another key; read the key again and use the context of that reply"
+        "the context is damaged or belongs to another key; read the key again and use the context \
+         of that reply"
     )]
     TokenChecksum,
     /// A context names too many actors.
     #[error(
-        "context names {count} actors, at most {CONTEXT_ACTORS_MAX} are allowed; read the key again and use the context of that reply"
+        "context names {count} actors, at most {CONTEXT_ACTORS_MAX} are allowed; read the key \
+         again and use the context of that reply"
     )]
     TooManyActors {
         /// The number of actors.
@@ -100,7 +103,8 @@ pub enum ObjectError {
     },
     /// An object has too many siblings.
     #[error(
-        "object has {count} siblings, at most {VERSIONS_MAX} are allowed; read it and write one value back with its context"
+        "object has {count} siblings, at most {VERSIONS_MAX} are allowed; read it and write one \
+         value back with its context"
     )]
     TooManyVersions {
         /// The number of siblings.
@@ -115,7 +119,8 @@ pub struct Version {
     pub dot: Dot,
     /// The write's timestamp, used only to order siblings.
     pub hlc: Hlc,
-    /// The schema of the value's bytes, as the guest numbers them; [`FIRST_SCHEMA`] for a tombstone.
+    /// The schema of the value's bytes, as the guest numbers them; [`FIRST_SCHEMA`] for a
+    /// tombstone.
     pub schema: u32,
     /// The value, or `None` for a tombstone.
     pub value: Option<Vec<u8>>,
@@ -180,15 +185,18 @@ impl Object {
         &self.versions
     }
 
-    /// Applies one write: a value in its schema, or a deletion for `None`, by a writer who had seen `seen`.
+    /// Applies one write: a value in its schema, or a deletion for `None`, by a writer who had seen
+    /// `seen`.
     ///
-    /// Versions covered by `seen` are superseded, the others stay as siblings. `dot` must be fresh: covered neither by this
-    /// object's context nor by `seen` (if it is, the vnode lost its counter and needs a new [`Actor`], because other replicas
-    /// would take the write for a superseded one). Repeating the same write changes nothing.
+    /// Versions covered by `seen` are superseded, the others stay as siblings. `dot` must be fresh:
+    /// covered neither by this object's context nor by `seen` (if it is, the vnode lost its counter
+    /// and needs a new [`Actor`], because other replicas would take the write for a superseded
+    /// one). Repeating the same write changes nothing.
     ///
     /// # Errors
-    /// More than [`VERSIONS_MAX`] siblings would be left, or `seen` would bring the context above [`CONTEXT_ACTORS_MAX`]
-    /// actors. The object is unchanged. Only writes are limited: what replicas merge must never be refused.
+    /// More than [`VERSIONS_MAX`] siblings would be left, or `seen` would bring the context above
+    /// [`CONTEXT_ACTORS_MAX`] actors. The object is unchanged. Only writes are limited: what
+    /// replicas merge must never be refused.
     pub fn put(
         &mut self,
         seen: &Context,
@@ -229,8 +237,9 @@ impl Object {
 
     /// Merges another copy of the same key's object into this one.
     ///
-    /// Keeps the versions both have, and those of either side that the other has not seen. Commutative, associative and
-    /// idempotent, so copies may be merged in any order and any number of times (handoff, hints, read repair, retries).
+    /// Keeps the versions both have, and those of either side that the other has not seen.
+    /// Commutative, associative and idempotent, so copies may be merged in any order and any number
+    /// of times (handoff, hints, read repair, retries).
     pub fn merge(&mut self, other: Object) {
         let mut kept = Vec::with_capacity(self.versions.len().max(other.versions.len()));
         let mut ours = std::mem::take(&mut self.versions).into_iter().peekable();
@@ -278,8 +287,8 @@ impl Object {
 
     /// Drops all siblings except the latest, whether that is a value or a tombstone.
     ///
-    /// This is the last-write policy. It loses concurrent writes on purpose; the context still covers them, so they do not
-    /// come back from other replicas.
+    /// This is the last-write policy. It loses concurrent writes on purpose; the context still
+    /// covers them, so they do not come back from other replicas.
     pub fn keep_latest(&mut self) {
         if let Some(latest) = self.versions.iter().map(Version::age).max() {
             self.versions.retain(|version| version.age() == latest);
@@ -329,8 +338,8 @@ impl Object {
     /// Reads bytes made by [`Object::encode`] or [`encode_successor`].
     ///
     /// # Errors
-    /// Refuses everything else: damage, other formats, and content that breaks an object's invariants. Nothing is allocated
-    /// beyond the size of `bytes`.
+    /// Refuses everything else: damage, other formats, and content that breaks an object's
+    /// invariants. Nothing is allocated beyond the size of `bytes`.
     pub fn decode(bytes: &[u8]) -> Result<Object, ObjectError> {
         ObjectRef::parse(bytes).map(|object| object.to_object())
     }

@@ -80,7 +80,8 @@ pub fn preflist(
     preflist_from(ring, up, ring.size().first_replica(hash), n)
 }
 
-/// The active preference list of all keys whose first replica is that of partition `first`. See [`preflist`].
+/// The active preference list of all keys whose first replica is that of partition `first`. See
+/// [`preflist`].
 #[must_use]
 pub fn preflist_from(
     ring: &Ring,
@@ -206,7 +207,8 @@ mod tests {
 
     #[test]
     fn six_nodes_as_in_riak_core_apl() {
-        // The owners there repeat dev2 .. dev6, dev1 from partition 19 on; here letters a to f stand for dev1 to dev6.
+        // The owners there repeat dev2 .. dev6, dev1 from partition 19 on; here letters a to f
+        // stand for dev1 to dev6.
         let ring = ring(64, "fabcde");
         let hash = KeyHash([
             73, 212, 27, 234, 104, 13, 150, 207, 0, 82, 86, 183, 125, 225, 172, 154, 135, 46, 6,

@@ -279,7 +279,8 @@ impl Collector {
         self.count(requirement, applied, self.durable)
     }
 
-    /// The first requirement that cannot be met any more, else the first that is not met yet; `None` if all are met.
+    /// The first requirement that cannot be met any more, else the first that is not met yet;
+    /// `None` if all are met.
     #[must_use]
     pub fn missing(&self) -> Option<Shortage> {
         let unreachable = |one: &Requirement| self.at_best(*one) < self.wanted(*one);

@@ -29,7 +29,8 @@ pub enum RingError {
     },
     /// A node name has a character that would be confusing in a path, a table or a log.
     #[error(
-        "node name has {found:?} at position {at}; use visible ASCII without slashes, backslashes and quotes"
+        "node name has {found:?} at position {at}; use visible ASCII without slashes, backslashes \
+         and quotes"
     )]
     NameCharacter {
         /// The first forbidden character.
@@ -51,7 +52,8 @@ pub enum RingError {
 
 /// A node's identity, such as `a@10.0.0.1:7100`; not its address, even when it looks like one.
 ///
-/// 1 to 128 characters of visible ASCII, without slashes, backslashes and quotes. Clones share the text.
+/// 1 to 128 characters of visible ASCII, without slashes, backslashes and quotes. Clones share the
+/// text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeName(Arc<str>);
@@ -235,7 +237,8 @@ impl Ring {
         self.owners.iter().collect()
     }
 
-    /// A short name for each owning node, for drawing the ring: a to z, then aa, ab and on, in the order of the names.
+    /// A short name for each owning node, for drawing the ring: a to z, then aa, ab and on, in the
+    /// order of the names.
     #[must_use]
     pub fn letters(&self) -> BTreeMap<NodeName, String> {
         let nodes = self.nodes().into_iter().cloned();
@@ -316,7 +319,8 @@ mod tests {
         }
         assert_eq!(
             NodeName::new("a/b").unwrap_err().to_string(),
-            "node name has '/' at position 1; use visible ASCII without slashes, backslashes and quotes"
+            "node name has '/' at position 1; use visible ASCII without slashes, backslashes and \
+             quotes"
         );
     }
 

@@ -66,7 +66,8 @@ impl Split {
         }
     }
 
-    /// The partitions that take over the rows of a partition of the old ring: two when the ring doubles, else one.
+    /// The partitions that take over the rows of a partition of the old ring: two when the ring
+    /// doubles, else one.
     #[must_use]
     pub fn heirs(&self, source: PartitionId) -> Vec<PartitionId> {
         let number = source.number();
@@ -216,7 +217,8 @@ mod tests {
         }
     }
 
-    /// riak's `future_index` (`riak_core_ring`): the partition at the same place of the preference list on the other ring.
+    /// riak's `future_index` (`riak_core_ring`): the partition at the same place of the preference
+    /// list on the other ring.
     fn future_index(split: &Split, hash: u64, source: PartitionId) -> Option<PartitionId> {
         let index = |size: RingSize, partition: PartitionId| {
             u128::from(partition.number()) * (1 << 64) / u128::from(size.get())

@@ -25,7 +25,8 @@ const ENCODED_BYTES: usize = 1 + LEAVES as usize * LEAF_BYTES;
 pub enum TreeError {
     /// The input has the wrong length.
     #[error(
-        "cannot read the leaves of a hash tree: found {found} bytes instead of {ENCODED_BYTES}; ask for them again"
+        "cannot read the leaves of a hash tree: found {found} bytes instead of {ENCODED_BYTES}; \
+         ask for them again"
     )]
     Length {
         /// The input's length in bytes.
@@ -33,7 +34,8 @@ pub enum TreeError {
     },
     /// This build does not support the leading format number.
     #[error(
-        "cannot read the leaves of a hash tree: their format is {found}, this build reads {FORMAT}; use a build that knows format {found}"
+        "cannot read the leaves of a hash tree: their format is {found}, this build reads \
+         {FORMAT}; use a build that knows format {found}"
     )]
     UnknownFormat {
         /// The format number in the input.
@@ -59,7 +61,8 @@ impl From<&ObjectRef<'_>> for TreeRow {
     }
 }
 
-/// The leaves of a tree, as replicas send them to each other: [`LEAVES`] numbers, each covering an equal part of the range.
+/// The leaves of a tree, as replicas send them to each other: [`LEAVES`] numbers, each covering an
+/// equal part of the range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaves(Box<[u64]>);
 
@@ -76,7 +79,8 @@ impl Leaves {
         self.0.iter().fold(0, |root, leaf| root ^ leaf)
     }
 
-    /// The leaves in which two replicas of a range differ, ascending. [`Tree::leaf_range`] gives their rows.
+    /// The leaves in which two replicas of a range differ, ascending. [`Tree::leaf_range`] gives
+    /// their rows.
     #[must_use]
     pub fn differing(&self, other: &Leaves) -> Vec<u16> {
         let pairs = (0..).zip(self.0.iter().zip(&other.0));
@@ -150,13 +154,15 @@ enum Through {
 }
 
 impl Tree {
-    /// The complete tree of a range without rows. `range` is where the first replica of its keys is, on a ring of `size`.
+    /// The complete tree of a range without rows. `range` is where the first replica of its keys
+    /// is, on a ring of `size`.
     #[must_use]
     pub fn new(size: RingSize, range: PartitionId) -> Tree {
         Tree::with(size, range, Progress::Complete)
     }
 
-    /// A tree that is to be filled by a scan: [`Tree::advance`] and [`Tree::scanned`] for each page, then [`Tree::finish`].
+    /// A tree that is to be filled by a scan: [`Tree::advance`] and [`Tree::scanned`] for each
+    /// page, then [`Tree::finish`].
     #[must_use]
     pub fn building(size: RingSize, range: PartitionId) -> Tree {
         Tree::with(size, range, Progress::Building { upto: None })
@@ -201,7 +207,8 @@ impl Tree {
         self.is_complete().then_some(live)
     }
 
-    /// The first and the last hash prefix (both included) of the rows of a leaf; `None` if there is no such leaf.
+    /// The first and the last hash prefix (both included) of the rows of a leaf; `None` if there is
+    /// no such leaf.
     #[must_use]
     pub fn leaf_range(&self, leaf: u16) -> Option<(u64, u64)> {
         if leaf >= LEAVES {
@@ -392,7 +399,8 @@ mod tests {
         bytes.push(0);
         assert_eq!(
             refusal(&bytes).to_string(),
-            "cannot read the leaves of a hash tree: found 8194 bytes instead of 8193; ask for them again"
+            "cannot read the leaves of a hash tree: found 8194 bytes instead of 8193; ask for them \
+             again"
         );
         bytes[0] = 1;
         assert_eq!(refusal(&bytes), TreeError::UnknownFormat { found: 1 });

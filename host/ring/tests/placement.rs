@@ -43,7 +43,8 @@ fn holders(ring: &Ring, first: PartitionId, n: u16) -> Vec<PartitionId> {
         .collect()
 }
 
-/// The fewest vnodes that cover every range, found by trying all sets (small rings only); `None` if there is no cover.
+/// The fewest vnodes that cover every range, found by trying all sets (small rings only); `None` if
+/// there is no cover.
 fn smallest_cover(ring: &Ring, up: &UpSet, n: u16) -> Option<u32> {
     let partitions = u32::from(ring.size().get());
     let holds: Vec<(PartitionId, u32)> = ring
@@ -136,7 +137,8 @@ proptest! {
         let vnodes: BTreeSet<PartitionId> = plan.vnodes.iter().map(|v| v.partition).collect();
         prop_assert_eq!(vnodes.len(), plan.vnodes.len(), "no vnode may be listed twice");
 
-        // A full plan fails exactly when some range has no replica that is up, for every offset alike.
+        // A full plan fails exactly when some range has no replica that is up, for every offset
+        // alike.
         let uncovered: Vec<PartitionId> = ring.size().partitions()
             .filter(|&first| !holders(&ring, first, n).iter().any(|&p| up.contains(ring.owner(p))))
             .collect();

@@ -224,12 +224,14 @@ fn invalid_resizes_are_rejected_with_clear_messages() {
         (
             64,
             3,
-            "the ring has 16 partitions and can be resized to twice or half as many, not to 64; resize in several steps",
+            "the ring has 16 partitions and can be resized to twice or half as many, not to 64; \
+             resize in several steps",
         ),
         (
             32,
             2,
-            "a ring is resized only for services with an odd number of replicas that fits both sizes, not yet for n=2",
+            "a ring is resized only for services with an odd number of replicas that fits both \
+             sizes, not yet for n=2",
         ),
     ];
     for (partitions, n, message) in table {

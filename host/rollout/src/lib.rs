@@ -4,8 +4,8 @@
 //! ([`adopt`]). Each node follows the map: it installs and purges [`services`], and gives each
 //! vnode its version ([`versions`], [`swap`]). The claimant advances a rollout ([`driver`]) and
 //! judges it by the findings of its `guard`, or by [`shadows`] if it has none. [`schemas`] migrates
-//! stored values, and [`undo`] restores those that a rolled-back version wrote. Restores and imports
-//! hold `leases` on their services.
+//! stored values, and [`undo`] restores those that a rolled-back version wrote. Restores and
+//! imports hold `leases` on their services.
 
 pub mod adopt;
 mod components;

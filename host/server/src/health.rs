@@ -134,8 +134,10 @@ impl HealthReport {
         if view.claimant().is_none() {
             problems.push(Problem::new(
                 "no_claimant",
-                "no claimant is known: cluster changes are blocked, but causal services still answer",
-                "start the voters that are down: a majority has to be up; if it is lost for good, stop a surviving node and run `host recover --data DIR`",
+                "no claimant is known: cluster changes are blocked, but causal services still \
+                 answer",
+                "start the voters that are down: a majority has to be up; if it is lost for good, \
+                 stop a surviving node and run `host recover --data DIR`",
             ));
         }
         problems.extend(strong::problems(&view));
@@ -204,14 +206,16 @@ impl HealthReport {
             problems.push(Problem::new(
                 "memory_full",
                 budget.refusal().to_string(),
-                "delete keys, add nodes or raise --memory-max; tombstones take room until --tombstone-grace has passed",
+                "delete keys, add nodes or raise --memory-max; tombstones take room until \
+                 --tombstone-grace has passed",
             ));
         }
         if let Health::ReadOnly { path, why } = self.runtime.engine.health() {
             problems.push(Problem::new(
                 "storage_read_only",
                 format!("writes are refused: {why} ({})", path.display()),
-                "delete keys, purge a service, or free space on the disk; replace a disk that has failed; reads still work",
+                "delete keys, purge a service, or free space on the disk; replace a disk that has \
+                 failed; reads still work",
             ));
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
@@ -220,7 +224,8 @@ impl HealthReport {
             problems.push(Problem::new(
                 "substitutes_incomplete",
                 format!("{count} partitions of dead nodes have not been copied here yet"),
-                "stop no other node; this needs a fifth of the store free, and `host transfers` shows the progress",
+                "stop no other node; this needs a fifth of the store free, and `host transfers` \
+                 shows the progress",
             ));
         }
         for (service, why) in self.rollouts.missing_services() {
@@ -328,7 +333,8 @@ fn unreachable(view: &View) -> impl Iterator<Item = Problem> {
         let hint = match view.claimant() {
             None => "restart that node".into(),
             Some(_) => format!(
-                "restart that node; if it is lost permanently: host cluster down {name}, then replace or force-remove it"
+                "restart that node; if it is lost permanently: host cluster down {name}, then \
+                 replace or force-remove it"
             ),
         };
         Problem::new(
@@ -362,7 +368,8 @@ fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
         Problem::new(
             "service_missing",
             format!(
-                "{} does not serve {service}, which other members do: commands fail where it has a replica",
+                "{} does not serve {service}, which other members do: commands fail where it has a \
+                 replica",
                 lacking.join(", ")
             ),
             format!("restart that node with the guest of {service} added"),

@@ -74,7 +74,8 @@ pub enum NodeError {
     Guest(#[from] GuestError),
     /// A listener cannot bind its address.
     #[error(
-        "cannot listen on {address} for {purpose}\n  next: stop what listens there, or choose another port with --port or --{purpose}"
+        "cannot listen on {address} for {purpose}\n  next: stop what listens there, or choose \
+         another port with --port or --{purpose}"
     )]
     Listen {
         /// The address.
@@ -89,7 +90,8 @@ pub enum NodeError {
     DataDir(#[from] DataDirError),
     /// A ring setting conflicts with the data directory or the cluster to join.
     #[error(
-        "{setting} is {found} in {place}, but {wanted} is configured\n  next: leave the setting out, or start a new cluster in another directory"
+        "{setting} is {found} in {place}, but {wanted} is configured\n  next: leave the setting \
+         out, or start a new cluster in another directory"
     )]
     OtherRing {
         /// The name of the conflicting setting.
@@ -169,7 +171,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node and returns when it serves. With `--join` that includes waiting for its cluster.
+    /// Starts a node and returns when it serves. With `--join` that includes waiting for its
+    /// cluster.
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
     pub fn start(mut config: Config) -> Result<Node, NodeError> {
         let started = Instant::now();

@@ -511,7 +511,8 @@ pub enum Node {
 /// Subcommands of `host tls`.
 #[derive(Debug, Subcommand)]
 pub enum Tls {
-    /// Create a test CA and certificates for --tls-dir and --client-tls-dir; an existing CA is reused
+    /// Create a test CA and certificates for --tls-dir and --client-tls-dir; an existing CA is
+    /// reused
     Dev(TlsDev),
 }
 

@@ -100,16 +100,19 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             let listed = match withdrawn {
                 true => String::new(),
                 false => format!(
-                    "No member of that cluster answered: if the node is listed there, `host cluster leave {node}` removes it\n"
+                    "No member of that cluster answered: if the node is listed there, `host \
+                     cluster leave {node}` removes it\n"
                 ),
             };
             format!(
-                "{node} gives up joining and ends; after a restart it forms its own cluster with its remaining data\n{listed}"
+                "{node} gives up joining and ends; after a restart it forms its own cluster with \
+                 its remaining data\n{listed}"
             )
         }
         _ if withdrawn => format!("{} is no longer joining and stops\n", change.node),
         ChangeAction::Join if outcome.returned == Some(true) => format!(
-            "{} is a member again and refills its partitions\nWait for it with:  host cluster wait\n",
+            "{} is a member again and refills its partitions\nWait for it with:  host cluster \
+             wait\n",
             change.node
         ),
         ChangeAction::Join => format!(
@@ -255,7 +258,8 @@ mod tests {
             (true, ""),
             (
                 false,
-                "No member of that cluster answered: if the node is listed there, `host cluster leave b` removes it\n",
+                "No member of that cluster answered: if the node is listed there, `host cluster \
+                 leave b` removes it\n",
             ),
         ] {
             let answer =

@@ -28,7 +28,8 @@ pub(super) struct Client {
 pub(super) enum ClientError {
     /// The endpoint is not a valid HTTP address.
     #[error(
-        "{endpoint:?} is not the HTTP address of a node\n  next: write it like http://127.0.0.1:7380"
+        "{endpoint:?} is not the HTTP address of a node\n  next: write it like \
+         http://127.0.0.1:7380"
     )]
     Endpoint {
         /// The endpoint as given.
@@ -36,7 +37,8 @@ pub(super) enum ClientError {
     },
     /// The connection failed.
     #[error(
-        "no node answers\n  in: {url}\n  next: is a node running? start one with `host --vnode kv`, or name another with -e URL"
+        "no node answers\n  in: {url}\n  next: is a node running? start one with `host --vnode \
+         kv`, or name another with -e URL"
     )]
     Unreachable {
         /// The request's URL.
@@ -46,7 +48,8 @@ pub(super) enum ClientError {
     },
     /// The file of `--ca-cert` is unusable.
     #[error(
-        "cannot use {} as a CA: {why}\n  next: give --ca-cert or VNODE_CA_CERT the CA's certificate as a PEM file",
+        "cannot use {} as a CA: {why}\n  next: give --ca-cert or VNODE_CA_CERT the CA's \
+         certificate as a PEM file",
         file.display()
     )]
     CaFile {
@@ -68,7 +71,9 @@ pub(super) enum ClientError {
     },
     /// The node closed the connection during an upload, probably because the body is too large.
     #[error(
-        "the node closed the connection before receiving all {bytes} bytes\n  in: {url}\n  next: the node rejects components larger than its component_bytes_max; see `host config show` for that limit"
+        "the node closed the connection before receiving all {bytes} bytes\n  in: {url}\n  next: \
+         the node rejects components larger than its component_bytes_max; see `host config show` \
+         for that limit"
     )]
     CutOff {
         /// The request's URL.
@@ -88,7 +93,8 @@ pub(super) enum ClientError {
     },
     /// The response is not from a node's HTTP API.
     #[error(
-        "the response is not from a node's HTTP API\n  in: {url}\n  next: use the HTTP address; it is the RESP port plus one unless --http is set"
+        "the response is not from a node's HTTP API\n  in: {url}\n  next: use the HTTP address; it \
+         is the RESP port plus one unless --http is set"
     )]
     Foreign {
         /// The request's URL.

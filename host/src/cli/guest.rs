@@ -369,7 +369,9 @@ GET          2  read  1    3  2  -  Value of key [key]
         let session = Session::new(&global, &mut out);
         assert_eq!(
             findings_text(&session, &report),
-            " ok    determinism  12 commands\n FAIL  merge laws   merge(a, b) differs from merge(b, a)\n skip  lifecycle\n warn  INCR: loses updates\n1 passed, 1 failed, 1 skipped\n"
+            " ok    determinism  12 commands\n FAIL  merge laws   merge(a, b) differs from \
+             merge(b, a)\n skip  lifecycle\n warn  INCR: loses updates\n1 passed, 1 failed, 1 \
+             skipped\n"
         );
     }
 }

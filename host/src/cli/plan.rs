@@ -116,7 +116,8 @@ fn pair_text(pair: &PlannedTransfer) -> String {
 
 fn resize_text(resize: &PlannedResize) -> String {
     format!(
-        "  Copies:    {} in {} objects that stay on their nodes, about {:.0}s; commands are still served\n",
+        "  Copies:    {} in {} objects that stay on their nodes, about {:.0}s; commands are still \
+         served\n",
         size(resize.bytes),
         resize.objects,
         resize.estimated_seconds.max(1.0)
@@ -321,7 +322,8 @@ Commit with:  host cluster commit 1a2b3c4d
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(
             output,
-            "committed plan 1a2b3c4d at ring v8\n21 of 64 partitions still move: a -> b 21\nsettled\n"
+            "committed plan 1a2b3c4d at ring v8\n21 of 64 partitions still move: a -> b \
+             21\nsettled\n"
         );
         let line = "host cluster commit --wait 1m --format json";
         let (_, output, _) = FakeNode::with(&all).run(line);

@@ -351,7 +351,8 @@ pub(super) fn rollout_text(rollout: &Rollout) -> String {
         let soak = humantime::format_duration(Duration::from_millis(rollout.soak_milliseconds));
         let (new, old, both) = (&gate.new, &gate.old, &gate.compared);
         text.push_str(&format!(
-            "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {}, {}, {}   {} of {} results differ\n",
+            "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {}, \
+             {}, {}   {} of {} results differ\n",
             gate.state,
             entry(&gate.text),
             humantime::format_duration(Duration::from_secs(gate.watched_milliseconds / 1000)),
@@ -396,10 +397,12 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     if old != new {
         let how = match (plan.migrates, plan.way_back) {
             (true, true) => {
-                "values are migrated when they are read; they are stored in the new schema after `guest finalize`"
+                "values are migrated when they are read; they are stored in the new schema after \
+                 `guest finalize`"
             }
             (true, false) => {
-                "values are migrated when they are read; the new version writes the new schema at once"
+                "values are migrated when they are read; the new version writes the new schema at \
+                 once"
             }
             (false, _) => "values stay as they are until they are written",
         };

@@ -193,7 +193,8 @@ fn text(session: &Session<'_>, report: &ShadowReport) -> String {
         overruns,
     } = report.total;
     text.push_str(&format!(
-        "{compared} compared, {differ} differ ({replies_differ} replies, {effects_differ} effects), {errors} refused, {traps} trapped, {overruns} too slow\n"
+        "{compared} compared, {differ} differ ({replies_differ} replies, {effects_differ} \
+         effects), {errors} refused, {traps} trapped, {overruns} too slow\n"
     ));
     text
 }

@@ -66,7 +66,8 @@ pub(super) fn drain(session: &mut Session<'_>) -> anyhow::Result<Exit> {
         session.print_json(&body)?;
     } else {
         session.print(
-            "draining: the node refuses new commands and finishes those in flight; it keeps its partitions\n",
+            "draining: the node refuses new commands and finishes those in flight; it keeps its \
+             partitions\n",
         )?;
     }
     Ok(Exit::Ok)

@@ -192,7 +192,8 @@ fn every_documented_command_parses() {
         "host transfers --watch",
         "host node drain",
         "host bench run",
-        "host bench run --workload mixed --mix 1:1 --workers 50 --pipeline 16 --threads 2 --keys 9 --value 1KiB --rate 5 --seed 7",
+        "host bench run --workload mixed --mix 1:1 --workers 50 --pipeline 16 --threads 2 --keys 9 \
+         --value 1KiB --rate 5 --seed 7",
         "host bench run --duration 10s --out d --node a:1 --node b:1 --command GET",
         "host bench compare a b",
         "host bench plot f --out d",
@@ -260,7 +261,8 @@ fn status_exit_code_reflects_node_health() {
     assert_eq!(exit.unwrap(), Exit::Unhealthy);
     assert_eq!(
         output,
-        "DEGRADED  serving, 1 problem   as seen by a, ring v9\n ! c is away (since 2026-01-01T00:00:00Z)\n   wait\n"
+        "DEGRADED  serving, 1 problem   as seen by a, ring v9\n ! c is away (since \
+         2026-01-01T00:00:00Z)\n   wait\n"
     );
     let (exit, output, _) =
         FakeNode::with(std::slice::from_ref(&bad)).run("host status --format json");
@@ -312,7 +314,8 @@ fn preflist_partition_and_vnode_are_printed_as_tables() {
     let (_, output, requests) = FakeNode::with(&[body]).run("host ring preflist user:42 --n 2");
     assert_eq!(
         output,
-        "key \"user:42\" of kv -> hash 3b9f00112233…, partition 14\n  1  14  b  primary  up\n  2  15  c  primary  DOWN\n"
+        "key \"user:42\" of kv -> hash 3b9f00112233…, partition 14\n  1  14  b  primary  up\n  2  \
+         15  c  primary  DOWN\n"
     );
     assert!(
         requests[0].0.starts_with("GET /v1/ring/preflist?key=user")

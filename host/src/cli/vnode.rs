@@ -53,7 +53,8 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
     if found.is_empty() {
         return Err(Failure::new(format!("this node has no vnode {id}"))
             .next(
-                "`host vnode list` shows its vnodes; `host ring partition ID` shows a partition's owner",
+                "`host vnode list` shows its vnodes; `host ring partition ID` shows a partition's \
+                 owner",
             )
             .into());
     }

@@ -1,7 +1,7 @@
 //! A write batch: changed rows, packed in the journal's format.
 //!
-//! A batch owns one flat buffer and is meant to be cleared and used again: adding a row allocates nothing once the buffer
-//! has grown. The layout of one row, all numbers big-endian:
+//! A batch owns one flat buffer and is meant to be cleared and used again: adding a row allocates
+//! nothing once the buffer has grown. The layout of one row, all numbers big-endian:
 //!
 //! ```text
 //! hash u64 | flags u8 | key length u16 | object length u32 | key | object
@@ -44,7 +44,8 @@ pub struct Change<'a> {
     pub live: Liveness,
 }
 
-/// Changes that become visible and durable together or not at all. Later changes of a row replace earlier ones.
+/// Changes that become visible and durable together or not at all. Later changes of a row replace
+/// earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     bytes: Vec<u8>,

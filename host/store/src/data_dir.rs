@@ -64,7 +64,8 @@ pub enum DataDirError {
     Locked(PathBuf),
     /// The directory belongs to a node with another name.
     #[error(
-        "data directory {path} belongs to node {found:?}, not to {wanted:?}; start with --name {found}, or with another directory",
+        "data directory {path} belongs to node {found:?}, not to {wanted:?}; start with --name \
+         {found}, or with another directory",
         path = path.display()
     )]
     OtherName {
@@ -87,7 +88,8 @@ pub enum DataDirError {
     },
     /// The directory contains unrelated files.
     #[error(
-        "{path} is not a data directory: it has no node.toml, but {found:?}; give an empty or a new directory",
+        "{path} is not a data directory: it has no node.toml, but {found:?}; give an empty or a \
+         new directory",
         path = path.display()
     )]
     Foreign {
@@ -101,7 +103,8 @@ pub enum DataDirError {
     NotADirectory(PathBuf),
     /// The identity cannot be read.
     #[error(
-        "the node's identity file {path} is damaged: {what}; restore it from a backup, or start with an empty directory and let the other replicas fill it",
+        "the node's identity file {path} is damaged: {what}; restore it from a backup, or start \
+         with an empty directory and let the other replicas fill it",
         path = path.display()
     )]
     Damaged {

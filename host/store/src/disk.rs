@@ -7,8 +7,9 @@
 //! get   <- active <- frozen <- cache <- tables
 //! ```
 //!
-//! A partition's overlay is locked by its store and, briefly, by the flush. The journal's lock is taken inside the overlay's,
-//! never the other way round, so that a flush that has sealed a segment finds each of its commits in an overlay.
+//! A partition's overlay is locked by its store and, briefly, by the flush. The journal's lock is
+//! taken inside the overlay's, never the other way round, so that a flush that has sealed a segment
+//! finds each of its commits in an overlay.
 
 use std::ops::{Bound, ControlFlow};
 use std::path::PathBuf;

@@ -31,7 +31,8 @@ use crate::vital::Vital;
 pub enum Durability {
     /// Immediately, with many commits per sync. Acknowledgements wait for the sync.
     Always,
-    /// Within this time. A crash of the process or the machine loses at most what was acknowledged in the last interval.
+    /// Within this time. A crash of the process or the machine loses at most what was acknowledged
+    /// in the last interval.
     Interval(Duration),
     /// Whenever the operating system writes them back. A process crash loses at most 100 ms of
     /// writes; a machine crash may lose more.

@@ -21,7 +21,8 @@ pub enum StoreError {
     },
     /// Bytes on disk are not the ones that were written. They are not served.
     #[error(
-        "{path} is damaged: {what}; nothing is served from it. Restore it from a backup, or move it away and let the other replicas repair this node",
+        "{path} is damaged: {what}; nothing is served from it. Restore it from a backup, or move \
+         it away and let the other replicas repair this node",
         path = path.display()
     )]
     Corrupt {
@@ -50,7 +51,8 @@ pub enum StoreError {
     },
     /// The disk cannot keep up, and the write buffer is full. The write can be retried.
     #[error(
-        "{path} did not finish earlier writes within {waited:?}; try again later, or find out why this disk is slow",
+        "{path} did not finish earlier writes within {waited:?}; try again later, or find out why \
+         this disk is slow",
         path = path.display()
     )]
     Busy {
@@ -72,7 +74,8 @@ pub enum StoreError {
     },
     /// The `disk` backend has only its headroom left. Reads and deletes still work.
     #[error(
-        "No space left on the disk for new data: {free} bytes are free, and {headroom} are kept for deletes; delete keys or enlarge the disk"
+        "No space left on the disk for new data: {free} bytes are free, and {headroom} are kept \
+         for deletes; delete keys or enlarge the disk"
     )]
     DiskFull {
         /// Free bytes on the disk.

@@ -1,7 +1,8 @@
 //! The node's journal: a log of all partitions' write batches, in segments of about 32 MiB.
 //!
-//! Appending copies a batch into a buffer and gives it the next commit number; the thread in `sync.rs` writes the
-//! buffer to the file and syncs, so that concurrent commits share one sync. All numbers big-endian:
+//! Appending copies a batch into a buffer and gives it the next commit number; the thread in
+//! `sync.rs` writes the buffer to the file and syncs, so that concurrent commits share one sync.
+//! All numbers big-endian:
 //!
 //! ```text
 //! segment  MAGIC u64 | segment u64 | first commit u64 | salt u64 | checksum u64 | records

@@ -189,7 +189,8 @@ pub type Visit<'v> = dyn FnMut(RowKey<'_>, &[u8]) -> ControlFlow<()> + 'v;
 pub trait Store: Send {
     /// The encoded object of a row, tombstones included.
     ///
-    /// Fails with [`StoreError::Corrupt`] or [`StoreError::Io`] when the row cannot be read; trying again is harmless.
+    /// Fails with [`StoreError::Corrupt`] or [`StoreError::Io`] when the row cannot be read; trying
+    /// again is harmless.
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError>;
 
     /// Prefetches the row with this hash into the CPU cache. Called once for each stage of
@@ -219,7 +220,8 @@ pub trait Store: Send {
     /// [`Engine::durable`] has reached the commit.
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError>;
 
-    /// Visits one page of a range in order. Rows written between two pages appear if they come after the position.
+    /// Visits one page of a range in order. Rows written between two pages appear if they come
+    /// after the position.
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError>;
 
     /// Visits the rows that have the hash of `before` and a lower key, highest first, until the

@@ -63,8 +63,8 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
     (kind == [0]).then(|| (u64::from_le_bytes(*id), u128::from_le_bytes(*sum)))
 }
 
-/// Whether the number of entries fits into the file. Files without a readable trailer are left to fjall, which refuses
-/// them if it needs them, and deletes what a crash left unfinished.
+/// Whether the number of entries fits into the file. Files without a readable trailer are left to
+/// fjall, which refuses them if it needs them, and deletes what a crash left unfinished.
 fn check_contents(path: &Path) -> io::Result<Intact> {
     let file = File::open(path)?;
     let len = file.metadata()?.len();

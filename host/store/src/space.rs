@@ -9,8 +9,8 @@
 //! | under the headroom | `Full` | commands cannot add data; other writes are throttled |
 //! | under half of it | `Exhausted` | rows from other replicas cannot add data either |
 //!
-//! Throttling gives writers an *allowance* after each pass of the reclaimer, so that they cannot take
-//! the space that the next pass needs.
+//! Throttling gives writers an *allowance* after each pass of the reclaimer, so that they cannot
+//! take the space that the next pass needs.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};

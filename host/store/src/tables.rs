@@ -228,7 +228,8 @@ impl Tables {
     fn check_room(&self, bytes: u64) -> Result<(), StoreError> {
         match self.room() < bytes {
             true => Err(self.failed(
-                "the disk has too little room left; free some space, and writes will resume automatically",
+                "the disk has too little room left; free some space, and writes will resume \
+                 automatically",
             )),
             false => Ok(()),
         }

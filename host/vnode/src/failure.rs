@@ -98,7 +98,8 @@ pub enum Failure {
     },
     /// The ring was resized during a coverage command that writes.
     #[error(
-        "the ring was resized while the command ran, so the command may have happened in part; retry if repeating it is safe"
+        "the ring was resized while the command ran, so the command may have happened in part; \
+         retry if repeating it is safe"
     )]
     Resized,
     /// The node that was running the command disconnected.
@@ -157,7 +158,8 @@ pub enum Failure {
     },
     /// A strong range is unavailable, and the command had no effect.
     #[error(
-        "range {partition} has no primary that reaches its in-sync set; a majority of the cluster must be up and connected; this attempt wrote nothing"
+        "range {partition} has no primary that reaches its in-sync set; a majority of the cluster \
+         must be up and connected; this attempt wrote nothing"
     )]
     NoPrimary {
         /// The range.
@@ -165,7 +167,8 @@ pub enum Failure {
     },
     /// A write to a strong range was sent to the in-sync set but is not confirmed yet.
     #[error(
-        "the in-sync set of range {partition} has not confirmed the write, which may still take effect; read to find out, or retry if it had an idempotency token"
+        "the in-sync set of range {partition} has not confirmed the write, which may still take \
+         effect; read to find out, or retry if it had an idempotency token"
     )]
     Unconfirmed {
         /// The range.

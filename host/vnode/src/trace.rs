@@ -29,7 +29,8 @@ pub struct Step {
 }
 
 impl Step {
-    /// Appends `[node, partition, kind, outcome, microseconds, version]`, or `[node, partition, partial reply, version]`.
+    /// Appends `[node, partition, kind, outcome, microseconds, version]`, or `[node, partition,
+    /// partial reply, version]`.
     pub fn write(&self, out: &mut Vec<u8>) {
         let node = Value::bulk(self.node.as_str());
         let partition = Value::Int(self.partition.into());
@@ -113,7 +114,8 @@ impl Trace {
     }
 }
 
-/// A traced reply: `[reply, [[node, partition, kind, outcome, microseconds, version] ...]]`, as RESP3.
+/// A traced reply: `[reply, [[node, partition, kind, outcome, microseconds, version] ...]]`, as
+/// RESP3.
 pub fn traced(reply: &[u8], steps: &[Step]) -> Vec<u8> {
     let mut out = Vec::new();
     write::array(&mut out, 2);

@@ -126,8 +126,9 @@ impl CompileCache {
     reason = "wasmtime cannot check machine code; the HMAC proves that this node wrote it"
 )]
 fn deserialize(engine: &Engine, code: &[u8]) -> Option<Component> {
-    // SAFETY: `code` came out of `Component::serialize` in this node: its HMAC under the key of this data directory was
-    // verified. wasmtime itself refuses code of another version or with other settings.
+    // SAFETY: `code` came out of `Component::serialize` in this node: its HMAC under the key of
+    // this data directory was verified. wasmtime itself refuses code of another version or with
+    // other settings.
     unsafe { Component::deserialize(engine.wasmtime(), code) }.ok()
 }
 

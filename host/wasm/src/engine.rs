@@ -114,7 +114,8 @@ impl Engine {
         let mut words = why.split(|letter: char| !letter.is_alphanumeric());
         match !self.gc && words.any(|word| word.eq_ignore_ascii_case("gc")) {
             true => format!(
-                "it uses WebAssembly garbage collection, which is off; start every node with --guest-gc ({why})"
+                "it uses WebAssembly garbage collection, which is off; start every node with \
+                 --guest-gc ({why})"
             ),
             false => why,
         }
@@ -131,7 +132,8 @@ pub(super) fn ticks(budget: Duration) -> u64 {
     u64::try_from(ticks).unwrap_or(u64::MAX / 2).max(1)
 }
 
-/// The thread that advances the engine's epoch. It holds the engine weakly, so that it cannot keep it alive.
+/// The thread that advances the engine's epoch. It holds the engine weakly, so that it cannot keep
+/// it alive.
 struct Ticker {
     stop: Arc<AtomicBool>,
 }

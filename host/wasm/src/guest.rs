@@ -73,7 +73,10 @@ pub enum LoadError {
     Invalid(String),
     /// The component has an import that is not on the allow-list.
     #[error(
-        "it imports {import:?}, which this host does not offer; a guest may import vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, vnode:host/effects, vnode:host/caller, wasi:config/store and what the standard library needs"
+        "it imports {import:?}, which this host does not offer; a guest may import \
+         vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
+         vnode:host/effects, vnode:host/caller, wasi:config/store and what the standard library \
+         needs"
     )]
     Import {
         /// The import.
@@ -98,7 +101,8 @@ pub enum LoadError {
     /// The guest sleeps. Only host 0.1.0 reports this; later hosts load the guest and fail the
     /// command that sleeps.
     #[error(
-        "the guest waits for time to pass, as `std::thread::sleep` does, which is not allowed; use a timer"
+        "the guest waits for time to pass, as `std::thread::sleep` does, which is not allowed; use \
+         a timer"
     )]
     Sleeps,
     /// The guest failed in `describe`.

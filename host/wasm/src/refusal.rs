@@ -37,7 +37,8 @@ pub enum Refusal {
     },
     /// The key hashes to another range.
     #[error(
-        "key {key:?} belongs to partition {there}, this command runs on {here}; keys with one {{tag}} live together"
+        "key {key:?} belongs to partition {there}, this command runs on {here}; keys with one \
+         {{tag}} live together"
     )]
     OtherPlace {
         /// The key.
@@ -49,7 +50,8 @@ pub enum Refusal {
     },
     /// The keys of a range would not be stored together.
     #[error(
-        "the prefix {prefix:?} of a range must contain a whole {{tag}}, and the cluster must not use --hash etf-sha1"
+        "the prefix {prefix:?} of a range must contain a whole {{tag}}, and the cluster must not \
+         use --hash etf-sha1"
     )]
     NoTag {
         /// The prefix.
@@ -57,7 +59,8 @@ pub enum Refusal {
     },
     /// Some member may not be able to read a deadline or a task.
     #[error(
-        "expiry and effects are available once the cluster has adopted the service, which needs host 0.1.1 on every member; see `host cluster status`"
+        "expiry and effects are available once the cluster has adopted the service, which needs \
+         host 0.1.1 on every member; see `host cluster status`"
     )]
     ExpiryUnavailable,
     /// The command wrote although its descriptor declares it read-only.
@@ -77,7 +80,8 @@ pub enum Refusal {
     Object(#[from] vnode_ring::ObjectError),
     /// The causal context covers writes that have not happened.
     #[error(
-        "this context covers writes that were not made yet; use a context that VGET or VPUT returned"
+        "this context covers writes that were not made yet; use a context that VGET or VPUT \
+         returned"
     )]
     FutureContext,
     /// The store failed.
@@ -88,7 +92,8 @@ pub enum Refusal {
     Join(GuestError),
     /// The value's schema is one that this guest version cannot read.
     #[error(
-        "the value is of schema {schema}, and version {version} reads {from} to {to}; only another version can read it"
+        "the value is of schema {schema}, and version {version} reads {from} to {to}; only another \
+         version can read it"
     )]
     Schema {
         /// The value's schema.
@@ -105,7 +110,8 @@ pub enum Refusal {
     Overrun,
     /// A value changes when it is migrated up and back down, so a rollback would lose data.
     #[error(
-        "migrating a value from schema {stored} to {own} loses data: the value of {key:?} comes back as another one after a round trip; `older` must return exactly what `newer` was given"
+        "migrating a value from schema {stored} to {own} loses data: the value of {key:?} comes \
+         back as another one after a round trip; `older` must return exactly what `newer` was given"
     )]
     Lossy {
         /// The value's key.

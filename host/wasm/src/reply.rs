@@ -10,8 +10,8 @@ const RESP3: Protocol = Protocol::Resp3;
 /// Deepest nesting of a reply.
 const DEPTH_MAX: usize = 32;
 
-/// Appends the nodes to `out` as RESP3. Fails unless they are exactly `values` values (any number if none is given),
-/// well-formed and within `bytes_max`. Returns the number of values.
+/// Appends the nodes to `out` as RESP3. Fails unless they are exactly `values` values (any number
+/// if none is given), well-formed and within `bytes_max`. Returns the number of values.
 pub(super) fn encode(
     nodes: &[Node],
     values: Option<usize>,

@@ -121,7 +121,8 @@ fn serve_flaky_bucket(listener: &TcpListener) -> Vec<String> {
         };
         let body = "<ListBucketResult></ListBucketResult>";
         let answer = format!(
-            "HTTP/1.1 {status}\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            "HTTP/1.1 {status}\r\netag: \"1\"\r\nconnection: close\r\ncontent-length: \
+             {}\r\n\r\n{body}",
             body.len()
         );
         stream.get_mut().write_all(answer.as_bytes()).unwrap();

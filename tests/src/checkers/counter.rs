@@ -245,7 +245,8 @@ mod tests {
         // The read may have seen the increment of unknown outcome; the first reply cannot have.
         assert_eq!(
             verdict.explanation(),
-            "above the total attempted by then: 1\n  client 1: \"k\" increment by 1 -> 2  [0..2] ok (at most 1 by then)\n"
+            "above the total attempted by then: 1\n  client 1: \"k\" increment by 1 -> 2  [0..2] \
+             ok (at most 1 by then)\n"
         );
     }
 

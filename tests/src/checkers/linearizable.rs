@@ -26,7 +26,8 @@ pub struct Linearizable {
     pub keys: usize,
     /// Acknowledged operations, all of which must be linearized.
     pub acked: usize,
-    /// Writes of unknown outcome, each of which may have taken effect at any time after its invocation.
+    /// Writes of unknown outcome, each of which may have taken effect at any time after its
+    /// invocation.
     pub unknown: usize,
     /// Refused writes, which must not have been seen.
     pub failed: usize,

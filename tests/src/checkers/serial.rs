@@ -213,7 +213,8 @@ impl Display for Serial {
         let (acked, failed) = (self.acked, self.failed);
         write!(
             f,
-            "C8 serial        {judgement:<9}  {acked} acked, {failed} failed: {violations} violations"
+            "C8 serial        {judgement:<9}  {acked} acked, {failed} failed: {violations} \
+             violations"
         )
     }
 }

@@ -111,7 +111,8 @@ impl Sessions {
         }
     }
 
-    /// The staleness that this share of the reads does not exceed, `0.99` for the 99th percentile; 0 without reads.
+    /// The staleness that this share of the reads does not exceed, `0.99` for the 99th percentile;
+    /// 0 without reads.
     pub fn staleness_at(&self, share: f64) -> u64 {
         let last = self.staleness.len().saturating_sub(1);
         #[allow(

@@ -31,12 +31,14 @@ pub enum ProposeError {
     Refused(#[from] MapError),
     /// There is no leader. The change was not made.
     #[error(
-        "no claimant within {PROPOSE_WITHIN:?}: a majority of the voters has to be up for changes; commands are still served"
+        "no claimant within {PROPOSE_WITHIN:?}: a majority of the voters has to be up for changes; \
+         commands are still served"
     )]
     NoClaimant,
     /// No confirmation arrived in time. The change may still be committed.
     #[error(
-        "the change was not confirmed within {PROPOSE_WITHIN:?} and may still be applied; check `host cluster status` before trying again"
+        "the change was not confirmed within {PROPOSE_WITHIN:?} and may still be applied; check \
+         `host cluster status` before trying again"
     )]
     Unknown,
 }

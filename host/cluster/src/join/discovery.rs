@@ -172,7 +172,8 @@ impl Discovery {
         }
         if let Some(cluster) = missed_by {
             return Some(format!(
-                "cluster {cluster} counts this node as a member, but --join leads to none of the others"
+                "cluster {cluster} counts this node as a member, but --join leads to none of the \
+                 others"
             ));
         }
         let ranks = survey

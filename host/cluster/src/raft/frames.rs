@@ -37,7 +37,8 @@ pub enum FrameError {
     },
     /// The file is corrupt.
     #[error(
-        "{} is damaged at byte {offset}: {what}; restore the file from a backup, or empty the node's directory and let it join again",
+        "{} is damaged at byte {offset}: {what}; restore the file from a backup, or empty the \
+         node's directory and let it join again",
         path.display()
     )]
     Damaged {

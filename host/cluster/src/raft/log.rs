@@ -104,7 +104,8 @@ impl Log {
     /// Opens the log in `directory`; `None` when there is none.
     ///
     /// # Errors
-    /// The file is damaged or cannot be read. Only an append that a crash left unfinished is dropped.
+    /// The file is damaged or cannot be read. Only an append that a crash left unfinished is
+    /// dropped.
     pub fn open(directory: &Path) -> Result<Option<Self>, LogError> {
         let path = directory.join(LOG_FILE);
         let Some((frames, payloads)) = Frames::open(&path)? else {

@@ -1,7 +1,8 @@
 //! The tokio runtime as openraft sees it, with randomness that a simulator can seed.
 //!
-//! Election timeouts are random. Under simulation a run must be a function of its seed, so the thread that simulates seeds
-//! its generator; every other thread uses real randomness. Instants and timers are tokio's, which the simulator drives.
+//! Election timeouts are random. Under simulation a run must be a function of its seed, so the
+//! thread that simulates seeds its generator; every other thread uses real randomness. Instants and
+//! timers are tokio's, which the simulator drives.
 
 use super::{RPC_TIMEOUT_MIN, supervisor};
 use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};

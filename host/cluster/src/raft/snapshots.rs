@@ -1,4 +1,5 @@
-//! The snapshots of the replicated state on disk. The newest three are kept, each a file of one frame.
+//! The snapshots of the replicated state on disk. The newest three are kept, each a file of one
+//! frame.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -79,7 +79,8 @@ fn certificate_is_valid_only_for_the_nodes_it_names() {
     for name in ["b", "A", "aa", "example", "*"] {
         let error = refusal(&folder, name);
         let expected = format!(
-            "node.pem for TLS: it is for a, node@127.0.0.1:7381, c.example, and this node is {name}\n  next: make a certificate with the URI vnode:{name}"
+            "node.pem for TLS: it is for a, node@127.0.0.1:7381, c.example, and this node is \
+             {name}\n  next: make a certificate with the URI vnode:{name}"
         );
         assert!(error.contains(&expected), "{error}");
     }

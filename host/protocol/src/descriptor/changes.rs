@@ -50,24 +50,29 @@ impl Changes {
         }
         if new.merge != old.merge {
             changes.needs_force.push(format!(
-                "concurrent writes are merged by {} instead of {}; replicas of both versions would differ",
+                "concurrent writes are merged by {} instead of {}; replicas of both versions would \
+                 differ",
                 word(&new.merge),
                 word(&old.merge)
             ));
         }
         if new.schema_reads_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version reads schemas from {} on, and {} is stored; those values would be unreadable",
+                "the new version reads schemas from {} on, and {} is stored; those values would be \
+                 unreadable",
                 new.schema_reads_from, old.schema_writes
             ));
         } else if new.schema_writes < old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version reads schemas up to {}, and {} is stored; reads of those values would be refused",
+                "the new version reads schemas up to {}, and {} is stored; reads of those values \
+                 would be refused",
                 new.schema_writes, old.schema_writes
             ));
         } else if stores_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version stores schema {stores_from}, but the old one reads only up to {}: there is no way back. First roll out a version that reads both, or use one that migrates back",
+                "the new version stores schema {stores_from}, but the old one reads only up to {}: \
+                 there is no way back. First roll out a version that reads both, or use one that \
+                 migrates back",
                 old.schema_writes
             ));
         }
@@ -101,7 +106,8 @@ impl Changes {
         let name = &new.name;
         if is_rerouted {
             self.needs_force.push(format!(
-                "command {name} is routed differently; while both versions run, clients see a mix of both behaviours"
+                "command {name} is routed differently; while both versions run, clients see a mix \
+                 of both behaviours"
             ));
         }
         if narrower {

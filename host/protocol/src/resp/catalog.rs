@@ -158,7 +158,8 @@ impl Catalog {
         self.names.get(&*lower).copied()
     }
 
-    /// The descriptor and the command behind a [`GuestCommand`]; `None` when it comes from another catalog.
+    /// The descriptor and the command behind a [`GuestCommand`]; `None` when it comes from another
+    /// catalog.
     pub fn guest(&self, guest: GuestCommand) -> Option<(&Arc<Descriptor>, &CommandSpec)> {
         let service = self.services.get(guest.service)?;
         Some((service, service.commands.get(guest.command)?))

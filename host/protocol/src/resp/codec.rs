@@ -155,7 +155,8 @@ impl Args {
         (!self.inline).then_some(&self.spans)
     }
 
-    /// The arguments themselves. `buf` is the buffer that was parsed, with the request still at its front.
+    /// The arguments themselves. `buf` is the buffer that was parsed, with the request still at its
+    /// front.
     pub fn of<'a>(&'a self, buf: &'a [u8]) -> Words<'a> {
         Words {
             spans: &self.spans,

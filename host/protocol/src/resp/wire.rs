@@ -302,8 +302,8 @@ fn counted<'a>(bytes: &'a [u8], kind: &'static str) -> Result<(&'a [u8], &'a [u8
     Ok((content, after_crlf(rest)?))
 }
 
-/// The length of an aggregate whose members start at `rest`. Never more than `rest` has room for, so that it may be
-/// trusted for an allocation.
+/// The length of an aggregate whose members start at `rest`. Never more than `rest` has room for,
+/// so that it may be trusted for an allocation.
 fn members(line: &[u8], values: usize, rest: &[u8]) -> Result<usize, ReplyError> {
     let count = natural(line).ok_or(ReplyError::Malformed("length of an aggregate"))?;
     match count.checked_mul(values * VALUE_MIN) {

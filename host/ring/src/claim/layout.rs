@@ -15,8 +15,8 @@ use super::spacing::Assignment;
 pub(super) enum Pattern {
     /// As many blocks as the largest group has partitions, all of about equal length.
     Blocks,
-    /// Blocks as long as there are groups, the last one shorter: the plain diagonal, best if there are only as many groups as
-    /// replicas.
+    /// Blocks as long as there are groups, the last one shorter: the plain diagonal, best if there
+    /// are only as many groups as replicas.
     Diagonal,
     /// Every group at even distances, best if there are fewer groups than replicas.
     Even,

@@ -27,7 +27,8 @@ pub enum MapError {
     },
     /// Another node already has this name.
     #[error(
-        "the cluster has another node named {node}; start this one with another --name and a data directory of its own"
+        "the cluster has another node named {node}; start this one with another --name and a data \
+         directory of its own"
     )]
     NameTaken {
         /// The name.
@@ -35,12 +36,16 @@ pub enum MapError {
     },
     /// The cluster has reached its member limit.
     #[error(
-        "the cluster has {MEMBERS_MAX} members already, including joining ones; `host cluster clear` cancels pending joins"
+        "the cluster has {MEMBERS_MAX} members already, including joining ones; `host cluster \
+         clear` cancels pending joins"
     )]
     TooManyMembers,
     /// The joining node's ring size or hash differs from the cluster's.
     #[error(
-        "the cluster's ring has {wanted} partitions and hash {wanted_hash}, {node} has {found} and {hash}; start it with --join and a new data directory, which leaves its keys behind; to keep them (same hash only), start it alone and double or halve its ring until `host cluster resize {wanted}` is done"
+        "the cluster's ring has {wanted} partitions and hash {wanted_hash}, {node} has {found} and \
+         {hash}; start it with --join and a new data directory, which leaves its keys behind; to \
+         keep them (same hash only), start it alone and double or halve its ring until `host \
+         cluster resize {wanted}` is done"
     )]
     OtherRing {
         /// The node.
@@ -72,7 +77,8 @@ pub enum MapError {
     },
     /// A replacement must be a joining node.
     #[error(
-        "{by} is {status}; only a joining node can replace another; stage it with `host cluster join`"
+        "{by} is {status}; only a joining node can replace another; stage it with `host cluster \
+         join`"
     )]
     NotJoining {
         /// The node that was to replace another.
@@ -103,7 +109,9 @@ pub enum MapError {
     },
     /// The staged changes would leave no member to own partitions.
     #[error(
-        "with the staged changes no member would be left to own partitions: every one leaves, is down or has weight 0; let another node join too, or discard the changes with `host cluster clear`"
+        "with the staged changes no member would be left to own partitions: every one leaves, is \
+         down or has weight 0; let another node join too, or discard the changes with `host \
+         cluster clear`"
     )]
     NobodyLeft,
     /// The location name is invalid.

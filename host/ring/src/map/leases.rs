@@ -4,8 +4,9 @@
 //! every other change to them. The holder renews it, and a node that has seen no renewal for a
 //! while proposes its expiry, so no clock is shared.
 //!
-//! A restore loads [staged services](crate::service::serving_name). A [`Switch`] puts all of them in
-//! place at once. Any other end of its lease deletes them, and leaves the old services as they are.
+//! A restore loads [staged services](crate::service::serving_name). A [`Switch`] puts all of them
+//! in place at once. Any other end of its lease deletes them, and leaves the old services as they
+//! are.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -108,7 +108,8 @@ pub enum ResizeError {
     },
     /// A resize can only double or halve the ring.
     #[error(
-        "the ring has {from} partitions and can be resized to twice or half as many, not to {found}; resize in several steps"
+        "the ring has {from} partitions and can be resized to twice or half as many, not to \
+         {found}; resize in several steps"
     )]
     Step {
         /// The size of the ring.
@@ -124,7 +125,8 @@ pub enum ResizeError {
     },
     /// The replica count does not allow a resize.
     #[error(
-        "a ring is resized only for services with an odd number of replicas that fits both sizes, not yet for n={n}"
+        "a ring is resized only for services with an odd number of replicas that fits both sizes, \
+         not yet for n={n}"
     )]
     Replicas {
         /// The number of replicas.
@@ -132,7 +134,8 @@ pub enum ResizeError {
     },
     /// A resize cannot be committed together with other changes.
     #[error(
-        "a resize must be committed alone; commit the other changes first, or discard them with `host cluster clear`"
+        "a resize must be committed alone; commit the other changes first, or discard them with \
+         `host cluster clear`"
     )]
     Alone,
     /// Transfers must finish before a resize.
@@ -159,7 +162,8 @@ pub enum ResizeError {
     },
     /// The change must wait until the resize is done.
     #[error(
-        "the ring is being resized from {from} to {to} partitions; wait until that is done, or abort it with `host cluster resize {from}`"
+        "the ring is being resized from {from} to {to} partitions; wait until that is done, or \
+         abort it with `host cluster resize {from}`"
     )]
     Filling {
         /// The old ring size.
@@ -169,7 +173,8 @@ pub enum ResizeError {
     },
     /// The change must wait until every member has cleaned up after the resize.
     #[error(
-        "the ring was resized a moment ago, and {left} still has rows of the other size; wait until `host transfers` shows no resize"
+        "the ring was resized a moment ago, and {left} still has rows of the other size; wait \
+         until `host transfers` shows no resize"
     )]
     Cleaning {
         /// A member that has not cleaned up yet.

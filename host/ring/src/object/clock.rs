@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 const COUNTER_BITS: u32 = 16;
 const MILLIS_MAX: u64 = (1 << (u64::BITS - COUNTER_BITS)) - 1;
 
-/// A hybrid logical clock stamp: 48 bits of milliseconds since the Unix epoch, then a 16-bit counter.
+/// A hybrid logical clock stamp: 48 bits of milliseconds since the Unix epoch, then a 16-bit
+/// counter.
 ///
-/// The construction is that of Kulkarni and others, "Logical Physical Clocks" (2014), with both parts in one word so that
-/// stamps compare as integers.
+/// The construction is that of Kulkarni and others, "Logical Physical Clocks" (2014), with both
+/// parts in one word so that stamps compare as integers.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

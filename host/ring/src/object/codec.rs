@@ -1,7 +1,8 @@
 //! Encoding primitives shared by objects and context tokens.
 //!
-//! All integers, lengths and options are bincode 2 with its standard configuration (little endian, variable-length integers);
-//! only this file calls bincode. Reading borrows and never allocates, so a forged length costs nothing.
+//! All integers, lengths and options are bincode 2 with its standard configuration (little endian,
+//! variable-length integers); only this file calls bincode. Reading borrows and never allocates, so
+//! a forged length costs nothing.
 
 use bincode::BorrowDecode;
 use bincode::config::{self, Configuration};

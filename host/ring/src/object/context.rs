@@ -151,7 +151,8 @@ impl ClientContext {
     /// Encodes the context as an opaque token that is valid only for `key`. Dots are counted across
     /// a whole vnode, so one key's context would wrongly cover unseen values of another key.
     ///
-    /// The bytes begin with a format number and end with a checksum. The checksum catches mistakes, it does not authenticate.
+    /// The bytes begin with a format number and end with a checksum. The checksum catches mistakes,
+    /// it does not authenticate.
     #[must_use]
     pub fn to_token(&self, key: &[u8]) -> Vec<u8> {
         let mut token = vec![match self.own {

@@ -138,10 +138,12 @@ impl<'a> ObjectRef<'a> {
     }
 }
 
-/// Appends the object after a write that has seen all of `old` and superseded it: its context plus `dot`, one version.
+/// Appends the object after a write that has seen all of `old` and superseded it: its context plus
+/// `dot`, one version.
 ///
-/// Equal to putting on `old` with its full context and encoding, without building an [`Object`]. `old` is `None` for a key
-/// without an object; the value is `None` for a deletion. The version's dot must be fresh, as for [`Object::put`].
+/// Equal to putting on `old` with its full context and encoding, without building an [`Object`].
+/// `old` is `None` for a key without an object; the value is `None` for a deletion. The version's
+/// dot must be fresh, as for [`Object::put`].
 pub fn encode_successor(old: Option<&ObjectRef<'_>>, version: VersionRef<'_>, out: &mut Vec<u8>) {
     let (dot, value) = (version.dot, version.value);
     let context = old.map_or(Entries::EMPTY, |object| object.context);

@@ -23,8 +23,9 @@ pub enum Merged {
 
 /// Merges two copies of a key's object without building either.
 ///
-/// Equal to [`Object::merge`](super::Object::merge) followed by [`Object::encode`](super::Object::encode). Only for
-/// [`Merged::Both`] bytes are appended to `out`; otherwise the caller has them already.
+/// Equal to [`Object::merge`](super::Object::merge) followed by
+/// [`Object::encode`](super::Object::encode). Only for [`Merged::Both`] bytes are appended to
+/// `out`; otherwise the caller has them already.
 pub fn merge_encoded(ours: &ObjectRef<'_>, theirs: &ObjectRef<'_>, out: &mut Vec<u8>) -> Merged {
     if ours.has_bytes_of(theirs) || ours.supersedes(theirs) {
         return Merged::Ours;
@@ -48,7 +49,8 @@ pub fn merge_encoded(ours: &ObjectRef<'_>, theirs: &ObjectRef<'_>, out: &mut Vec
 impl ObjectRef<'_> {
     /// Whether merging `other` into this object would change nothing.
     ///
-    /// With it a replica can keep or replace stored bytes without decoding either side, and a reader can tell a stale replica.
+    /// With it a replica can keep or replace stored bytes without decoding either side, and a
+    /// reader can tell a stale replica.
     #[must_use]
     pub fn supersedes(&self, other: &ObjectRef<'_>) -> bool {
         let mut ours = Seen::new(self.context);

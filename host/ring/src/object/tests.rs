@@ -235,7 +235,8 @@ fn a_client_cannot_grow_a_context_without_bound() {
         Err(ObjectError::TooManyActors { count: 1025 })
     ));
     assert_eq!(object, full, "a rejected write changes nothing");
-    // A new incarnation of a vnode must still be able to write, and a client to replace what it has read.
+    // A new incarnation of a vnode must still be able to write, and a client to replace what it has
+    // read.
     let token = ClientContext::from(object.context().clone()).to_token(b"k");
     let seen = ClientContext::from_token(&token, b"k").unwrap().context;
     write(&mut object, &seen, (Actor(3000), 1), "w");

@@ -9,7 +9,8 @@ use crate::ring::NodeName;
 pub enum RolloutError {
     /// The service already has a rollout in progress.
     #[error(
-        "a rollout of {service} to {version} is under way ({stage}); wait for it, or `host guest rollback`"
+        "a rollout of {service} to {version} is under way ({stage}); wait for it, or `host guest \
+         rollback`"
     )]
     UnderWay {
         /// The service.
@@ -35,7 +36,8 @@ pub enum RolloutError {
     },
     /// The version being served is not the one that the rollout starts from.
     #[error(
-        "{node} serves {found} of {service}, not {wanted}; all nodes must serve the same version before a rollout"
+        "{node} serves {found} of {service}, not {wanted}; all nodes must serve the same version \
+         before a rollout"
     )]
     OtherVersion {
         /// The service.
@@ -49,7 +51,8 @@ pub enum RolloutError {
     },
     /// The new version cannot read what is stored.
     #[error(
-        "{version} reads schemas from {reads_from} on, and {written} is stored; it could not read these values. Pass --force to proceed anyway"
+        "{version} reads schemas from {reads_from} on, and {written} is stored; it could not read \
+         these values. Pass --force to proceed anyway"
     )]
     Unreadable {
         /// The new version.
@@ -61,7 +64,8 @@ pub enum RolloutError {
     },
     /// The new version does not read the newer schema that is already stored.
     #[error(
-        "{version} reads schemas up to {reads}, and {stored} is stored; it could not read these values. First roll out a version that stores schema {reads}, or pass --force"
+        "{version} reads schemas up to {reads}, and {stored} is stored; it could not read these \
+         values. First roll out a version that stores schema {reads}, or pass --force"
     )]
     Older {
         /// The new version.
@@ -73,7 +77,9 @@ pub enum RolloutError {
     },
     /// The old version cannot read what the new one stores.
     #[error(
-        "{version} stores schema {writes}, but the previous version reads only up to {read}: there would be no way back, and replicas of both versions could not read each other. First roll out a version that reads both schemas, use one that migrates back, or pass --force"
+        "{version} stores schema {writes}, but the previous version reads only up to {read}: there \
+         would be no way back, and replicas of both versions could not read each other. First roll \
+         out a version that reads both schemas, use one that migrates back, or pass --force"
     )]
     OneWay {
         /// The new version.
@@ -105,7 +111,8 @@ pub enum RolloutError {
     },
     /// The rollout cannot be finalized before it is done.
     #[error(
-        "the rollout is not done ({stage}): it can be finalized only when all partitions run the new version"
+        "the rollout is not done ({stage}): it can be finalized only when all partitions run the \
+         new version"
     )]
     NotDone {
         /// The current stage, as text.
@@ -116,7 +123,8 @@ pub enum RolloutError {
     AtTheEnd,
     /// Transfers are in progress, so the rollout cannot be finalized.
     #[error(
-        "{count} partitions are moving to other owners; finalize the rollout when these transfers are done"
+        "{count} partitions are moving to other owners; finalize the rollout when these transfers \
+         are done"
     )]
     Transfers {
         /// The number of transfers.

@@ -200,7 +200,8 @@ pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<Str
     })?;
     let [new, old] = [new, old].map(|time| time.as_nanos() as f64 / 1e3);
     Some(format!(
-        "{of} of 100 {command} calls ran within {new:.1} us in the guest, but in the old version within {old:.1} us"
+        "{of} of 100 {command} calls ran within {new:.1} us in the guest, but in the old version \
+         within {old:.1} us"
     ))
 }
 

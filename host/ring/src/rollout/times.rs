@@ -1,6 +1,7 @@
 //! A histogram of call durations, so that percentiles can be computed across nodes.
 //!
-//! Buckets are as in an HDR histogram: each power of two is cut into sixteen, so a percentile is at most a sixteenth too high.
+//! Buckets are as in an HDR histogram: each power of two is cut into sixteen, so a percentile is at
+//! most a sixteenth too high.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

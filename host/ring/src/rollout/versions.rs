@@ -62,7 +62,8 @@ impl Versions {
         std::iter::once(&self.current).chain(next).collect()
     }
 
-    /// The newest schema in which anything may be stored now: until a rollout is final, one that both versions read.
+    /// The newest schema in which anything may be stored now: until a rollout is final, one that
+    /// both versions read.
     #[must_use]
     pub fn ceiling(&self) -> u32 {
         let current = self.current.schema_writes;

@@ -22,7 +22,8 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    /// Lists `n` holders for each range. `up` gives the position of a node that is up, and `None` for the others.
+    /// Lists `n` holders for each range. `up` gives the position of a node that is up, and `None`
+    /// for the others.
     pub(super) fn new(map: &ClusterMap, up: &impl Fn(&NodeName) -> Option<u16>, n: usize) -> Lists {
         let ring = map.ring();
         let owners: Vec<Option<u16>> = ring.owners().iter().map(up).collect();

@@ -1,8 +1,8 @@
 //! Special handling of Redis Cluster clients, on a ring with hash slots.
 //!
-//! A connection is *slot-aware* once it has sent a command that only such a client sends. It is then
-//! redirected to the node of each key, and its coverage reads see only this node's slots. All other
-//! connections are served as if the node had every key.
+//! A connection is *slot-aware* once it has sent a command that only such a client sends. It is
+//! then redirected to the node of each key, and its coverage reads see only this node's slots. All
+//! other connections are served as if the node had every key.
 
 use std::time::Duration;
 

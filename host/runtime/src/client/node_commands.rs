@@ -1,5 +1,5 @@
-//! VNODE.REPLICAS, VNODE.PREFLIST, VNODE.RING and VNODE.STATUS: the cluster as a Redis client sees it.
-//! Also PUBLISH.
+//! VNODE.REPLICAS, VNODE.PREFLIST, VNODE.RING and VNODE.STATUS: the cluster as a Redis client sees
+//! it. Also PUBLISH.
 
 use std::sync::Arc;
 

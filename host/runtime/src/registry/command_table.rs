@@ -175,7 +175,8 @@ impl CommandTable {
         match serves {
             true => Ok(()),
             false => Err(Failure::NotActive(format!(
-                "the command comes with version {}, which not all replicas run yet; `host guest show` shows the rollout's progress",
+                "the command comes with version {}, which not all replicas run yet; `host guest \
+                 show` shows the rollout's progress",
                 next.guest_version.guest.descriptor().version
             ))),
         }

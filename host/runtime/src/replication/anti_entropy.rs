@@ -43,7 +43,8 @@ const PAGE_FAILURES_MAX: u32 = 3;
 /// After this many pages of a leaf, the trees are compared again to see whether it still differs.
 const RECHECK_PAGES: u32 = 8;
 
-/// Compares the ranges of this node with their other replicas, some at a time, for as long as the node runs.
+/// Compares the ranges of this node with their other replicas, some at a time, for as long as the
+/// node runs.
 pub async fn exchange(runtime: Arc<Runtime>) {
     // The last range compared. Not an index, since ownership may change between turns.
     let mut last = None;

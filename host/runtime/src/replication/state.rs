@@ -2,8 +2,8 @@
 //!
 //! Reads, readiness, status and `settled` all follow from it. [`completeness`] says which replicas
 //! hold all their rows, [`keepers`] which need none, [`lineage`] detects a store that was restored
-//! from an older copy, and [`survey`] decides where missing rows come from. The loops that act on it
-//! are `vnode_handoff::{aliases, refill, restore}`.
+//! from an older copy, and [`survey`] decides where missing rows come from. The loops that act on
+//! it are `vnode_handoff::{aliases, refill, restore}`.
 //!
 //! Changes are saved in the background. That is safe because rows are durable before their replica
 //! is marked complete, and peers only ever receive the saved lineage.

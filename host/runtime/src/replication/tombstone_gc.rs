@@ -45,7 +45,8 @@ const PER_REQUEST: usize = 512;
 /// Maximum tombstones per checkpoint, which bounds the memory of a pass.
 const PER_CHECKPOINT: usize = 16 * 1024;
 
-/// Removes the tombstones of this node's ranges when they are old enough, for as long as the node runs.
+/// Removes the tombstones of this node's ranges when they are old enough, for as long as the node
+/// runs.
 pub async fn reap(runtime: Arc<Runtime>) {
     // When the last pass over each service ended, by its index.
     let mut passed: BTreeMap<u16, Instant> = BTreeMap::new();

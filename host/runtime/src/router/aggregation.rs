@@ -114,7 +114,8 @@ impl<'a> Aggregation<'a> {
             || self.bytes > self.limits.coverage_bytes_max
         {
             return Err(Failure::TooBig(format!(
-                "the reply passes {} items or {} bytes (coverage_items_max, coverage_bytes_max); ask for fewer keys, or use SCAN, or HTTP with \"stream\": true",
+                "the reply passes {} items or {} bytes (coverage_items_max, coverage_bytes_max); \
+                 ask for fewer keys, or use SCAN, or HTTP with \"stream\": true",
                 self.limits.coverage_items_max, self.limits.coverage_bytes_max
             )));
         }

@@ -1,7 +1,7 @@
 //! Idempotency tokens: a command that is sent again with the same token is applied once.
 //!
-//! The command's reply is stored with its writes. Before that, the token is reserved for the command
-//! in the token's own range, so that its use for any other command or key is noticed.
+//! The command's reply is stored with its writes. Before that, the token is reserved for the
+//! command in the token's own range, so that its use for any other command or key is noticed.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;

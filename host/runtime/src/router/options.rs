@@ -225,7 +225,8 @@ fn parse_options(
                 }
             };
             return Err(Failure::Usage(format!(
-                "{wrong}; it takes N R W PR PW DW NODE_CONFIRMS TIMEOUT, each with a number, and PARTIAL, and ID with a token"
+                "{wrong}; it takes N R W PR PW DW NODE_CONFIRMS TIMEOUT, each with a number, and \
+                 PARTIAL, and ID with a token"
             )));
         }
         at += 2;

@@ -129,7 +129,8 @@ pub enum Answer {
 pub(crate) fn encode(page: Result<CoveragePage, Failure>) -> Vec<u8> {
     let page = page.and_then(|page| match page.items.len() + PAGE_HEAD_BYTES {
         bytes if bytes > BODY_BYTES_MAX => Err(Failure::TooBig(format!(
-            "a page of {bytes} bytes exceeds the limit for messages between nodes ({BODY_BYTES_MAX}); read its keys one by one"
+            "a page of {bytes} bytes exceeds the limit for messages between nodes \
+             ({BODY_BYTES_MAX}); read its keys one by one"
         ))),
         _ => Ok(page),
     });

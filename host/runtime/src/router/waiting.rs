@@ -1,7 +1,8 @@
 //! Runs a command that may wait for its tag to change.
 //!
 //! The wait happens on the receiving node. The vnode only remembers to announce the tag's next
-//! change, so a failover or a resize has nothing to move, and a disconnected client consumes no data.
+//! change, so a failover or a resize has nothing to move, and a disconnected client consumes no
+//! data.
 
 use std::collections::BTreeSet;
 use std::pin::pin;

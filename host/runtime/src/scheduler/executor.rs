@@ -1,8 +1,9 @@
 //! An executor: one data thread with many client connections and peer links.
 //!
-//! Each connection parses what it has read and stages the commands for their vnodes. Then one *pass*
-//! runs the vnodes that have commands and writes to each connection once. Any executor may run any
-//! vnode, one at a time: a command goes to another thread only while its vnode is busy there.
+//! Each connection parses what it has read and stages the commands for their vnodes. Then one
+//! *pass* runs the vnodes that have commands and writes to each connection once. Any executor may
+//! run any vnode, one at a time: a command goes to another thread only while its vnode is busy
+//! there.
 
 #[cfg(test)]
 pub(crate) mod fixture;

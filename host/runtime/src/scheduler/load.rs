@@ -32,7 +32,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(60);
 const FRESH: Duration = Duration::from_millis(300);
 /// The load, in thousandths, at which an executor counts as saturated.
 const SATURATED: u32 = 900;
-/// The part of a core, in thousandths, that has to be idle for another busy thread to be worth its cost.
+/// The part of a core, in thousandths, that has to be idle for another busy thread to be worth its
+/// cost.
 const IDLE: u32 = 330;
 /// A saturated executor moves either clients or links at once, and both after this many consecutive
 /// saturated samples.

@@ -215,7 +215,8 @@ impl DiskWatch {
         if is_unhealthy != runtime.strong.state.lock().is_unhealthy {
             if is_unhealthy {
                 tracing::warn!(
-                    "the store is slow, full or failing; leaving the in-sync sets of strong services"
+                    "the store is slow, full or failing; leaving the in-sync sets of strong \
+                     services"
                 );
             }
             update(runtime, |state| state.is_unhealthy = is_unhealthy);

@@ -22,10 +22,12 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
             (count, _) => Problem::new(
                 "ranges_unavailable",
                 format!(
-                    "{count} of {total} ranges of {name} have too few in-sync copies up, and refuse commands"
+                    "{count} of {total} ranges of {name} have too few in-sync copies up, and \
+                     refuse commands"
                 ),
                 format!(
-                    "start the nodes that are down; `host service show {name}` lists the in-sync sets"
+                    "start the nodes that are down; `host service show {name}` lists the in-sync \
+                     sets"
                 ),
             ),
         };
@@ -35,7 +37,8 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
         if entry.settings.mode == Mode::Converting {
             let text = format!("{name} is being converted to strong, and its commands wait");
             let hint = format!(
-                "this needs every member up and no transfers; `host service set {name} --consistency causal` cancels the conversion"
+                "this needs every member up and no transfers; `host service set {name} \
+                 --consistency causal` cancels the conversion"
             );
             problems.push(Problem::new("service_converting", text, hint).about(name));
         }

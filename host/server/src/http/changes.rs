@@ -151,11 +151,13 @@ async fn abandon_join(node: &Shared) -> Result<ChangeOutcome, Problem> {
     let cluster = Arc::clone(&node.cluster);
     let given_up = uncancellable(async move { cluster.give_up_joining().await }).await?;
     let withdrawn = given_up.ok_or_else(|| {
-            let detail = format!("the cluster has admitted {name}, but this node has no cluster map yet");
-            Problem::new(StatusCode::CONFLICT, detail).hint(format!(
-                "ask another member: host cluster leave {name} --endpoint URL; force-remove {name} if no member can reach it"
-            ))
-        })?;
+        let detail =
+            format!("the cluster has admitted {name}, but this node has no cluster map yet");
+        Problem::new(StatusCode::CONFLICT, detail).hint(format!(
+            "ask another member: host cluster leave {name} --endpoint URL; force-remove {name} \
+                 if no member can reach it"
+        ))
+    })?;
     Ok(ChangeOutcome {
         change: api::Change::new(ChangeAction::Leave, name),
         gives_up: Some(true),
@@ -204,7 +206,8 @@ fn common_replica_count(node: &Shared) -> Result<u16, Problem> {
         Some(other) => {
             let (name, found) = (other.name(), other.n());
             let detail = format!(
-                "{name} has n={found} and another service n={n}; a ring can be resized only if all services have the same n"
+                "{name} has n={found} and another service n={n}; a ring can be resized only if all \
+                 services have the same n"
             );
             Err(Problem::new(StatusCode::CONFLICT, detail)
                 .hint("`host service set NAME --n N` changes the replicas of a service"))

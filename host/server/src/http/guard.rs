@@ -1,7 +1,7 @@
 //! Protects the HTTP API from cross-site requests and DNS rebinding.
 //!
-//! A cross-site request carries an `Origin` other than its `Host`. A page whose own name was rebound
-//! to the node's address sends that name as `Host`, so a node answers only to IP addresses,
+//! A cross-site request carries an `Origin` other than its `Host`. A page whose own name was
+//! rebound to the node's address sends that name as `Host`, so a node answers only to IP addresses,
 //! `localhost`, its own names and those of the `http_allow` setting. Health checks and metrics are
 //! served under any name, because probes and scrapers use names that the node cannot know.
 

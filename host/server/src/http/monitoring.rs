@@ -63,7 +63,8 @@ pub(super) async fn readiness(State(node): Node, Query(query): Query<ReadinessQu
 
 /// Scrape metrics
 ///
-/// Names begin with `vnode_` or `process_`. The format is OpenMetrics if the `Accept` header asks for it.
+/// Names begin with `vnode_` or `process_`. The format is OpenMetrics if the `Accept` header asks
+/// for it.
 #[utoipa::path(
     get,
     path = "/metrics",

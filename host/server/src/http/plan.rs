@@ -84,7 +84,8 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
     let lacking = lacking(&plan.after).into_iter().map(|(service, nodes)| {
         let nodes = nodes.join(", ");
         format!(
-            "{nodes} does not serve {service}, which other members do, and its partitions may wait for that; restart that node with the guest added"
+            "{nodes} does not serve {service}, which other members do, and its partitions may wait \
+             for that; restart that node with the guest added"
         )
     });
     let force_removed = plan.changes.iter().filter(|staged| {
@@ -122,7 +123,8 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
         .filter(|(_, rollout)| rollout.stage != Stage::Done)
         .map(|(service, rollout)| {
             format!(
-                "a rollout of {service} to {} is under way ({}): partitions that move now are left out of its health checks",
+                "a rollout of {service} to {} is under way ({}): partitions that move now are left \
+                 out of its health checks",
                 rollout.to.version, rollout.stage
             )
         });

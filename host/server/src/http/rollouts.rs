@@ -155,7 +155,8 @@ pub(super) async fn load(
         .is_some_and(|entry| entry.pinned);
     match n.filter(|n| *n != has && u32::from(view.map().n()) != has && !is_pinned) {
         Some(n) => Err(unfit(format!(
-            "the component wants n={n}, and keys of the service have {has} replicas; a rollout cannot change that, `host service set --n` can"
+            "the component wants n={n}, and keys of the service have {has} replicas; a rollout \
+             cannot change that, `host service set --n` can"
         ))),
         None => Ok(guest),
     }

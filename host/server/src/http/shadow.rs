@@ -148,7 +148,8 @@ fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> 
                 rollout.to.version, rollout.stage
             );
             Err(Problem::new(StatusCode::CONFLICT, detail).hint(
-                "its canaries are compared with the old version; `host guest show` shows the results",
+                "its canaries are compared with the old version; `host guest show` shows the \
+                 results",
             ))
         }
         _ => Ok(()),

@@ -58,7 +58,8 @@ pub enum GuestError {
     },
     /// The component failed validation or compilation.
     #[error(
-        "{source}\n  in: {from}\n  next: `host new NAME` makes a project whose component loads; guest-sdk/README.md and wit/ describe the requirements"
+        "{source}\n  in: {from}\n  next: `host new NAME` makes a project whose component loads; \
+         guest-sdk/README.md and wit/ describe the requirements"
     )]
     Load {
         /// The component's file path or built-in name.
@@ -68,7 +69,8 @@ pub enum GuestError {
     },
     /// Two guests declare the same name.
     #[error(
-        "two guests are named {name:?}: {first} and {second}\n  next: one service has one guest; give only one of them"
+        "two guests are named {name:?}: {first} and {second}\n  next: one service has one guest; \
+         give only one of them"
     )]
     Twice {
         /// The duplicate name.

@@ -65,7 +65,8 @@ fn name_in(
     Ok(named.name)
 }
 
-/// Runs a tool in the project. Its output goes to standard error, which keeps `--format json` clean.
+/// Runs a tool in the project. Its output goes to standard error, which keeps `--format json`
+/// clean.
 fn run(dir: &Path, program: &str, args: &[&str], needs: &str) -> anyhow::Result<()> {
     let mut command = Command::new(program);
     command.args(args).current_dir(dir).stdout(io::stderr());

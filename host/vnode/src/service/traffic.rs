@@ -82,8 +82,9 @@ impl Traffic {
         }
     }
 
-    /// Output buffer to set aside before running a command that reads a value: the largest one seen.
-    /// Always assuming `value_bytes_max` would keep pipelines of small values needlessly shallow.
+    /// Output buffer to set aside before running a command that reads a value: the largest one
+    /// seen. Always assuming `value_bytes_max` would keep pipelines of small values needlessly
+    /// shallow.
     pub fn reply_reservation(&self) -> usize {
         self.largest_value.load(Ordering::Relaxed).max(1)
     }

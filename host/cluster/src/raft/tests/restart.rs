@@ -13,7 +13,8 @@ use std::sync::Arc;
 use tempfile::tempdir;
 use vnode_ring::ClusterMap;
 
-/// Ten entries, all committed, with snapshots of the first four and the first eight; the first three are purged.
+/// Ten entries, all committed, with snapshots of the first four and the first eight; the first
+/// three are purged.
 async fn written(directory: &Path) {
     let (mut log, mut machine) = machine::open(directory).unwrap();
     log.blocking_append(entries(0, 10)).await.unwrap();

@@ -210,7 +210,8 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
             "KILL <option> <value> [<option> <value> [...]]",
             "    Kill connections. Options are: ID, ADDR, LADDR, USER, TYPE, SKIPME (YES|NO).",
             "LIST [options ...]",
-            "    Return information about client connections. Options: TYPE <type>, ID <id> [<id> ...].",
+            "    Return information about client connections. Options: TYPE <type>, ID <id> [<id> \
+             ...].",
             "NO-EVICT (ON|OFF)",
             "    Accepted; no connection is evicted.",
             "NO-TOUCH (ON|OFF)",

@@ -8,7 +8,8 @@ pub(super) fn parse(
     limits: &Limits,
     args: &mut Args,
 ) -> Result<Progress, ProtocolError> {
-    // The line end may be two bytes; `contains` is much faster than `position`, and usually all that runs.
+    // The line end may be two bytes; `contains` is much faster than `position`, and usually all
+    // that runs.
     let window = buf
         .get(..limits.inline_bytes_max.saturating_add(2))
         .unwrap_or(buf);
@@ -69,7 +70,8 @@ fn split(line: &[u8], limits: &Limits, args: &mut Args) -> Result<(), ProtocolEr
     }
 }
 
-/// Appends one word without its quotes and returns what follows it; `None` when its quotes are unbalanced.
+/// Appends one word without its quotes and returns what follows it; `None` when its quotes are
+/// unbalanced.
 fn word<'a>(line: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
     let mut rest = line;
     loop {

@@ -269,7 +269,8 @@ impl State {
         Some((command.target, ended))
     }
 
-    /// Removes the first slot, whose reply is in the outbox, and sends the replies that waited for it.
+    /// Removes the first slot, whose reply is in the outbox, and sends the replies that waited for
+    /// it.
     fn advance(&mut self) {
         let is_ready = |slot: &mut Slot| !matches!(slot.content, Content::Waiting(..));
         let mut next = self.slots.pop_front();

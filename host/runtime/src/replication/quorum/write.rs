@@ -1,7 +1,8 @@
 //! The path of a write, in order.
 //!
 //! 1. [`Replicator::on_command`] admits the command and queues it for the local vnode.
-//! 2. The vnode runs it and commits. [`Replicator::on_write_committed`] gets the rows and the reply.
+//! 2. The vnode runs it and commits. [`Replicator::on_write_committed`] gets the rows and the
+//!    reply.
 //! 3. `send_to_replicas` sends the rows to the other replicas, which merge them.
 //! 4. [`Replicator::on_answer`] queues each answer, and [`Replicator::process_answers`] counts it.
 //! 5. `decide` waits until the outcome is certain, and `succeed` releases the reply.

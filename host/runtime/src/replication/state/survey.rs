@@ -198,10 +198,12 @@ impl Survey {
         {
             None => Ok(()),
             Some(((node, _), _)) if self.view.is_up(node) => Err(format!(
-                "{node} may have the only copy and does not run {service}; restart it with that guest"
+                "{node} may have the only copy and does not run {service}; restart it with that \
+                 guest"
             )),
             Some(((node, _), _)) => Err(format!(
-                "{node} may have the only copy and is not up; start it, or run `host cluster down {node}`"
+                "{node} may have the only copy and is not up; start it, or run `host cluster down \
+                 {node}`"
             )),
         }
     }

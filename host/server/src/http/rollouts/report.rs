@@ -50,7 +50,8 @@ pub(super) fn plan(
     {
         let (from, to) = (&before.from.version, &before.to.version);
         warnings.push(format!(
-            "this finalizes the rollout from {from} to {to}: there is no way back to {from} afterwards"
+            "this finalizes the rollout from {from} to {to}: there is no way back to {from} \
+             afterwards"
         ));
         if view.map().guarding(service.name()) == Guarding::On {
             warnings.push(format!(
