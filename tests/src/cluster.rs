@@ -17,6 +17,8 @@ pub struct Cluster {
     args: Vec<String>,
     /// The built-in guests of every node.
     guests: &'static [&'static str],
+    /// Environment variables of every node.
+    env: &'static [(&'static str, &'static str)],
     /// Whether the nodes run the binary with failpoints.
     faulty: bool,
     program: PathBuf,
@@ -40,6 +42,17 @@ impl Cluster {
     /// Starts `count` nodes and joins them into one cluster.
     pub fn of(count: usize, args: &[&str]) -> Cluster {
         Cluster::apart(count, args).joined()
+    }
+
+    /// Like [`Cluster::of`], for tests that measure resident memory. The nodes' allocator returns
+    /// freed pages at once; by default it keeps them for a time that depends on scheduling.
+    pub fn purging(count: usize, args: &[&str]) -> Cluster {
+        let mut cluster = Cluster::empty(args, None, false);
+        cluster.env = &[("MIMALLOC_PURGE_DELAY", "0")];
+        for _ in 0..count {
+            cluster.add(&[]);
+        }
+        cluster.joined()
     }
 
     /// Like [`Cluster::of`], with only the `redis` guest and this placement in the configuration
@@ -82,6 +95,7 @@ impl Cluster {
             nodes: Vec::new(),
             guests: &["kv", "ping", "counter"],
             args: args.iter().map(|arg| (*arg).to_owned()).collect(),
+            env: &[],
             faulty,
             program: crate::host(),
             folder: tempfile::tempdir().expect("a temporary folder"),
@@ -178,6 +192,8 @@ impl Cluster {
         let args: Vec<&str> = guests.chain(self.args.iter().map(String::as_str)).collect();
         let starter = Starter::new(&[&args[..], more].concat());
         let starter = starter.named(&name).data(&data).program(&self.program);
+        let set = |starter: Starter, (name, value): &(&str, &str)| starter.env(name, value);
+        let starter = self.env.iter().fold(starter, set);
         let starter = match self.faulty {
             true => starter.faulty(&self.failpoint_dir(number)),
             false => starter,

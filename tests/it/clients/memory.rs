@@ -53,10 +53,7 @@ impl Fixture {
              --output-buffer-bytes-max {output}KiB --coverage-bytes-max {joined}KiB"
         );
         let flags: Vec<&str> = flags.split(' ').collect();
-        let cluster = match nodes {
-            1 => Cluster::apart(1, &flags),
-            _ => Cluster::of(nodes, &flags),
-        };
+        let cluster = Cluster::purging(nodes, &flags);
         let mut client = cluster.node(1).client();
         let key = key_on(&mut client, "kv", |owners| owners == [nodes]);
         let value = "v".repeat(1_000_000 / scale);
@@ -72,7 +69,7 @@ impl Fixture {
 
 #[test]
 fn parsing_a_json_body_uses_little_more_memory_than_its_size() {
-    let cluster = Cluster::apart(1, &[]);
+    let cluster = Cluster::purging(1, &[]);
     let ones = "1,".repeat(7 << 20);
     for (route, start, end, status) in [
         (kv_route("mget"), r#"{"args":["#, "1]}", 413),
