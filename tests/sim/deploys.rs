@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use vnode_config::{Config, GuestSource};
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::{Change, Guarding, Mode, Settings, State};
-use vnode_ring::{ClusterMap, Rollout, Stage, Terms, Versions};
+use vnode_ring::{ClusterMap, Rollout, RolloutOptions, Stage, Versions};
 use vnode_server::node::{Shared, inspect};
 use vnode_wasm::Guest;
 
@@ -145,7 +145,7 @@ async fn roll_out(node: &Shared, name: &str, to: &Component, soak_ms: u64) {
     else {
         return;
     };
-    let terms = Terms {
+    let terms = RolloutOptions {
         n: COPIES,
         w: 2,
         canary_percent: 20,

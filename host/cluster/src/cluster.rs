@@ -556,16 +556,20 @@ impl Cluster {
 }
 
 /// Opens data links to other nodes, for executors.
-pub struct Greeter {
+pub struct DataLinkDialer {
     me: Arc<Me>,
     maps: MapReader,
     relocations: Arc<Relocations>,
 }
 
-impl Greeter {
+/// The released name of [`DataLinkDialer`].
+#[deprecated(since = "0.1.2", note = "renamed to `DataLinkDialer`")]
+pub type Greeter = DataLinkDialer;
+
+impl DataLinkDialer {
     /// Creates a dialler that looks addresses up in the cluster map.
-    pub fn new(cluster: &Cluster) -> Greeter {
-        Greeter {
+    pub fn new(cluster: &Cluster) -> DataLinkDialer {
+        DataLinkDialer {
             me: Arc::clone(&cluster.me),
             maps: cluster.maps(),
             relocations: Arc::clone(&cluster.relocations),

@@ -295,7 +295,7 @@ impl Cluster {
         {
             return self.follow_recovery(map, about).await;
         }
-        if !consensus.leads() && self.silence() > SILENCE_MAX && self.is_forgotten(map).await {
+        if !consensus.leads() && self.silence() > SILENCE_MAX && self.was_removed(map).await {
             return self.depart("it was removed from the cluster").await;
         }
         let Some(member) = map.members().get(&self.name) else {

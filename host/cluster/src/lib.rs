@@ -58,6 +58,8 @@ pub mod task;
 pub mod tls;
 pub mod wire;
 
-pub use cluster::{Cluster, ClusterError, Founding, Greeter, ProposeError, Vnodes};
+#[allow(deprecated, reason = "the released name")]
+pub use cluster::Greeter;
+pub use cluster::{Cluster, ClusterError, DataLinkDialer, Founding, ProposeError, Vnodes};
 pub use failpoint::{failpoint, fails};
 pub use features::FeatureLevel;

@@ -92,7 +92,7 @@ pub type ConnectionHandler = Arc<dyn Fn(Hello, PeerStream) + Send + Sync>;
 
 /// The handlers for the connections that [`Peers::serve`] accepts.
 #[derive(Clone)]
-pub struct Doors {
+pub struct Handlers {
     /// Handles requests on control connections.
     pub request: RequestHandler,
     /// Handles one-way messages on control connections.
@@ -100,6 +100,10 @@ pub struct Doors {
     /// Takes over all other connections.
     pub connection: ConnectionHandler,
 }
+
+/// The released name of [`Handlers`].
+#[deprecated(since = "0.1.2", note = "renamed to `Handlers`")]
+pub type Doors = Handlers;
 
 /// Links to other nodes. Dropping it closes them all.
 pub struct Peers {
@@ -256,7 +260,7 @@ impl Peers {
 
     /// Accepts connections from other nodes until the future is dropped, which closes them. A
     /// connection whose hello is not acceptable is refused with a reason.
-    pub async fn serve(self: Arc<Peers>, listener: TcpListener, handlers: Doors) {
+    pub async fn serve(self: Arc<Peers>, listener: TcpListener, handlers: Handlers) {
         let permits = Arc::new(Semaphore::new(ACCEPTED_MAX));
         let mut connections = JoinSet::new();
         loop {
@@ -313,7 +317,7 @@ fn call_error(node: &NodeName, error: CallError) -> PeerError {
 async fn handle_connection(
     peers: Arc<Peers>,
     (socket, from): (TcpStream, SocketAddr),
-    handlers: Doors,
+    handlers: Handlers,
     _permit: OwnedSemaphorePermit,
 ) {
     let (hello, stream) = match hello::greet(socket, &peers.me).await {

@@ -60,7 +60,7 @@ impl Cluster {
     /// Whether a peer reports that this node, whose latest map is `map`, is no longer a member. A
     /// node removed while cut off is never notified. Otherwise adopts a peer's newer map, since the
     /// link from the claimant may be cut.
-    pub async fn is_forgotten(&self, map: &ClusterMap) -> bool {
+    pub async fn was_removed(&self, map: &ClusterMap) -> bool {
         let number = self.consensus().number();
         let standing = self.standing().now().clone();
         if standing.number != number {
@@ -85,6 +85,12 @@ impl Cluster {
             return false;
         }
         !about.voters.contains(&number)
+    }
+
+    /// The released name of [`Self::was_removed`].
+    #[deprecated(since = "0.1.2", note = "renamed to `was_removed`")]
+    pub async fn is_forgotten(&self, map: &ClusterMap) -> bool {
+        self.was_removed(map).await
     }
 
     /// Adopts and persists a map learned from a peer instead of the Raft log. With its log alone, a

@@ -26,7 +26,7 @@ use vnode_cluster::failpoint;
 use vnode_ring::{NodeName, ObjectRef, Role};
 use vnode_runtime::replication::hints::{self, Hint};
 use vnode_runtime::replication::replicas::{self, To};
-use vnode_runtime::replication::transfer::{Amount, Kind, Which};
+use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::cell::VnodeCell;
 use vnode_store::{Batch, Changes};
 use vnode_wasm::Hook;
@@ -43,8 +43,8 @@ pub async fn hand_back(handoff: Arc<HandoffManager>) {
     let mut views = handoff.runtime.router.views();
     loop {
         let (view, hints) = (handoff.runtime.view(), hints::due(&handoff.runtime));
-        let named: BTreeSet<Which> = hints.iter().map(Hint::which).collect();
-        let still_needed = |which: &Which, _: &Transfer| named.contains(which);
+        let named: BTreeSet<TransferKey> = hints.iter().map(Hint::which).collect();
+        let still_needed = |which: &TransferKey, _: &Transfer| named.contains(which);
         let moot = handoff.transfers().moot(Kind::Hinted, still_needed);
         for which in moot {
             handoff.transfers().forget(which);
@@ -181,7 +181,7 @@ async fn send_to_owner(
         false => rows.to_vec(),
     };
     if !lacking.is_empty() {
-        replicas::entrust(
+        replicas::merge_durably(
             &handoff.runtime,
             &hint.service,
             hint.partition,

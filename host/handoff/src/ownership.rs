@@ -25,7 +25,7 @@ use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::replication::throttle::Turns;
-use vnode_runtime::replication::transfer::{Amount, Kind, Which};
+use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
 use vnode_runtime::{Runtime, join_all};
 use vnode_wasm::Hook;
@@ -97,10 +97,10 @@ impl HandoffManager {
             .map(|(partition, transfer)| (*partition, transfer.to.clone(), transfer.attempt))
             .collect();
         let (now, mut slots) = (self.runtime.clock.steady_ms(), self.transfers());
-        due.retain(|(partition, ..)| slots.is_due(Which::ownership(*partition), now));
+        due.retain(|(partition, ..)| slots.is_due(TransferKey::ownership(*partition), now));
         let mut begun = Vec::new();
         for (partition, to, attempt) in due {
-            let which = Which::ownership(partition);
+            let which = TransferKey::ownership(partition);
             let total = partition_sizes::local_size(&self.runtime, partition);
             let parties = (view.me(), &to);
             if slots.begin(which, parties, attempt, total, now).is_ok() {
@@ -173,7 +173,7 @@ impl HandoffManager {
     }
 
     async fn run_handoff(&self, partition: PartitionId, to: &NodeName, attempt: u64) {
-        let which = Which::ownership(partition);
+        let which = TransferKey::ownership(partition);
         match self.try_handoff(which, to, attempt).await {
             Ok(()) => {
                 self.carried().copied.insert(partition, to.clone());
@@ -187,7 +187,12 @@ impl HandoffManager {
         }
     }
 
-    async fn try_handoff(&self, which: Which, to: &NodeName, attempt: u64) -> Result<(), Stop> {
+    async fn try_handoff(
+        &self,
+        which: TransferKey,
+        to: &NodeName,
+        attempt: u64,
+    ) -> Result<(), Stop> {
         if let Some(why) = self.unserved().obstacle(self.runtime.view().me()) {
             self.transfers().rest(which);
             return Err(Stop::Held(why));
@@ -223,7 +228,7 @@ impl HandoffManager {
     async fn copy(
         &self,
         service: &Arc<Service>,
-        which: Which,
+        which: TransferKey,
         next: To<'_>,
         sending: &mut Sending<'_>,
     ) -> Result<(), Stop> {
@@ -273,7 +278,7 @@ impl HandoffManager {
         if !self.is_carried(partition, to) {
             return false;
         }
-        let which = Which::ownership(partition);
+        let which = TransferKey::ownership(partition);
         if self
             .transfers()
             .enter(which, Phase::Flip, self.runtime.clock.steady_ms())

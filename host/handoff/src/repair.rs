@@ -14,7 +14,7 @@ use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::anti_entropy::Pair;
 use vnode_runtime::replication::replicas::To;
 use vnode_runtime::replication::state::Location;
-use vnode_runtime::replication::transfer::{Amount, Kind, Which};
+use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 
 use crate::rows::make_durable;
 use crate::sending::Stop;
@@ -55,8 +55,8 @@ impl Source {
     }
 }
 
-pub(crate) fn repair(partition: PartitionId) -> Which {
-    Which {
+pub(crate) fn repair(partition: PartitionId) -> TransferKey {
+    TransferKey {
         kind: Kind::Repair,
         partition,
         service: None,
@@ -124,7 +124,7 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
     Ok(())
 }
 
-async fn run_to_completion(handoff: &HandoffManager, which: Which) {
+async fn run_to_completion(handoff: &HandoffManager, which: TransferKey) {
     let mine = |view: &View| view.owns(which.partition);
     while mine(&handoff.runtime.view()) {
         let due = handoff
@@ -145,7 +145,7 @@ async fn run_to_completion(handoff: &HandoffManager, which: Which) {
 /// Merges the rows of the sources, waits until they are durable and finishes the transfer.
 pub(crate) async fn pull(
     handoff: &HandoffManager,
-    which: Which,
+    which: TransferKey,
     sources: &[Source],
 ) -> Result<(), Stop> {
     let view = handoff.runtime.view();

@@ -14,7 +14,7 @@ use vnode_ring::NodeName;
 use vnode_runtime::peer::rpc::messages::Receive;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::hints;
-use vnode_runtime::replication::transfer::{Amount, Kind, Which};
+use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
 
 use crate::HandoffManager;
@@ -45,7 +45,7 @@ impl From<Failure> for Stop {
 /// A transfer that holds an outgoing slot.
 pub(crate) struct Sending<'a> {
     handoff: &'a HandoffManager,
-    which: Which,
+    which: TransferKey,
     to: NodeName,
     /// When the receiver's slot was last renewed; `None` if it was never granted.
     renewed_at: Option<Instant>,
@@ -55,7 +55,7 @@ impl HandoffManager {
     /// Acquires a transfer slot on this node and on the receiver.
     pub(crate) async fn begin_sending(
         &self,
-        which: Which,
+        which: TransferKey,
         to: &NodeName,
         attempt: u64,
         total: Amount,
@@ -92,7 +92,7 @@ impl HandoffManager {
     }
 
     /// Marks an interrupted transfer as waiting, and records the reason for operators.
-    pub(crate) fn stopped(&self, which: Which, stop: Stop) {
+    pub(crate) fn stopped(&self, which: TransferKey, stop: Stop) {
         match stop {
             Stop::Held(why) => self
                 .transfers()
@@ -106,7 +106,7 @@ impl HandoffManager {
     }
 
     /// Adds an event about a transfer to the cluster's event feed.
-    pub(crate) fn log_event(&self, which: Which, what: &str) {
+    pub(crate) fn log_event(&self, which: TransferKey, what: &str) {
         let (kind, partition) = (which.kind.as_str(), which.partition);
         let to = self.transfers().all().get(&which).map(|one| one.to.clone());
         let node = to.as_ref().map(NodeName::as_str);
@@ -122,7 +122,7 @@ impl HandoffManager {
     /// Handles a sender's request to acquire, renew or release an incoming slot.
     pub fn receive(&self, request: Receive) -> Result<(), String> {
         let service = |name: &String| self.runtime.registry.stored_as(name);
-        let which = Which {
+        let which = TransferKey {
             kind: request.kind,
             partition: request.partition,
             service: request
@@ -153,7 +153,7 @@ impl HandoffManager {
         slot
     }
 
-    fn slot_rpc(&self, which: Which, over: bool) -> Rpc {
+    fn slot_rpc(&self, which: TransferKey, over: bool) -> Rpc {
         let service = which
             .service
             .and_then(|index| self.runtime.service_at(usize::from(index)));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::{NodeName, PartitionId, Resize, ResizeStage, RingSize, View};
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::replication::hints;
-use vnode_runtime::replication::transfer::{Amount, Kind, Which};
+use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::{Runtime, join_all};
 
 use crate::repair::repair;
@@ -86,7 +86,7 @@ pub struct TransferStatus {
 
 impl TransferStatus {
     /// The status of a transfer that has not been attempted yet.
-    fn waiting(id: u64, which: Which, (from, to): (&NodeName, &NodeName)) -> TransferStatus {
+    fn waiting(id: u64, which: TransferKey, (from, to): (&NodeName, &NodeName)) -> TransferStatus {
         TransferStatus {
             id,
             kind: which.kind,
@@ -198,7 +198,7 @@ impl<'a> TransferReport<'a> {
         for (partition, pending) in view.map().transfers() {
             let from = view.ring().owner(*partition);
             if !reported.contains(from) {
-                let (which, ends) = (Which::ownership(*partition), (from, &pending.to));
+                let (which, ends) = (TransferKey::ownership(*partition), (from, &pending.to));
                 let one = TransferStatus::waiting(pending.attempt, which, ends);
                 let reason = match view.is_seen(from) {
                     true => format!("{from}, which owns it, does not answer"),
@@ -228,7 +228,7 @@ impl<'a> TransferReport<'a> {
         let transfers = self.handoff.transfers();
         let mut all = Vec::new();
         for (partition, pending) in mine {
-            let which = Which::ownership(*partition);
+            let which = TransferKey::ownership(*partition);
             let held = held.get(partition).copied().unwrap_or_default();
             let one = TransferStatus::waiting(pending.attempt, which, (view.me(), &pending.to));
             let reason = match awaits_aliases && view.is_seen(&pending.to) {

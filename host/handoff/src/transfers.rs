@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use vnode_ring::{NodeName, RingSize, TransferLimits};
 use vnode_runtime::replication::throttle::{Rate, Throttle};
-use vnode_runtime::replication::transfer::{Amount, Kind, Limits, Which};
+use vnode_runtime::replication::transfer::{Amount, Kind, Limits, TransferKey};
 
 /// An incoming slot expires unless the sender renews it within this many milliseconds.
 const LEASE: u64 = 3_000;
@@ -153,9 +153,9 @@ pub struct Transfers {
     settings: Limits,
     own: TransferLimits,
     cluster: TransferLimits,
-    all: BTreeMap<Which, Transfer>,
+    all: BTreeMap<TransferKey, Transfer>,
     /// Incoming transfers, and when each one's slot expires.
-    incoming: BTreeMap<(NodeName, Which), u64>,
+    incoming: BTreeMap<(NodeName, TransferKey), u64>,
     throttle: Throttle,
     totals: BTreeMap<Kind, Totals>,
 }
@@ -222,12 +222,12 @@ impl Transfers {
     }
 
     /// Every transfer that was attempted and has not finished.
-    pub fn all(&self) -> &BTreeMap<Which, Transfer> {
+    pub fn all(&self) -> &BTreeMap<TransferKey, Transfer> {
         &self.all
     }
 
     /// The incoming transfers whose slots have not expired.
-    pub fn incoming(&self, now: u64) -> impl Iterator<Item = &(NodeName, Which)> {
+    pub fn incoming(&self, now: u64) -> impl Iterator<Item = &(NodeName, TransferKey)> {
         let live = self.incoming.iter().filter(move |(_, until)| **until > now);
         live.map(|(name, _)| name)
     }
@@ -254,7 +254,7 @@ impl Transfers {
     }
 
     /// Whether a transfer may be attempted now: it holds no slot and its backoff has elapsed.
-    pub fn is_due(&self, which: Which, now: u64) -> bool {
+    pub fn is_due(&self, which: TransferKey, now: u64) -> bool {
         self.all.get(&which).is_none_or(|transfer| {
             !transfer.sending && transfer.next_try_ms.is_none_or(|next| next <= now)
         })
@@ -266,13 +266,13 @@ impl Transfers {
     /// Why no slot is available. The transfer is marked as waiting with that reason.
     pub fn begin(
         &mut self,
-        which: Which,
+        which: TransferKey,
         (from, to): (&NodeName, &NodeName),
         attempt: u64,
         total: Amount,
         now: u64,
     ) -> Result<(), String> {
-        let alike = |other: &Which| *other != which && other.kind == which.kind;
+        let alike = |other: &TransferKey| *other != which && other.kind == which.kind;
         let others = self.all.iter().filter(|(other, _)| alike(other));
         let sending = others.filter(|(_, transfer)| transfer.sending).count();
         let max = usize::from(self.limits().out_max);
@@ -305,7 +305,7 @@ impl Transfers {
     /// Marks a transfer as waiting for its destination to come up.
     pub fn await_up(
         &mut self,
-        which: Which,
+        which: TransferKey,
         (from, to): (&NodeName, &NodeName),
         total: Amount,
         now: u64,
@@ -321,21 +321,21 @@ impl Transfers {
     }
 
     /// Moves a transfer to `phase`. Returns whether the phase changed.
-    pub fn enter(&mut self, which: Which, phase: Phase, now: u64) -> bool {
+    pub fn enter(&mut self, which: TransferKey, phase: Phase, now: u64) -> bool {
         let transfer = self.all.get_mut(&which);
         transfer.is_some_and(|transfer| transfer.enter(phase, now))
     }
 
     /// Records a transfer's progress as `done` out of `of` steps.
     #[allow(clippy::cast_precision_loss, reason = "a share is an estimate")]
-    pub fn share(&mut self, which: Which, done: usize, of: usize) {
+    pub fn share(&mut self, which: TransferKey, done: usize, of: usize) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.share = Some(done as f64 / of.max(1) as f64);
         }
     }
 
     /// Sets the reason shown for a transfer that is not making progress.
-    pub fn explain(&mut self, which: Which, why: &str) {
+    pub fn explain(&mut self, which: TransferKey, why: &str) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.reason = Some(why.to_owned());
         }
@@ -344,7 +344,7 @@ impl Transfers {
     /// Records that `amount` was delivered, up to `cursor`.
     pub fn moved(
         &mut self,
-        which: Which,
+        which: TransferKey,
         amount: Amount,
         cursor: Option<(u16, Option<Vec<u8>>)>,
         now: u64,
@@ -373,21 +373,21 @@ impl Transfers {
     }
 
     /// Where the copy of a service starts or resumes; `None` if it is complete.
-    pub fn cursor(&self, which: Which, service: u16) -> Option<Vec<u8>> {
+    pub fn cursor(&self, which: TransferKey, service: u16) -> Option<Vec<u8>> {
         let transfer = self.all.get(&which)?;
         let cursor = transfer.cursors.get(&service);
         cursor.cloned().unwrap_or_else(|| Some(Vec::new()))
     }
 
     /// Releases a transfer's outgoing slot.
-    pub fn rest(&mut self, which: Which) {
+    pub fn rest(&mut self, which: TransferKey) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.sending = false;
         }
     }
 
     /// Marks a transfer as held back by a limit, and schedules a prompt retry.
-    pub fn hold(&mut self, which: Which, why: String, now: u64) {
+    pub fn hold(&mut self, which: TransferKey, why: String, now: u64) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.enter(Phase::Waiting, now);
             transfer.reason = Some(why);
@@ -396,7 +396,7 @@ impl Transfers {
     }
 
     /// Marks a transfer as failed, and schedules a retry with exponential backoff.
-    pub fn fail(&mut self, which: Which, why: String, now: u64) {
+    pub fn fail(&mut self, which: TransferKey, why: String, now: u64) {
         self.totals.entry(which.kind).or_default().failed += 1;
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.enter(Phase::Waiting, now);
@@ -415,7 +415,7 @@ impl Transfers {
     }
 
     /// Removes a transfer and counts it as finished.
-    pub fn finish(&mut self, which: Which) -> Option<Transfer> {
+    pub fn finish(&mut self, which: TransferKey) -> Option<Transfer> {
         let over = self.all.remove(&which)?;
         self.totals.entry(which.kind).or_default().finished += 1;
         Some(over)
@@ -424,8 +424,12 @@ impl Transfers {
     /// The obsolete transfers of one kind: those for which `goes` is false. A transfer that holds a
     /// slot is left out, because its task would mistake a later transfer with the same key for its
     /// own.
-    pub fn moot(&self, kind: Kind, goes: impl Fn(&Which, &Transfer) -> bool) -> Vec<Which> {
-        let moot = |(which, one): &(&Which, &Transfer)| {
+    pub fn moot(
+        &self,
+        kind: Kind,
+        goes: impl Fn(&TransferKey, &Transfer) -> bool,
+    ) -> Vec<TransferKey> {
+        let moot = |(which, one): &(&TransferKey, &Transfer)| {
             which.kind == kind && !one.sending && !goes(which, one)
         };
         let moot = self.all.iter().filter(moot);
@@ -445,7 +449,7 @@ impl Transfers {
     }
 
     /// Removes a transfer without counting it as finished.
-    pub fn forget(&mut self, which: Which) -> Option<Transfer> {
+    pub fn forget(&mut self, which: TransferKey) -> Option<Transfer> {
         self.all.remove(&which)
     }
 
@@ -454,7 +458,7 @@ impl Transfers {
     ///
     /// # Errors
     /// Why the slot was refused.
-    pub fn receive(&mut self, from: &NodeName, which: Which, now: u64) -> Result<(), String> {
+    pub fn receive(&mut self, from: &NodeName, which: TransferKey, now: u64) -> Result<(), String> {
         self.incoming.retain(|_, until| *until > now);
         if let Some(why) = self.paused() {
             return Err(why.to_owned());
@@ -475,7 +479,7 @@ impl Transfers {
     }
 
     /// Releases an incoming slot.
-    pub fn received(&mut self, from: &NodeName, which: Which) {
+    pub fn received(&mut self, from: &NodeName, which: TransferKey) {
         self.incoming.remove(&(from.clone(), which));
     }
 }

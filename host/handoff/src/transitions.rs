@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use vnode_cluster::failpoint;
 use vnode_ring::{NodeName, PartitionId, RingSize, View};
 use vnode_runtime::registry;
-use vnode_runtime::replication::transfer::Which;
+use vnode_runtime::replication::transfer::TransferKey;
 
 use crate::resize::placement;
 use crate::transfers::Phase;
@@ -66,7 +66,7 @@ pub fn take_over(handoff: &HandoffManager, partition: PartitionId) {
 /// Releases a partition to its new owner. If all rows were handed off, they are kept here for the
 /// retention time.
 pub fn give_up(handoff: &HandoffManager, partition: PartitionId, owner: &NodeName) {
-    let which = Which::ownership(partition);
+    let which = TransferKey::ownership(partition);
     let flips = handoff.transfers().all().get(&which).map(|one| one.phase);
     let carried = flips == Some(Phase::Flip);
     for number in handoff.runtime.scheduler.cells_of(partition) {

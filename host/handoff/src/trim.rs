@@ -12,7 +12,7 @@ use vnode_ring::{PartitionId, Role, View};
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::replicas::{self, To};
 use vnode_runtime::replication::state::Survey;
-use vnode_runtime::replication::transfer::{Amount, Kind, Which};
+use vnode_runtime::replication::transfer::{Amount, Kind, TransferKey};
 use vnode_runtime::scheduler::vnodes;
 use vnode_store::Changes;
 
@@ -55,8 +55,8 @@ fn has_surplus(runtime: &Runtime, service: &Service, partition: PartitionId) -> 
 }
 
 /// The transfer key of a trim, which operators see as a hinted transfer.
-pub(crate) fn transfer(service: &Service, partition: PartitionId) -> Which {
-    Which {
+pub(crate) fn transfer(service: &Service, partition: PartitionId) -> TransferKey {
+    TransferKey {
         kind: Kind::Hinted,
         partition,
         service: Some(service.index),
@@ -152,7 +152,8 @@ async fn trim(
             }
             for &replica in &replicas {
                 let owner = To::Vnode(view.ring().owner(replica), replica, Role::Primary);
-                replicas::entrust(&handoff.runtime, service, range, owner, rows.as_bytes()).await?;
+                replicas::merge_durably(&handoff.runtime, service, range, owner, rows.as_bytes())
+                    .await?;
             }
             // Check again with the vnode locked: the rows may have become a live replica meanwhile.
             let may_go = || holders_of(range) == replicas;

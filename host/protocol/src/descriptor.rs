@@ -227,13 +227,19 @@ impl Descriptor {
 
 impl CommandSpec {
     /// Whether both declarations are equal apart from their documentation (`summary` and `syntax`).
-    pub fn is_as(&self, other: &CommandSpec) -> bool {
+    pub fn behaves_like(&self, other: &CommandSpec) -> bool {
         let without_docs = |spec: &CommandSpec| CommandSpec {
             summary: String::new(),
             syntax: String::new(),
             ..spec.clone()
         };
         without_docs(self) == without_docs(other)
+    }
+
+    /// The released name of [`Self::behaves_like`].
+    #[deprecated(since = "0.1.2", note = "renamed to `behaves_like`")]
+    pub fn is_as(&self, other: &CommandSpec) -> bool {
+        self.behaves_like(other)
     }
 
     /// Whether a call with `words` arguments, including the name, matches the arity. For a command

@@ -68,7 +68,11 @@ pub use preflist::{Replica, ReplicaKind, preflist, preflist_from, primaries};
 pub use private::{is_private, private_hash, private_prefix};
 pub use quorum::{Answer, Collector, Outcome, Quorum, QuorumError, Requirement, Shortage};
 pub use ring::{NodeName, Ring, RingError};
-pub use rollout::{Order, Release, Rollout, RolloutError, RolloutEvent, Stage, Terms, Versions};
+#[allow(deprecated, reason = "the released name")]
+pub use rollout::Terms;
+pub use rollout::{
+    Order, Release, Rollout, RolloutError, RolloutEvent, RolloutOptions, Stage, Versions,
+};
 pub use split::Split;
 pub use tree::{LEAVES, Leaves, Tree, TreeError, TreeRow};
 pub use view::{Holder, Place, REPLICAS_MAX, Role, View};

@@ -53,7 +53,7 @@ pub struct Release {
 
 /// The options of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct RolloutOptions {
     /// Replicas of each key of the service.
     pub n: u16,
     /// Replicas that a write waits for.
@@ -70,6 +70,10 @@ pub struct Terms {
     /// Commands whose replies are expected to differ from the old version's.
     pub expected: Expected,
 }
+
+/// The released name of [`RolloutOptions`].
+#[deprecated(since = "0.1.2", note = "renamed to `RolloutOptions`")]
+pub type Terms = RolloutOptions;
 
 /// The stage of a rollout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -129,7 +133,7 @@ pub enum RolloutEvent {
         /// The new version.
         to: Release,
         /// The rollout's options.
-        terms: Terms,
+        terms: RolloutOptions,
         /// The node that has the component.
         by: NodeName,
     },
@@ -190,7 +194,7 @@ pub struct Rollout {
     /// The new version.
     pub to: Release,
     /// The rollout's options.
-    pub terms: Terms,
+    pub terms: RolloutOptions,
     /// The current stage.
     pub stage: Stage,
     /// Incremented whenever the nodes have new work to do. Their reports refer to it.
@@ -210,7 +214,7 @@ impl Rollout {
     fn new(
         id: u64,
         (from, to): (Release, Release),
-        terms: Terms,
+        terms: RolloutOptions,
         ring: &Ring,
         reported: BTreeMap<NodeName, u32>,
     ) -> Rollout {
@@ -236,7 +240,7 @@ impl Rollout {
 
     /// Builds a rollout without starting it, to show what it would do.
     #[must_use]
-    pub fn preview((from, to): (Release, Release), terms: Terms, ring: &Ring) -> Rollout {
+    pub fn preview((from, to): (Release, Release), terms: RolloutOptions, ring: &Ring) -> Rollout {
         let no_reports = BTreeMap::new();
         Rollout::new(0, (from, to), terms, ring, no_reports)
     }

@@ -7,7 +7,7 @@
 //! exactly one of the smaller. For an even `n` both are even, which would leave the odd partitions
 //! without a source. Halving is the reverse, and requires that 2p and 2p - n have the same owner.
 //!
-//! An *heir* is a resize target: a partition of the new ring that takes over a source's rows.
+//! An *target* is a resize target: a partition of the new ring that takes over a source's rows.
 //! Between rings of equal size and different generations, each partition maps to the same position.
 //!
 //! Only the arithmetic is here; `map/resize.rs` drives a resize.
@@ -57,8 +57,8 @@ impl Split {
     /// The old partitions whose rows a new partition takes over: two when the ring halves,
     /// otherwise one.
     #[must_use]
-    pub fn sources(&self, heir: PartitionId) -> Vec<PartitionId> {
-        let number = heir.number();
+    pub fn sources(&self, target: PartitionId) -> Vec<PartitionId> {
+        let number = target.number();
         match self.to.get().cmp(&self.from.get()) {
             Ordering::Greater => vec![self.from.at(self.whole(number))],
             Ordering::Equal => vec![self.from.at(number)],
@@ -69,7 +69,7 @@ impl Split {
     /// The partitions that take over the rows of a partition of the old ring: two when the ring
     /// doubles, else one.
     #[must_use]
-    pub fn heirs(&self, source: PartitionId) -> Vec<PartitionId> {
+    pub fn targets(&self, source: PartitionId) -> Vec<PartitionId> {
         let number = source.number();
         match self.to.get().cmp(&self.from.get()) {
             Ordering::Greater => self.parts(number).map(|part| self.to.at(part)).to_vec(),
@@ -78,23 +78,43 @@ impl Split {
         }
     }
 
+    /// The released name of [`Self::targets`].
+    #[deprecated(since = "0.1.2", note = "renamed to `targets`")]
+    pub fn heirs(&self, source: PartitionId) -> Vec<PartitionId> {
+        self.targets(source)
+    }
+
     /// The resize target of a row with this hash on partition `source`. A row outside its
     /// partition's ranges, such as one written with a larger `n`, goes to the first replica of its
     /// new range.
     #[must_use]
-    pub fn heir(&self, source: PartitionId, hash: u64) -> PartitionId {
-        self.heir_of_range(source, self.to.range_of(hash))
+    pub fn target(&self, source: PartitionId, hash: u64) -> PartitionId {
+        self.target_of_range(source, self.to.range_of(hash))
     }
 
-    /// Like [`heir`](Self::heir), for all rows of a range of the new ring.
+    /// The released name of [`Self::target`].
+    #[deprecated(since = "0.1.2", note = "renamed to `target`")]
+    pub fn heir(&self, source: PartitionId, hash: u64) -> PartitionId {
+        self.target(source, hash)
+    }
+
+    /// Like [`target`](Self::target), for all rows of a range of the new ring.
     #[must_use]
-    pub fn heir_of_range(&self, source: PartitionId, range: PartitionId) -> PartitionId {
-        let behind = |heir: PartitionId| {
-            let steps = heir.number().wrapping_sub(range.number());
+    pub fn target_of_range(&self, source: PartitionId, range: PartitionId) -> PartitionId {
+        let behind = |target: PartitionId| {
+            let steps = target.number().wrapping_sub(range.number());
             steps & (self.to.get() - 1)
         };
-        let mut heirs = self.heirs(source).into_iter();
-        heirs.find(|heir| behind(*heir) < self.n).unwrap_or(range)
+        let mut targets = self.targets(source).into_iter();
+        targets
+            .find(|target| behind(*target) < self.n)
+            .unwrap_or(range)
+    }
+
+    /// The released name of [`Self::target_of_range`].
+    #[deprecated(since = "0.1.2", note = "renamed to `target_of_range`")]
+    pub fn heir_of_range(&self, source: PartitionId, range: PartitionId) -> PartitionId {
+        self.target_of_range(source, range)
     }
 
     /// The owners of the new ring, given those of the old one, in ring order. `None` if two
@@ -102,22 +122,22 @@ impl Split {
     #[must_use]
     pub fn owners_after(&self, owners: &[NodeName]) -> Option<Vec<NodeName>> {
         let owner = |source: PartitionId| owners.get(usize::from(source.number()));
-        let heirs = self.to.partitions().map(|heir| {
-            let mut owners = self.sources(heir).into_iter().map(owner);
+        let targets = self.to.partitions().map(|target| {
+            let mut owners = self.sources(target).into_iter().map(owner);
             let first = owners.next()??;
             owners
                 .all(|other| other == Some(first))
                 .then(|| first.clone())
         });
-        heirs.collect()
+        targets.collect()
     }
 
     /// The owners that the old ring needs, in ring order, so that halving it results in `after`.
     #[must_use]
     pub fn owners_before(&self, after: &[NodeName]) -> Vec<NodeName> {
         let sources = self.from.partitions();
-        let heir = |source| self.heirs(source).first().map(|heir| heir.number());
-        let owners = sources.filter_map(|source| after.get(usize::from(heir(source)?)).cloned());
+        let target = |source| self.targets(source).first().map(|target| target.number());
+        let owners = sources.filter_map(|source| after.get(usize::from(target(source)?)).cloned());
         owners.collect()
     }
 
@@ -202,17 +222,20 @@ mod tests {
             for hash in hashes() {
                 let (old, new) = (split.from.range_of(hash), split.to.range_of(hash));
                 let holders = (0..split.n).map(|steps| split.from.after(old, steps));
-                let mut heirs: Vec<_> = holders
+                let mut targets: Vec<_> = holders
                     .map(|source| {
-                        let heir = split.heir(source, hash);
-                        assert!(split.sources(heir).contains(&source), "{split:?}");
-                        heir
+                        let target = split.target(source, hash);
+                        assert!(split.sources(target).contains(&source), "{split:?}");
+                        target
                     })
                     .collect();
-                heirs.sort();
+                targets.sort();
                 let mut list: Vec<_> = (0..split.n).map(|s| split.to.after(new, s)).collect();
                 list.sort();
-                assert_eq!(heirs, list, "each replica has one resize target, {split:?}");
+                assert_eq!(
+                    targets, list,
+                    "each replica has one resize target, {split:?}"
+                );
             }
         }
     }
@@ -247,7 +270,7 @@ mod tests {
                     .collect();
                 let range = split.from.range_of(hash);
                 let mut ours: Vec<_> = (0..split.n)
-                    .map(|steps| split.heir(split.from.after(range, steps), hash))
+                    .map(|steps| split.target(split.from.after(range, steps), hash))
                     .collect();
                 theirs.sort();
                 ours.sort();
@@ -260,7 +283,7 @@ mod tests {
     fn a_row_outside_its_partitions_ranges_goes_to_the_first_replica() {
         let split = Split::new(size(16), size(32), 3).unwrap();
         let (hash, far) = (0, PartitionId::from_id(9));
-        assert_eq!(split.heir(far, hash), size(32).range_of(hash));
+        assert_eq!(split.target(far, hash), size(32).range_of(hash));
     }
 
     #[test]
@@ -268,20 +291,20 @@ mod tests {
         let (from, to) = (size(16), size(16).next_generation(16).unwrap());
         for n in [1, 2, 3] {
             let split = Split::new(from, to, n).unwrap();
-            for (source, heir) in from.partitions().zip(to.partitions()) {
+            for (source, target) in from.partitions().zip(to.partitions()) {
                 assert_eq!(
-                    (split.heirs(source), split.sources(heir)),
-                    (vec![heir], vec![source])
+                    (split.targets(source), split.sources(target)),
+                    (vec![target], vec![source])
                 );
             }
             for hash in hashes() {
                 let range = from.range_of(hash);
                 for source in (0..n).map(|steps| from.after(range, steps)) {
-                    assert_eq!(split.heir(source, hash), to.at(source.number()));
+                    assert_eq!(split.target(source, hash), to.at(source.number()));
                 }
                 let far = from.after(range, n);
                 assert_eq!(
-                    split.heir(far, hash),
+                    split.target(far, hash),
                     to.range_of(hash),
                     "a stray row goes to its first replica"
                 );
@@ -309,7 +332,7 @@ mod tests {
         let split = Split::new(size(16), size(32), 3).unwrap();
         // 0xe6 of 0x100: segment 14 of 16 and 28 of 32.
         let sources = [15, 0, 1].map(PartitionId::from_id);
-        let heirs = sources.map(|source| split.heir(source, hash.prefix()).number());
-        assert_eq!(heirs, [30, 29, 31]);
+        let targets = sources.map(|source| split.target(source, hash.prefix()).number());
+        assert_eq!(targets, [30, 29, 31]);
     }
 }

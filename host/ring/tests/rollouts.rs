@@ -14,7 +14,8 @@ use vnode_ring::rollout::gate::{Baseline, Sample, Thresholds, Verdict, judge};
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::{
     Addresses, Card, ClusterId, ClusterMap, GuestCard, HashId, MapError, MapEvent, NodeName, Order,
-    PartitionId, Release, Ring, RingSize, Rollout, RolloutError, RolloutEvent, Stage, Terms,
+    PartitionId, Release, Ring, RingSize, Rollout, RolloutError, RolloutEvent, RolloutOptions,
+    Stage,
 };
 
 const KV: &str = "kv";
@@ -74,8 +75,8 @@ fn cluster(partitions: u32, names: &[&str]) -> ClusterMap {
     map
 }
 
-fn terms() -> Terms {
-    Terms {
+fn terms() -> RolloutOptions {
+    RolloutOptions {
         n: 3,
         w: 2,
         canary_percent: 5,
@@ -86,7 +87,7 @@ fn terms() -> Terms {
     }
 }
 
-fn begin(from: &str, to: &str, terms: Terms) -> RolloutEvent {
+fn begin(from: &str, to: &str, terms: RolloutOptions) -> RolloutEvent {
     RolloutEvent::Begun {
         from: release(from),
         to: release(to),
@@ -238,7 +239,7 @@ fn the_old_version_shadows_the_canaries_during_the_stages() {
 #[test]
 fn no_shadow_runs_if_the_old_version_cannot_read_the_new_schema() {
     let mut map = cluster(8, &["a"]);
-    let forced = Terms {
+    let forced = RolloutOptions {
         forced: true,
         ..terms()
     };
@@ -256,7 +257,7 @@ fn no_shadow_runs_if_the_old_version_cannot_read_the_new_schema() {
 #[test]
 fn all_at_once_has_no_canaries() {
     let mut map = cluster(8, &["a"]);
-    let terms = Terms {
+    let terms = RolloutOptions {
         all_at_once: true,
         ..terms()
     };
@@ -271,7 +272,7 @@ fn all_at_once_has_no_canaries() {
 #[test]
 fn a_new_rollout_needs_the_previous_one_done_and_finalizes_it() {
     let mut map = cluster(8, &["a"]);
-    let at_once = Terms {
+    let at_once = RolloutOptions {
         all_at_once: true,
         ..terms()
     };
@@ -318,7 +319,7 @@ fn schemas_that_cannot_be_read_need_force() {
                 schema_stores_from: writes,
                 ..release("2")
             },
-            terms: Terms { forced, ..terms() },
+            terms: RolloutOptions { forced, ..terms() },
             by: node("a"),
         };
         let refused = apply_event(&mut map, event(false)).unwrap_err();
@@ -343,7 +344,7 @@ fn stored_schema_stays_readable_by_the_old_version_until_finalized() {
     let begun = |from: &Release, to: &Release| RolloutEvent::Begun {
         from: from.clone(),
         to: to.clone(),
-        terms: Terms {
+        terms: RolloutOptions {
             all_at_once: true,
             ..terms()
         },
@@ -427,7 +428,7 @@ fn a_paused_rollout_does_not_advance_and_stale_events_are_rejected() {
 #[test]
 fn a_rollout_is_not_made_final_while_partitions_move() {
     let mut map = cluster(16, &["a", "b"]);
-    let at_once = Terms {
+    let at_once = RolloutOptions {
         all_at_once: true,
         ..terms()
     };

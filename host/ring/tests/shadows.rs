@@ -11,7 +11,7 @@ use std::time::Duration;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use vnode_ring::rollout::shadow::{
-    Compared, Difference, Expected, Pace, Patience, Side, Tally, breach, slower,
+    Compared, Difference, Expected, FailureBudget, Side, Tally, Throttle, breach, slower,
 };
 use vnode_ring::rollout::times::Times;
 
@@ -153,7 +153,7 @@ proptest! {
 
 #[test]
 fn a_shadow_survives_occasional_failures_but_not_repeated_ones() {
-    let mut patience = Patience::default();
+    let mut patience = FailureBudget::default();
     for _ in 0..100 {
         patience.fail();
         assert!(!patience.is_over());
@@ -193,7 +193,7 @@ proptest! {
         per_second in 0_u32..20,
         calls in vec((0_u64..2, 0_usize..10), 1..60),
     ) {
-        let mut pace = Pace::new(per_second);
+        let mut pace = Throttle::new(per_second);
         let mut taken: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
         let mut second = 1;
         for (later, wanted) in calls {

@@ -11,7 +11,7 @@ use vnode_cluster::{ProposeError, failpoint};
 use vnode_config::VALUE_COPIES;
 use vnode_ring::map::leases::LeaseEvent;
 use vnode_ring::service::{Change, Deployment, Mode, ServiceError, ServiceEvent, Settings, State};
-use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, Terms, View};
+use vnode_ring::{MapError, MapEvent, NodeName, Release, RolloutEvent, RolloutOptions, View};
 use vnode_runtime::join_all;
 use vnode_runtime::peer::rpc::{self, Rpc};
 use vnode_runtime::strong::health::{self, RangeCounts};
@@ -175,7 +175,7 @@ impl RolloutManager {
         service: &Service,
         from: Release,
         (guest, bytes): (Arc<Guest>, impl AsRef<[u8]> + Send + 'static),
-        (terms, guarded): (Terms, bool),
+        (terms, guarded): (RolloutOptions, bool),
     ) -> Result<(), DeployError> {
         self.adopt().await?;
         let (to, commands) = (guest.release(), guest.claimed_names());

@@ -41,7 +41,7 @@ pub(crate) struct Shadows {
 #[derive(Default)]
 struct ShadowTable {
     /// The current or last operator-requested shadow of each service.
-    requested: BTreeMap<String, Asked>,
+    requested: BTreeMap<String, ShadowRun>,
     /// The rollout id and comparison of each service's canary shadows.
     canaries: BTreeMap<String, (u64, Arc<Comparison>)>,
     /// The cells whose vnodes have a shadow.
@@ -52,7 +52,7 @@ struct ShadowTable {
 
 /// A shadow run that an operator has requested.
 #[derive(Clone)]
-pub struct Asked {
+pub struct ShadowRun {
     /// The serving version, against which the shadow is compared.
     pub running: Arc<GuestVersion>,
     /// The shadow version and its comparison results.
@@ -64,6 +64,10 @@ pub struct Asked {
     /// Once the run has ended: how long it ran, and why it ended.
     pub ended: Option<(Duration, String)>,
 }
+
+/// The released name of [`ShadowRun`].
+#[deprecated(since = "0.1.2", note = "renamed to `ShadowRun`")]
+pub type Asked = ShadowRun;
 
 impl ShadowTable {
     /// Adds a comparison's counts to `past` before the comparison is discarded.
@@ -109,7 +113,7 @@ impl RolloutManager {
         within: Duration,
     ) -> Result<(), Arc<GuestVersion>> {
         let comparison = Comparison::new(tried, u32::MAX, Some(within));
-        let requested = Asked {
+        let requested = ShadowRun {
             running,
             comparison: Arc::new(comparison),
             partitions,
@@ -141,7 +145,7 @@ impl RolloutManager {
     }
 
     /// The current or last operator-requested shadow of a service.
-    pub fn shadow(&self, service: &Service) -> Option<Asked> {
+    pub fn shadow(&self, service: &Service) -> Option<ShadowRun> {
         let mut table = self.shadows.lock();
         // End an expired shadow here, so that callers need not wait for the loop to notice.
         let over = table.requested.get(service.name());
@@ -243,7 +247,7 @@ impl RolloutManager {
         let open = requested.filter(|one| one.ended.is_none());
         // A rollout in stage `Done` only awaits finalization, so it does not end a shadow.
         let moving = rollout.filter(|rollout| rollout.stage != Stage::Done);
-        let serves = |requested: &Asked| {
+        let serves = |requested: &ShadowRun| {
             let done = rollout.map(|rollout| &rollout.to);
             let current = done.or_else(|| versions.map(Versions::current));
             current.is_none_or(|release| release.digest == **requested.running.digest())
@@ -376,7 +380,7 @@ impl RolloutManager {
     }
 }
 
-impl Asked {
+impl ShadowRun {
     /// Whether the shadow is still running.
     pub fn is_open(&self) -> bool {
         self.ended.is_none() && !self.comparison.is_over()

@@ -250,7 +250,7 @@ impl RolloutManager {
         }
         // If this fails, anti-entropy or hinted handoff completes the replication.
         for holder in holders {
-            replicas::entrust(runtime, service, range, To::Holder(*holder), &rows).await?;
+            replicas::merge_durably(runtime, service, range, To::Holder(*holder), &rows).await?;
         }
         Ok(())
     }

@@ -26,7 +26,7 @@ use vnode_protocol::resp::session::ClientInfo;
 use vnode_ring::rollout::shadow::Tally;
 use vnode_ring::{ClusterMap, NodeName, PartitionId, RingSize, View};
 use vnode_rollout::driver::{self, Gate};
-use vnode_rollout::shadows::Asked;
+use vnode_rollout::shadows::ShadowRun;
 use vnode_rollout::swap::Pauses;
 use vnode_rollout::{schemas, versions};
 use vnode_runtime::Limits;
@@ -208,7 +208,7 @@ impl Coordinator {
     pub fn end_shadow(&self, service: &Service) {
         self.rollouts.end_shadow(service);
     }
-    pub fn shadow(&self, service: &Service) -> Option<Asked> {
+    pub fn shadow(&self, service: &Service) -> Option<ShadowRun> {
         self.rollouts.shadow(service)
     }
     pub fn shadowed(&self) -> BTreeMap<(String, String), Tally> {
@@ -273,7 +273,7 @@ impl About {
     }
 }
 
-#[deprecated(since = "0.1.1", note = "use blocking_pool::Loan")]
+#[deprecated(since = "0.1.1", note = "use blocking_pool::PoolJob")]
 pub struct Loan {
     pub seat: usize,
     pub vnode: Box<Vnode>,
@@ -283,7 +283,7 @@ pub struct Loan {
     pub work: Work,
 }
 
-impl From<Loan> for blocking_pool::Loan {
+impl From<Loan> for blocking_pool::PoolJob {
     fn from(loan: Loan) -> Self {
         Self {
             cell: loan.seat,

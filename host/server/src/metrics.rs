@@ -522,7 +522,7 @@ fn buckets(bounds_us: &[u64], counts: impl IntoIterator<Item = u64>) -> Vec<(f64
 
 /// Converts OpenMetrics text to the classic Prometheus format, in which the `# HELP` and `# TYPE`
 /// lines of a counter include the `_total` suffix.
-pub fn classic(text: &str) -> String {
+pub fn to_prometheus_text(text: &str) -> String {
     let counter = |line: &str| {
         let family = line.strip_prefix("# TYPE ")?.strip_suffix(" counter")?;
         Some(family.to_owned())
@@ -543,13 +543,19 @@ pub fn classic(text: &str) -> String {
     classic
 }
 
+/// The released name of [`to_prometheus_text`].
+#[deprecated(since = "0.1.2", note = "renamed to `to_prometheus_text`")]
+pub fn classic(text: &str) -> String {
+    to_prometheus_text(text)
+}
+
 /// Resident memory of this process in bytes; 0 if the system does not report it.
 pub fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
         .ok()
         .and_then(|statm| statm.split(' ').nth(1)?.parse::<u64>().ok())
         .unwrap_or(0);
-    pages * 4096
+    pages * rustix::param::page_size() as u64
 }
 
 /// Peak resident memory of this process in bytes; 0 if the system does not report it.
@@ -589,6 +595,6 @@ vnode_commands_total{outcome=\"ok\"} 7
 # TYPE vnode_ready gauge
 vnode_ready 1
 ";
-        assert_eq!(classic(newer), older);
+        assert_eq!(to_prometheus_text(newer), older);
     }
 }

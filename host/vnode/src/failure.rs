@@ -235,8 +235,14 @@ impl Failure {
 
     /// Whether the command had no effect and the failure is transient, caused by partitions moving
     /// or nodes going up or down.
-    pub fn passes(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self.code(), "TRYAGAIN" | "CLUSTERDOWN") && !matches!(self, Failure::Draining)
+    }
+
+    /// The released name of [`Self::is_transient`].
+    #[deprecated(since = "0.1.2", note = "renamed to `is_transient`")]
+    pub fn passes(&self) -> bool {
+        self.is_transient()
     }
 
     /// The outcome under which the failure is counted.

@@ -138,7 +138,7 @@ impl GuestVersion {
         let numbers = 0..u16::try_from(self.commands.len()).unwrap_or(u16::MAX);
         let alike = numbers.map(
             |number| match (self.command(number), other.command(number)) {
-                (Some(own), Some(others)) => own.is_as(others),
+                (Some(own), Some(others)) => own.behaves_like(others),
                 _ => false,
             },
         );

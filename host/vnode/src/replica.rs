@@ -460,7 +460,8 @@ impl Vnode {
 }
 
 /// Whether the rows of a merge match their checksum, if the sender included one.
-fn checksum_matches(words: &CommandArgs) -> bool {
+#[doc(hidden)]
+pub fn checksum_matches(words: &CommandArgs) -> bool {
     let checksum = words.get(1);
     checksum.is_empty() || *checksum == page_checksum(words.get(0)).to_le_bytes()
 }

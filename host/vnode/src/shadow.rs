@@ -6,7 +6,7 @@
 //! writes are never committed, and its log lines are dropped.
 //!
 //! **Invariant.** No command fails because of a shadow, or waits for it longer than half of the
-//! guest call's budget. A shadow is abandoned after a few failures ([`Patience`]). Until then the
+//! guest call's budget. A shadow is abandoned after a few failures ([`FailureBudget`]). Until then the
 //! rollout manager restarts it, never on an executor.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode_ring::PartitionId;
-use vnode_ring::rollout::shadow::{Pace, Patience};
+use vnode_ring::rollout::shadow::{FailureBudget, Throttle};
 use vnode_store::Commit;
 use vnode_wasm::{Answer, Done, FrameWriter, GuestError, Instance, Scope, VnodeState, answers};
 
@@ -38,8 +38,8 @@ pub(super) struct Shadow {
     instance: Option<Box<Instance>>,
     /// For each command number, whether both versions have the command with the same spec.
     comparable: Vec<bool>,
-    patience: Patience,
-    pace: Pace,
+    patience: FailureBudget,
+    pace: Throttle,
     /// The shadow has failed and now gets one command at a time, so that the next failure can be
     /// attributed.
     singly: bool,
@@ -150,11 +150,11 @@ impl Shadow {
     fn new(running: &GuestVersion, comparison: &Arc<Comparison>, partition: PartitionId) -> Shadow {
         Shadow {
             comparable: running.comparable(&comparison.edition),
-            pace: Pace::new(comparison.per_second),
+            pace: Throttle::new(comparison.per_second),
             comparison: Arc::clone(comparison),
             partition,
             instance: None,
-            patience: Patience::default(),
+            patience: FailureBudget::default(),
             singly: false,
             frames: FrameWriter::default(),
         }

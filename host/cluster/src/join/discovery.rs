@@ -23,7 +23,7 @@ use super::JoinError;
 use super::probe::{Introduction, Prober, Reply, Role, Survey};
 use crate::hello::Me;
 use crate::net::TcpListener;
-use crate::peers::{Doors, Peers};
+use crate::peers::{Handlers, Peers};
 use crate::reconnect::BACKOFF_MAX;
 use crate::rpc::{Answer, ControlRequest};
 use crate::tls::Tls;
@@ -94,7 +94,7 @@ impl Discovery {
     /// Answers the probes of other nodes until the future is dropped.
     pub async fn serve(self: Arc<Self>, listener: TcpListener, rng: SmallRng) {
         let (peers, _) = Peers::new(Arc::clone(&self.me), rng);
-        let handlers = Doors {
+        let handlers = Handlers {
             request: Arc::new(move |_, request| {
                 Box::pin(std::future::ready(self.answer(&request).encode()))
             }),

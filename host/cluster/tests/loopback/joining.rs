@@ -13,7 +13,7 @@ use tokio::sync::{Notify, watch};
 use vnode_cluster::damping::Sight;
 use vnode_cluster::join::JoinError;
 use vnode_cluster::net::TcpListener;
-use vnode_cluster::peers::Doors;
+use vnode_cluster::peers::Handlers;
 use vnode_cluster::recovery::{Recovered, recover};
 use vnode_cluster::{Cluster, Founding, Vnodes, driver};
 use vnode_ring::{
@@ -108,7 +108,7 @@ async fn member_losing_response(directory: &Path, lost: usize) -> (Arc<Cluster>,
     let cluster = open(directory, "member", &address).await;
     let (answers, vnodes) = (Arc::clone(&cluster), EmptyVnodes::of(&cluster));
     let asked = AtomicUsize::new(0);
-    let doors = Doors {
+    let doors = Handlers {
         request: Arc::new(move |hello, request| {
             let (cluster, vnodes) = (Arc::clone(&answers), Arc::clone(&vnodes));
             let is_lost = asked.fetch_add(1, Ordering::SeqCst) == lost;

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use vnode_cluster::hello::Me;
 use vnode_cluster::link::{BoxFuture, IN_FLIGHT_MAX};
 use vnode_cluster::net::{TcpListener, TcpStream};
-use vnode_cluster::peers::{Doors, PeerError, Peers};
+use vnode_cluster::peers::{Handlers, PeerError, Peers};
 use vnode_cluster::wire::{self, Answer, HELLO_BYTES_MAX, Hello};
 use vnode_ring::{ClusterId, NodeName};
 
@@ -71,9 +71,9 @@ impl MockHandler {
 
     /// Handlers that echo each request. A request that begins with `h` is held until `go` is
     /// notified.
-    pub(super) fn doors(self: &Arc<MockHandler>) -> Doors {
+    pub(super) fn doors(self: &Arc<MockHandler>) -> Handlers {
         let (asked, told, handed_on) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
-        Doors {
+        Handlers {
             request: Arc::new(move |_, body| {
                 let handler = Arc::clone(&asked);
                 Box::pin(async move {

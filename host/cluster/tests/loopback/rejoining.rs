@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use tokio::task::AbortHandle;
 use vnode_cluster::liveness::Liveness;
 use vnode_cluster::net::TcpListener;
-use vnode_cluster::peers::{Doors, Peers};
+use vnode_cluster::peers::{Handlers, Peers};
 use vnode_cluster::{Cluster, Founding};
 use vnode_ring::{Addresses, HashId, RingSize};
 
@@ -41,7 +41,7 @@ impl Run {
         let address = listener.local_addr().unwrap().to_string();
         let received = Arc::new(Mutex::new(0));
         let (detector, counts) = (Arc::clone(&liveness), Arc::clone(&received));
-        let doors = Doors {
+        let doors = Handlers {
             request: Arc::new(|_, body| Box::pin(async move { body })),
             message: Arc::new(move |_, packet| {
                 *counts.lock().unwrap() += 1;

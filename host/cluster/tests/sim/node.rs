@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 use vnode_cluster::join::JoinError;
 use vnode_cluster::liveness::Liveness;
-use vnode_cluster::peers::Doors;
+use vnode_cluster::peers::Handlers;
 use vnode_cluster::{Cluster, ClusterError, Founding, driver, features, net};
 use vnode_ring::{Addresses, Change, HashId, MapEvent, NodeName, PartitionId, RingSize, Staged};
 
@@ -140,13 +140,13 @@ pub(crate) async fn run(setup: Setup) -> turmoil::Result {
     Ok(())
 }
 
-fn handlers(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, vnodes: &Arc<Model>) -> Doors {
+fn handlers(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, vnodes: &Arc<Model>) -> Handlers {
     let (cluster, detector, vnodes) = (
         Arc::clone(cluster),
         Arc::clone(liveness),
         Arc::clone(vnodes),
     );
-    Doors {
+    Handlers {
         request: Arc::new(move |hello, request| {
             let (cluster, vnodes) = (Arc::clone(&cluster), Arc::clone(&vnodes));
             Box::pin(async move { cluster.answer(&hello.node, &request, &*vnodes).await })

@@ -133,7 +133,7 @@ impl Resizer {
             let Some(object) = change.object else {
                 continue;
             };
-            let successor = split.heir(source, change.row.hash);
+            let successor = split.target(source, change.row.hash);
             // Rows are ordered by hash, so most have the same target as the previous row.
             match shares.iter_mut().find(|(other, _)| *other == successor) {
                 Some((_, share)) => share.pass_on(change.row, object),

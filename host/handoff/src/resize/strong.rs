@@ -56,7 +56,7 @@ impl Resizer {
         page: &Page,
     ) -> Result<(), Failure> {
         let service = self.runtime.scheduler.cells().service_of(cell);
-        for target in split.of_single_ranges().heirs(source) {
+        for target in split.of_single_ranges().targets(source) {
             let target = self.runtime.scheduler.cell(service, target);
             while !with_vnode(&self.runtime, target, |vnode| vnode.inherit_page(page)).await?? {}
         }

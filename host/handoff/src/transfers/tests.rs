@@ -6,8 +6,8 @@ fn node(name: &str) -> NodeName {
     NodeName::new(name).unwrap()
 }
 
-fn which(partition: u16) -> Which {
-    Which {
+fn which(partition: u16) -> TransferKey {
+    TransferKey {
         kind: Kind::Ownership,
         partition: PartitionId::from_id(partition),
         service: None,
@@ -41,7 +41,7 @@ fn transfers_beyond_the_outgoing_limit_wait_with_a_reason() {
     assert_eq!(why, "2 of 2 outgoing slots are in use");
     assert_eq!(all.all()[&which(2)].reason.as_ref(), Some(&why));
     assert!(!all.all()[&which(2)].is_running());
-    let hint = Which {
+    let hint = TransferKey {
         kind: Kind::Hinted,
         ..which(2)
     };
@@ -115,11 +115,11 @@ fn obsolete_transfer_is_kept_while_it_holds_a_slot() {
         begin(&mut all, partition, 0).unwrap();
     }
     all.rest(which(0));
-    let none = |_: &Which, _: &Transfer| false;
+    let none = |_: &TransferKey, _: &Transfer| false;
     assert_eq!(all.moot(Kind::Ownership, none), [which(0)]);
     assert_eq!(all.moot(Kind::Hinted, none), []);
     all.rest(which(1));
-    let second = |one: &Which, _: &Transfer| *one == which(1);
+    let second = |one: &TransferKey, _: &Transfer| *one == which(1);
     assert_eq!(all.moot(Kind::Ownership, second), [which(0)]);
 }
 
@@ -129,7 +129,7 @@ fn incoming_slot_expires_unless_the_sender_renews_it() {
     assert_eq!(all.receive(&node("a"), which(0), 0), Ok(()));
     let why = all.receive(&node("b"), which(1), 10).unwrap_err();
     assert_eq!(why, "1 of 1 incoming slots are in use");
-    let hint = Which {
+    let hint = TransferKey {
         kind: Kind::Hinted,
         ..which(1)
     };

@@ -208,21 +208,25 @@ pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<Str
 /// A shadow's remaining failure budget. Each failure costs a call that a client waits for, and a
 /// new instance.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct FailureBudget {
     left: u8,
     good: u32,
 }
 
-impl Default for Patience {
-    fn default() -> Patience {
-        Patience {
+/// The released name of [`FailureBudget`].
+#[deprecated(since = "0.1.2", note = "renamed to `FailureBudget`")]
+pub type Patience = FailureBudget;
+
+impl Default for FailureBudget {
+    fn default() -> FailureBudget {
+        FailureBudget {
             left: FAILURES_MAX,
             good: 0,
         }
     }
 }
 
-impl Patience {
+impl FailureBudget {
     /// Records a failure of the shadow.
     pub fn fail(&mut self) {
         self.left = self.left.saturating_sub(1);
@@ -247,18 +251,22 @@ impl Patience {
 
 /// A throttle that admits a fixed number of commands per second.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct Throttle {
     per_second: u32,
     /// The second that `left` applies to.
     second: u64,
     left: u32,
 }
 
-impl Pace {
+/// The released name of [`Throttle`].
+#[deprecated(since = "0.1.2", note = "renamed to `Throttle`")]
+pub type Pace = Throttle;
+
+impl Throttle {
     /// Creates a throttle that admits `per_second` commands each second.
     #[must_use]
-    pub fn new(per_second: u32) -> Pace {
-        Pace {
+    pub fn new(per_second: u32) -> Throttle {
+        Throttle {
             per_second,
             second: 0,
             left: per_second,

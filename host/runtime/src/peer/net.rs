@@ -53,6 +53,12 @@ pub(crate) fn has_hung_up(half: &OwnedWriteHalf) -> bool {
 ///
 /// # Errors
 /// The connection is already closed.
-pub fn forget_with(half: &OwnedWriteHalf) -> Result<()> {
+pub fn set_zero_linger(half: &OwnedWriteHalf) -> Result<()> {
     half.as_ref().set_zero_linger()
+}
+
+/// The released name of [`set_zero_linger`].
+#[deprecated(since = "0.1.2", note = "renamed to `set_zero_linger`")]
+pub fn forget_with(half: &OwnedWriteHalf) -> Result<()> {
+    set_zero_linger(half)
 }

@@ -16,7 +16,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode::request::{LinkEnd, Request};
-use vnode_cluster::Greeter;
+use vnode_cluster::DataLinkDialer;
 use vnode_cluster::stream::PeerStream;
 use vnode_ring::{NodeName, View};
 
@@ -399,7 +399,7 @@ impl OutboundLinks {
 pub(crate) fn start(
     executor: &Rc<RefCell<Executor>>,
     inbox: &Arc<Inbox>,
-    greeter: &Arc<Greeter>,
+    greeter: &Arc<DataLinkDialer>,
     link: Rc<Outbound>,
 ) {
     let executor = Rc::clone(executor);
@@ -439,7 +439,7 @@ pub(crate) fn start(
 /// Opens a link, unless one of the two nodes turns out to run on an outdated copy of its store.
 async fn connect(
     runtime: &Runtime,
-    greeter: &Greeter,
+    greeter: &DataLinkDialer,
     node: &NodeName,
 ) -> Result<PeerStream, String> {
     let stream = greeter
@@ -466,7 +466,7 @@ async fn serve(
     stream: PeerStream,
 ) {
     let (mut reader, writer) = stream.split(net::split);
-    if let Err(error) = net::forget_with(writer.socket()) {
+    if let Err(error) = net::set_zero_linger(writer.socket()) {
         tracing::debug!(node = %link.node, %error, "data link closed right after connecting");
         return;
     }

@@ -10,7 +10,7 @@ use vnode::service::Service;
 use vnode_ring::{MemberStatus, PartitionId};
 
 use crate::Runtime;
-use crate::replication::transfer::{Kind, Which};
+use crate::replication::transfer::{Kind, TransferKey};
 
 /// The rows that this node holds of a partition that another node owns.
 #[derive(Clone)]
@@ -31,8 +31,8 @@ pub struct Hint {
 
 impl Hint {
     /// Identifies the hinted handoff of these rows.
-    pub fn which(&self) -> Which {
-        Which {
+    pub fn which(&self) -> TransferKey {
+        TransferKey {
             kind: Kind::Hinted,
             partition: self.partition,
             service: Some(self.service.index),

@@ -163,7 +163,7 @@ pub async fn request(
 }
 
 /// Merges these rows into one replica, and waits until they are on its disk.
-pub async fn entrust(
+pub async fn merge_durably(
     runtime: &Runtime,
     service: &Arc<Service>,
     range: PartitionId,
@@ -177,6 +177,18 @@ pub async fn entrust(
     send(runtime, service, range, to, replica_request)
         .await
         .map(drop)
+}
+
+/// The released name of [`merge_durably`].
+#[deprecated(since = "0.1.2", note = "renamed to `merge_durably`")]
+pub async fn entrust(
+    runtime: &Runtime,
+    service: &Arc<Service>,
+    range: PartitionId,
+    to: To<'_>,
+    rows: &[u8],
+) -> Result<(), Failure> {
+    merge_durably(runtime, service, range, to, rows).await
 }
 
 /// Fetches from one replica, which answers only once its data is on disk.

@@ -34,7 +34,7 @@ impl Kind {
 
 /// Identifies a transfer on its node. Ownership and repair cover all services of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Which {
+pub struct TransferKey {
     /// The kind of transfer.
     pub kind: Kind,
     /// The partition that is transferred.
@@ -43,10 +43,14 @@ pub struct Which {
     pub service: Option<u16>,
 }
 
-impl Which {
+/// The released name of [`TransferKey`].
+#[deprecated(since = "0.1.2", note = "renamed to `TransferKey`")]
+pub type Which = TransferKey;
+
+impl TransferKey {
     /// The ownership handoff of a partition.
-    pub fn ownership(partition: PartitionId) -> Which {
-        Which {
+    pub fn ownership(partition: PartitionId) -> TransferKey {
+        TransferKey {
             kind: Kind::Ownership,
             partition,
             service: None,

@@ -576,11 +576,11 @@ fn after_resize<T>(ended: Result<T, Failure>, writes: bool) -> Option<Result<T, 
 
 /// Whether a failed page may be retried. A write is not retried once it may have happened.
 fn is_retryable(failure: &Failure, writes: bool) -> bool {
-    failure.passes() || !writes && matches!(failure, Failure::PeerGone { .. })
+    failure.is_transient() || !writes && matches!(failure, Failure::PeerGone { .. })
 }
 
 fn is_refilling(failure: &Failure) -> bool {
-    failure.passes() && failure.to_string().ends_with(REFILLING)
+    failure.is_transient() && failure.to_string().ends_with(REFILLING)
 }
 
 fn uncovered(ranges: &[PartitionId]) -> Failure {

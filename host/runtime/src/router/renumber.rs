@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
+use vnode::replica::checksum_matches;
 use vnode::request::{Held, Request, Work};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::{Holder, PartitionId, RingSize, Split};
@@ -97,7 +98,7 @@ impl Executor {
             _ => keys_by_range(&request.words, size),
         };
         let source = request.partition;
-        let successor = |range| split.heir_of_range(source, range);
+        let successor = |range| split.target_of_range(source, range);
         let (Some((range, words)), rest) = (parts.pop(), parts) else {
             return self.refuse_moving(request);
         };
@@ -146,15 +147,19 @@ impl Executor {
             let sources = split.sources(holder.partition);
             let mut own = sources.into_iter();
             let source =
-                own.find(|source| split.heir_of_range(*source, range) == holder.partition)?;
+                own.find(|source| split.target_of_range(*source, range) == holder.partition)?;
             Some((*holder, source))
         });
         sources.collect()
     }
 }
 
-/// Splits the rows of a merge by their ranges on a ring of this size.
+/// Splits the rows of a merge by their ranges on a ring of this size. The parts carry no checksum,
+/// so damaged rows yield no parts.
 fn rows_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, CommandArgs)> {
+    if !checksum_matches(words) {
+        return Vec::new();
+    }
     let mut parts: BTreeMap<PartitionId, Batch> = BTreeMap::new();
     for change in Changes::new(words.get(0)) {
         if let Some(object) = change.object {
@@ -184,4 +189,26 @@ fn keys_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, Comma
     parts
         .map(|(range, keys)| (range, CommandArgs::copy(keys)))
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use vnode::replica::page_checksum;
+    use vnode_store::RowKey;
+
+    use super::*;
+
+    #[test]
+    fn a_merge_is_split_only_if_its_checksum_matches() {
+        let mut batch = Batch::default();
+        for hash in [0, u64::MAX] {
+            batch.pass_on(RowKey { hash, key: b"k" }, b"object");
+        }
+        let parts = |checksum: u64| {
+            let words = CommandArgs::copy([batch.as_bytes(), &checksum.to_le_bytes()]);
+            rows_by_range(&words, RingSize::new(8).unwrap()).len()
+        };
+        let checksum = page_checksum(batch.as_bytes());
+        assert_eq!((parts(checksum), parts(checksum ^ 1)), (2, 0));
+    }
 }

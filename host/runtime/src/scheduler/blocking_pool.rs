@@ -1,7 +1,7 @@
 //! Threads for long-running work: coverage pages, and commands of a guest that recently overran its
 //! time budget.
 //!
-//! A vnode is lent to the pool for one job (a [`Loan`]), and then returns to its cell. Meanwhile
+//! A vnode is lent to the pool for one job (a [`PoolJob`]), and then returns to its cell. Meanwhile
 //! new commands queue in its mailbox, so they stay serial and no executor is blocked.
 //!
 //! Jobs that [wait for the disk](vnode::cold) have their own threads, more than there are cores.
@@ -53,7 +53,7 @@ pub enum Work {
 }
 
 /// A job on the blocking pool: a vnode that was taken from its cell, and the work to run on it.
-pub struct Loan {
+pub struct PoolJob {
     /// The number of the vnode's cell.
     pub cell: usize,
     /// The vnode.
@@ -67,6 +67,10 @@ pub struct Loan {
     /// The work to run.
     pub work: Work,
 }
+
+/// The released name of [`PoolJob`].
+#[deprecated(since = "0.1.2", note = "renamed to `PoolJob`")]
+pub type Loan = PoolJob;
 
 /// A handle to the pool's threads. They stop when the last handle is dropped.
 #[derive(Clone)]
@@ -109,13 +113,13 @@ struct Queues {
 
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<Loan>,
+    waiting: VecDeque<PoolJob>,
     running: usize,
 }
 
 impl Queues {
     /// The next job, round-robin among the services that are below their thread limit.
-    fn next(&mut self, threads_per_service: usize) -> Option<(u16, Loan)> {
+    fn next(&mut self, threads_per_service: usize) -> Option<(u16, PoolJob)> {
         let ready =
             |queue: &Queue| !queue.waiting.is_empty() && queue.running < threads_per_service;
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
@@ -155,12 +159,12 @@ impl BlockingPool {
     }
 
     /// Queues a job. Its vnode returns to its cell when the job is done.
-    pub fn lend(&self, loan: impl Into<Loan>) {
+    pub fn lend(&self, loan: impl Into<PoolJob>) {
         self.slow.lend(loan.into());
     }
 
     /// Queues a job that mostly waits for the disk.
-    pub(crate) fn lend_for_disk(&self, loan: Loan) {
+    pub(crate) fn lend_for_disk(&self, loan: PoolJob) {
         self.disk.lend(loan);
     }
 }
@@ -188,7 +192,7 @@ impl ThreadGroup {
         Ok(open)
     }
 
-    fn lend(&self, loan: Loan) {
+    fn lend(&self, loan: PoolJob) {
         if vnode_cluster::simulation::is_active() {
             // The simulator has only one thread, so run the job there after a delay.
             drop(tokio::task::spawn_local(async {
@@ -228,7 +232,7 @@ fn work(shared: &Shared) {
     }
 }
 
-fn run(loan: Loan) {
+fn run(loan: PoolJob) {
     let mut vnode = loan.vnode;
     let mut replies = Replies::default();
     let mut rest = VecDeque::new();

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior};
-use vnode_cluster::Greeter;
+use vnode_cluster::DataLinkDialer;
 
 use crate::client;
 use crate::client::connection::HOLD;
@@ -86,7 +86,7 @@ async fn let_others_run() {
 pub(crate) async fn drive(
     executor: Rc<RefCell<Executor>>,
     inbox: Arc<Inbox>,
-    greeter: Arc<Greeter>,
+    greeter: Arc<DataLinkDialer>,
 ) {
     let mut ticker = tokio::time::interval(TICK_EVERY);
     let mut last_tick = Instant::now();

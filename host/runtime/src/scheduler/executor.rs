@@ -27,7 +27,7 @@ use vnode::request::{Replies, ReplyTo, Request};
 use vnode::service::Ended;
 use vnode::{Call, refuse_late};
 use vnode_cluster::stream::PeerStream;
-use vnode_cluster::{FeatureLevel, Greeter};
+use vnode_cluster::{DataLinkDialer, FeatureLevel};
 use vnode_ring::View;
 use vnode_store::{Acknowledge, Commit, Verdict};
 
@@ -126,7 +126,7 @@ impl Executor {
         info: Arc<impl NodeInfo + 'static>,
         acknowledge: Acknowledge,
         slow: BlockingPool,
-        greeter: Arc<Greeter>,
+        greeter: Arc<DataLinkDialer>,
     ) {
         let runtime = Arc::clone((*node).as_ref());
         let Some(inbox) = runtime.scheduler.inboxes().get(index).cloned() else {

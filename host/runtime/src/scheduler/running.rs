@@ -16,7 +16,7 @@ use vnode::{Ran, Vnode, refuse_late};
 use vnode_store::Ahead;
 
 use crate::Runtime;
-use crate::scheduler::blocking_pool::{Loan, Work};
+use crate::scheduler::blocking_pool::{PoolJob, Work};
 use crate::scheduler::cell::{CellJob, VnodeTable};
 use crate::scheduler::executor::{Executor, INLINE_BUDGET};
 use crate::scheduler::row_loads;
@@ -237,7 +237,7 @@ impl Executor {
         let stats = vnode.guest_version().stats(self.index);
         let needs_disk = matches!(&work, Work::Commands(requests)
             if requests.iter().all(|request| vnode.needs_disk_thread(request)));
-        let loan = Loan {
+        let loan = PoolJob {
             cell: number,
             vnode,
             lender: self.index,

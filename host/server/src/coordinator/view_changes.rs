@@ -14,7 +14,7 @@ use vnode_ring::{NodeName, PartitionId, View};
 use vnode_rollout::driver;
 use vnode_runtime::client::login;
 use vnode_runtime::replication::hints;
-use vnode_runtime::replication::transfer::Which;
+use vnode_runtime::replication::transfer::TransferKey;
 use vnode_runtime::{registry, strong};
 
 use crate::coordinator::Coordinator;
@@ -86,7 +86,7 @@ impl Vnodes for Coordinator {
 
     fn thaw(&self, partition: PartitionId) {
         self.runtime.scheduler.set_frozen(partition, false);
-        let (which, mut transfers) = (Which::ownership(partition), self.handoff.transfers());
+        let (which, mut transfers) = (TransferKey::ownership(partition), self.handoff.transfers());
         let flips = transfers.all().get(&which).map(|one| one.phase) == Some(Phase::Flip);
         if flips {
             transfers.enter(which, Phase::Dual, self.runtime.clock.steady_ms());

@@ -13,7 +13,7 @@ use vnode_store::MemoryBudget;
 use super::Node;
 use super::problem::Problem;
 use crate::health::{self, verdict};
-use crate::metrics::classic;
+use crate::metrics::to_prometheus_text;
 
 /// Check liveness
 #[utoipa::path(
@@ -88,7 +88,10 @@ pub(super) async fn metrics(State(node): Node, headers: HeaderMap) -> Result<Res
             "application/openmetrics-text; version=1.0.0; charset=utf-8",
             text,
         ),
-        false => ("text/plain; version=0.0.4; charset=utf-8", classic(&text)),
+        false => (
+            "text/plain; version=0.0.4; charset=utf-8",
+            to_prometheus_text(&text),
+        ),
     };
     Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
 }

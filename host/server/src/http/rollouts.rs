@@ -20,7 +20,8 @@ use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
 use vnode_ring::{
-    FIRST_SCHEMA, MapEvent, NodeName, Release, Rollout, RolloutEvent, Stage, Terms, Versions, View,
+    FIRST_SCHEMA, MapEvent, NodeName, Release, Rollout, RolloutEvent, RolloutOptions, Stage,
+    Versions, View,
 };
 use vnode_rollout::driver::nodes;
 use vnode_runtime::tasks::census;
@@ -182,7 +183,7 @@ fn terms(
     service: &Service,
     query: &RolloutQuery,
     guest: &Guest,
-) -> Result<Terms, Problem> {
+) -> Result<RolloutOptions, Problem> {
     let canary_percent = query.canary.unwrap_or(CANARY_PERCENT);
     if !(1..=100).contains(&canary_percent) || (query.canary.is_some() && query.all_at_once) {
         let detail = "canary must be 1 to 100 percent, and cannot be combined with all_at_once";
@@ -190,7 +191,7 @@ fn terms(
     }
     let soak = node.config.limits.rollout_soak;
     let clamp_to_u16 = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
-    Ok(Terms {
+    Ok(RolloutOptions {
         n: service.n(),
         w: clamp_to_u16(service.settings().w).min(service.n()),
         canary_percent,

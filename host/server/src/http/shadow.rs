@@ -19,7 +19,7 @@ use vnode_api::shadow::{
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::rollout::times::Times;
 use vnode_ring::{PartitionId, Stage, Versions, View};
-use vnode_rollout::shadows::Asked;
+use vnode_rollout::shadows::ShadowRun;
 
 use super::monitoring::milliseconds;
 use super::problem::Problem;
@@ -203,7 +203,7 @@ fn current_report(node: &Shared, service: &Service) -> Result<ShadowReport, Prob
     Ok(body(node, service, &asked))
 }
 
-fn body(node: &Shared, service: &Service, asked: &Asked) -> ShadowReport {
+fn body(node: &Shared, service: &Service, asked: &ShadowRun) -> ShadowReport {
     let comparison = &asked.comparison;
     let seen = comparison.seen();
     let ended = asked.ended.as_ref();
@@ -264,13 +264,13 @@ fn timing(times: &Times) -> Timing {
 
 /// Lists the commands that are not compared: those that only one version has, that the versions
 /// declare differently, or that cover the whole ring.
-fn not_compared(asked: &Asked, service: &Service) -> Vec<SkippedCommand> {
+fn not_compared(asked: &ShadowRun, service: &Service) -> Vec<SkippedCommand> {
     let (running, tried) = (&asked.running, &asked.comparison.edition);
     let mut left_out = Vec::new();
     for (number, known) in (0..).zip(service.commands()) {
         let why = match (running.command(number), tried.command(number)) {
             (Some(own), Some(_)) if own.covers() => "it covers the whole ring",
-            (Some(own), Some(others)) if own.is_as(others) => continue,
+            (Some(own), Some(others)) if own.behaves_like(others) => continue,
             (Some(_), Some(_)) => "the versions declare it differently",
             (Some(_), None) => "the new version does not have it",
             (None, _) => continue,

@@ -13,7 +13,7 @@ use vnode_handoff::status::{TransferState, TransferStatus};
 use vnode_handoff::transfers::{Phase, Transfers};
 use vnode_ring::{MapEvent, NodeName, PartitionId, RingSize, TransferLimits};
 use vnode_runtime::replication::hints::{self, Hint};
-use vnode_runtime::replication::transfer::Which;
+use vnode_runtime::replication::transfer::TransferKey;
 
 use super::Node;
 use super::body::JsonBody;
@@ -104,7 +104,7 @@ fn limits(transfers: &Transfers, cluster: TransferLimits) -> Limits {
 
 /// The phase of a partition's ownership handoff, as far as this node knows.
 pub(super) fn phase(node: &Shared, partition: PartitionId, from: &NodeName) -> Phase {
-    let which = Which::ownership(partition);
+    let which = TransferKey::ownership(partition);
     let transfers = node.handoff().transfers();
     let mut incoming = transfers.incoming(node.runtime().clock.steady_ms());
     match transfers.all().get(&which) {

@@ -12,11 +12,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use vnode_cluster::join::MemberFile;
 use vnode_cluster::liveness::Liveness;
-use vnode_cluster::peers::Doors;
+use vnode_cluster::peers::Handlers;
 use vnode_cluster::task::essential;
 use vnode_cluster::tls::Tls;
 use vnode_cluster::wire::Purpose;
-use vnode_cluster::{Cluster, ClusterError, Founding, Greeter, driver};
+use vnode_cluster::{Cluster, ClusterError, DataLinkDialer, Founding, driver};
 use vnode_config::{Config, Origin};
 use vnode_handoff::resize::KeepRing;
 use vnode_ring::{Addresses as MemberAddresses, GuestCard, HashId, NodeName, RingSize, View};
@@ -117,8 +117,8 @@ impl Membership {
         self.first_view.clone()
     }
 
-    pub(super) fn greeter(&self) -> Greeter {
-        Greeter::new(&self.cluster)
+    pub(super) fn greeter(&self) -> DataLinkDialer {
+        DataLinkDialer::new(&self.cluster)
     }
 
     /// Starts accepting peer connections and following the cluster map. Needs a tokio runtime.
@@ -159,11 +159,15 @@ impl Membership {
     }
 }
 
-fn peer_handlers(cluster: &Arc<Cluster>, liveness: &Arc<Liveness>, shared: &Arc<Shared>) -> Doors {
+fn peer_handlers(
+    cluster: &Arc<Cluster>,
+    liveness: &Arc<Liveness>,
+    shared: &Arc<Shared>,
+) -> Handlers {
     let (rpc_cluster, liveness) = (Arc::clone(cluster), Arc::clone(liveness));
     let coordinator = Arc::clone(&shared.coordinator);
     let vnodes = Arc::clone(&coordinator);
-    Doors {
+    Handlers {
         request: Arc::new(move |hello, request| {
             let (cluster, coordinator) = (Arc::clone(&rpc_cluster), Arc::clone(&vnodes));
             Box::pin(async move { cluster.answer(&hello.node, &request, &*coordinator).await })
@@ -196,7 +200,7 @@ pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterErro
         return Ok(());
     };
     let (is_forgotten, replicas) = tokio::join!(
-        timeout(MEMBERSHIP_CHECK_TIMEOUT, shared.cluster.is_forgotten(&map)),
+        timeout(MEMBERSHIP_CHECK_TIMEOUT, shared.cluster.was_removed(&map)),
         timeout(MEMBERSHIP_CHECK_TIMEOUT, shared.cluster.check_replicas()),
     );
     if is_forgotten.unwrap_or(false) {

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 
 use tokio::runtime::Builder;
 use vnode::service::Service;
-use vnode_cluster::Greeter;
+use vnode_cluster::DataLinkDialer;
 use vnode_config::Config;
 use vnode_ring::PartitionId;
 use vnode_runtime::scheduler::blocking_pool::BlockingPool;
@@ -29,7 +29,7 @@ pub(super) fn start(
     coordinator: &Arc<Coordinator>,
     about: &Arc<About>,
     engine: &Arc<Engine>,
-    greeter: &Arc<Greeter>,
+    greeter: &Arc<DataLinkDialer>,
 ) -> Result<Vec<JoinHandle<()>>, NodeError> {
     let view = coordinator.runtime.view();
     let owned = view.ring().partitions_of(view.me()).count();

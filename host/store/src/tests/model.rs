@@ -16,7 +16,7 @@ enum Step {
         max_bytes: usize,
     },
     Reopen,
-    Crash,
+    ReopenAfterDrop,
     Drop,
 }
 
@@ -33,7 +33,7 @@ fn step() -> impl Strategy<Value = Step> {
             |(from, exclusive, to_hash, max_rows, max_bytes)| Step::Scan { from, exclusive, to_hash, max_rows, max_bytes }
         ),
         1 => Just(Step::Reopen),
-        1 => Just(Step::Crash),
+        1 => Just(Step::ReopenAfterDrop),
         1 => Just(Step::Drop),
     ]
 }
@@ -103,12 +103,12 @@ fn run(mut subject: Subject, steps: Vec<Step>) -> Result<(), TestCaseError> {
     for step in steps {
         match step {
             Step::Reopen => subject.reopen(&mut model, true),
-            Step::Crash => subject.reopen(&mut model, false),
+            Step::ReopenAfterDrop => subject.reopen(&mut model, false),
             _ => {}
         }
         let store = subject.store.as_mut().unwrap();
         match step {
-            Step::Reopen | Step::Crash => {}
+            Step::Reopen | Step::ReopenAfterDrop => {}
             Step::Apply(changes) => apply(&mut **store, &mut model, changes),
             Step::Get(hash, name) => {
                 let want = model.get(&(hash, vec![name])).map(Vec::as_slice);

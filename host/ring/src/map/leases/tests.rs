@@ -5,7 +5,8 @@ use crate::map::change::{Change as RingChange, Staged};
 use crate::rollout::shadow::Expected;
 use crate::service::{Change, Deployment, Settings, State, storage_name};
 use crate::{
-    Addresses, Card, ClusterId, HashId, MapEvent, NodeName, Release, RingSize, RolloutEvent, Terms,
+    Addresses, Card, ClusterId, HashId, MapEvent, NodeName, Release, RingSize, RolloutEvent,
+    RolloutOptions,
 };
 
 fn node() -> NodeName {
@@ -88,7 +89,7 @@ fn roll_out(name: &str) -> MapEvent {
         begun: RolloutEvent::Begun {
             from,
             to,
-            terms: Terms {
+            terms: RolloutOptions {
                 n: 3,
                 w: 2,
                 canary_percent: 10,

@@ -17,7 +17,7 @@ use tokio::task::LocalSet;
 use vnode::args::CommandArgs;
 use vnode::request::{Consistency, Held, Looked, ReplyTo, Request};
 use vnode::service::Service;
-use vnode_cluster::{Cluster, Founding, Greeter};
+use vnode_cluster::{Cluster, DataLinkDialer, Founding};
 use vnode_config::Config;
 use vnode_protocol::resp::facts::Counters;
 use vnode_protocol::resp::value::Value;
@@ -251,7 +251,7 @@ fn create_vnodes(runtime: &Runtime) {
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 fn spawn_executors(runtime: &Arc<Runtime>) -> Vec<JoinHandle<()>> {
     let pool = BlockingPool::with_stack(1, stack_bytes()).expect("start the blocking pool");
-    let greeter = Arc::new(Greeter::new(&runtime.cluster));
+    let greeter = Arc::new(DataLinkDialer::new(&runtime.cluster));
     let server = Arc::new(TestServer {
         runtime: Arc::clone(runtime),
         clients: AtomicU64::new(0),

@@ -11,7 +11,7 @@ use vnode_api::service;
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
-use vnode_ring::{Order, Release, Rollout, Stage, Terms, Versions, View};
+use vnode_ring::{Order, Release, Rollout, RolloutOptions, Stage, Versions, View};
 use vnode_rollout::driver::{Gate, nodes};
 use vnode_rollout::undo::Writes;
 
@@ -22,7 +22,7 @@ pub(super) fn plan(
     view: &View,
     service: &Service,
     (from, to): (&Release, &Release),
-    terms: Terms,
+    terms: RolloutOptions,
     changes: Changes,
     migrates: bool,
 ) -> RolloutPlan {
