@@ -15,7 +15,7 @@ const FILE: &str = "marks";
 
 /// File attributes that copying changes, but moving or remounting does not.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Identity {
+pub(crate) struct Identity {
     inode: u64,
     /// The creation time, which not every file system records.
     created: Option<Duration>,

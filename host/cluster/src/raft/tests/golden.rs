@@ -13,7 +13,7 @@ use vnode_ring::{ClusterMap, MapError, MapEvent, Stage};
 use self::vectors::Vectors;
 use crate::raft::encoding::{decode, encode};
 use crate::raft::frames::Frames;
-use crate::raft::{log, network, snapshots};
+use crate::raft::{log, memory, network, snapshots};
 use crate::standing::Standing;
 use crate::wire::PacketCodec;
 use crate::{rpc, wire};
@@ -98,6 +98,7 @@ fn file_payloads() {
     check::<log::Record>("raft-log-record");
     check::<snapshots::Snapshot>("raft-snapshot");
     check::<Standing>("standing");
+    check::<(memory::file::Identity, memory::Record)>("marks");
 }
 
 #[test]
