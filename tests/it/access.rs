@@ -49,7 +49,7 @@ impl User {
         user
     }
 
-    /// Runs the CLI with this user's password in its environment.
+    /// Runs the CLI as this user, passing the password in an environment variable.
     fn cli(&self, node: &Node, words: &str, input: &str) -> Output {
         let mut stdin = tempfile::tempfile().unwrap();
         stdin.write_all(input.as_bytes()).unwrap();

@@ -1,5 +1,5 @@
-//! `host bench` against real nodes: its counts match the node's, and it detects missing or wrong
-//! values.
+//! Runs `host bench` against real nodes. Its operation counts must match the node's metrics, and it
+//! must detect missing or wrong values.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -59,7 +59,8 @@ fn answered(node: &Node, service: &str, command: &str) -> f64 {
     node.metric(&labels).unwrap_or(0.0)
 }
 
-/// The sums of the columns `successful` and `failed`.
+/// Sums two columns of a CSV report: the successful and the failed operations. `columns` gives
+/// their indices.
 fn sums(file: &Path, columns: [usize; 2]) -> [u64; 2] {
     let text = std::fs::read_to_string(file).unwrap();
     let rows = text
@@ -153,7 +154,7 @@ fn every_workload_runs_without_a_failure_and_all_counts_agree() {
 }
 
 #[test]
-fn the_default_workload_is_the_riak_core_tutorials_driver() {
+fn the_default_workload_matches_the_benchmark_in_the_riak_core_tutorial() {
     let node = Node::in_memory();
     let (_folder, out) = folder();
     let report = bench_without_failures(&node, &out, &["--duration", "300ms"]);

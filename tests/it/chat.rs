@@ -6,7 +6,7 @@ use tests::{Cluster, Node, arg, bring_guest, guest};
 
 use crate::strong::{await_in_sync, retry};
 
-/// Enough rooms that every node is the primary of some.
+/// The number of chat rooms, chosen so that every node is the primary for at least one room.
 const ROOMS: i64 = 24;
 /// The number of messages that a room keeps.
 const HISTORY: i64 = 3;

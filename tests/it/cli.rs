@@ -118,7 +118,7 @@ fn non_utf8_arguments_and_values_pass_through_unchanged() {
 }
 
 #[test]
-fn a_command_that_fails_exits_with_one() {
+fn a_failed_command_exits_with_code_1() {
     let node = Node::in_memory();
     let said = expect_failure(&node.cli(&["call", "get"]), 1);
     assert!(
@@ -140,7 +140,7 @@ fn a_command_that_fails_exits_with_one() {
 }
 
 #[test]
-fn a_usage_error_exits_with_two() {
+fn a_usage_error_exits_with_code_2() {
     let node = Node::in_memory();
     for args in [
         &["vnode", "show", "x"][..],
@@ -165,7 +165,8 @@ fn a_usage_error_exits_with_two() {
 
 #[test]
 fn an_unreachable_node_is_reported_with_its_address() {
-    // Use a client socket's port: no other node can bind it, and nothing listens on it.
+    // To get an unreachable address, use the local port of a connected client socket. Nothing
+    // listens on that port, and no node of another test can bind it.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let closed = client.local_addr().unwrap();
@@ -194,7 +195,7 @@ fn an_endpoint_that_does_not_speak_http_is_reported_with_its_address() {
 }
 
 #[test]
-fn the_ring_is_shown_in_letters_with_a_legend() {
+fn the_ring_is_printed_as_one_letter_per_partition_owner_with_a_legend() {
     let node = Node::in_memory();
     let said = expect_success(&node.cli(&["ring"]));
     assert!(said.contains("Node a: 64 (100.0%) a@test"), "{said}");
@@ -289,7 +290,7 @@ fn completions_are_generated_for_bash_zsh_and_fish() {
 }
 
 #[test]
-fn every_template_makes_a_project() {
+fn a_project_can_be_created_from_every_template() {
     let folder = tempfile::tempdir().unwrap();
     let new = |args: &[&str]| finish(command().current_dir(folder.path()).arg("new").args(args));
     for template in ["kv", "counter", "ping", "empty"] {

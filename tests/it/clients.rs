@@ -11,8 +11,8 @@ mod wait;
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 
-/// Finds a key of `service` for which `fits` accepts the node numbers of its replicas. The first
-/// number is the node of the coordinating replica.
+/// Finds a key of `service` whose preference list satisfies `fits`. `fits` receives the node number
+/// of each replica, starting with the coordinating replica.
 fn key_on(client: &mut Client, service: &str, fits: impl Fn(&[usize]) -> bool) -> String {
     let mut nodes = |key: &String| -> Vec<usize> {
         let replicas = client.call(&["VNODE.PREFLIST", key, "SERVICE", service]);
@@ -27,8 +27,8 @@ fn key_on(client: &mut Client, service: &str, fits: impl Fn(&[usize]) -> bool) -
         .expect("some key has a matching preflist")
 }
 
-/// Matches a preflist with one replica on each of three nodes and the coordinating replica on node
-/// `first`.
+/// Returns a predicate for preference lists. It accepts a list that has one replica on each of
+/// three nodes and starts with node `first`.
 fn led_by(first: usize) -> impl Fn(&[usize]) -> bool {
     move |nodes| nodes[0] == first && (1..=3).all(|node| nodes.contains(&node))
 }

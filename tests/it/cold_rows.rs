@@ -31,7 +31,7 @@ fn send_and_block(cluster: &Cluster, disk: &Distortion, commands: &[String]) -> 
 fn a_cache_miss_delays_only_the_commands_on_its_key() {
     let mut cluster = Cluster::of(1, FLAGS);
     assert_eq!(cluster.node(1).client().run("SET cold old"), Reply::ok());
-    // The restart moves the row to a table.
+    // `distort` restarts the node, which flushes the row to an on-disk table.
     let disk = cluster.distort();
     let mut other = cluster.node(1).client();
     for key in 0..KEYS {
@@ -52,7 +52,7 @@ fn a_cache_miss_delays_only_the_commands_on_its_key() {
 }
 
 #[test]
-fn a_cache_miss_on_an_undeclared_row_applies_once_and_blocks_no_other_vnode() {
+fn a_command_that_misses_the_cache_midway_is_applied_once_and_blocks_no_other_vnode() {
     let mut cluster = Cluster::of(1, FLAGS);
     deploy(cluster.node(1), "wallet", &[]);
     assert_eq!(
@@ -61,7 +61,8 @@ fn a_cache_miss_on_an_undeclared_row_applies_once_and_blocks_no_other_vnode() {
     );
     let disk = cluster.distort();
     let mut other = cluster.node(1).client();
-    // Warm the cache with the savings and balance rows, but leave the entry count on disk.
+    // Read the wallet's savings and balance rows into the cache. The row that counts its statement
+    // entries stays on disk only.
     eventually("the wallet service to answer", || {
         matches!(other.run("BALANCE ann"), Reply::Array(_)).then_some(())
     });
@@ -104,7 +105,7 @@ fn rows_are_served_even_if_every_read_misses_the_cache() {
 }
 
 #[test]
-fn a_follower_that_needs_the_disk_for_a_write_serves_its_other_clients() {
+fn a_follower_keeps_serving_clients_while_a_replicated_write_waits_for_its_disk() {
     let mut cluster = Cluster::of(3, &["--executors", "1", "--ring-size", "8"]);
     cluster.seated();
     deploy(cluster.node(1), "wallet", &[]);

@@ -183,7 +183,7 @@ fn a_file_that_cannot_be_read_is_refused() {
 }
 
 #[test]
-fn the_default_file_has_every_setting_and_changes_nothing() {
+fn the_generated_default_config_file_lists_every_setting_with_its_default_value() {
     let folder = tempfile::tempdir().unwrap();
     let printed = run(&["config", "default"]);
     assert!(printed.status.success());
@@ -239,7 +239,7 @@ fn common_spellings_of_settings_are_accepted_and_typos_get_a_hint() {
 }
 
 #[test]
-fn a_tilde_means_home_unless_data_already_exists_under_that_literal_name() {
+fn a_tilde_in_the_data_path_expands_to_home_unless_the_literal_path_exists() {
     let folder = tempfile::tempdir().unwrap();
     let path = file(folder.path(), "\u{feff}data = \"~/data\"\r\n");
     let show = || {

@@ -86,7 +86,7 @@ fn keys_values_and_dbsize_see_every_key_once() {
 }
 
 #[test]
-fn patterns_pick_keys_as_in_redis() {
+fn glob_patterns_match_keys_as_in_redis() {
     let node = Node::in_memory();
     let mut client = node.client();
     for key in ["hello", "hallo", "hillo", "help", "h*llo", "other"] {

@@ -140,8 +140,8 @@ fn the_compose_services_form_a_cluster() {
     });
 }
 
-/// The files of a Kubernetes secret and their sources in the output of `host tls dev`, as the
-/// manual creates them.
+/// Lists the files of the Kubernetes secret `name`, as the manual creates it. Each pair is a file
+/// name in the secret and the file from `host tls dev` that supplies its content.
 fn secret(name: &Value) -> &'static [(&'static str, &'static str)] {
     match name.as_str().unwrap() {
         "vnode-peer-tls" => &[

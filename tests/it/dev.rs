@@ -184,8 +184,8 @@ fn saved_changes_are_rebuilt_and_swapped_in_on_every_node() {
     assert_eq!(one.run("INCR a"), Reply::Int(1));
     assert_eq!(other.run("COUNT a"), Reply::Int(1));
 
-    // Edit the source but not its version: `COUNT` adds 1000, rejects one key and panics on
-    // another.
+    // Edit the guest's source without changing its version number. The new `COUNT` adds 1000 to its
+    // result, returns an error for one key and panics on another.
     let counted = "\"COUNT\" => Ok(Reply::int(count))";
     assert!(first.contains(counted), "{first}");
     let answer = "\"COUNT\" if key == b\"no\" => Err(Error::overflow()),
@@ -252,7 +252,8 @@ fn a_component_file_is_watched_and_a_node_crash_stops_host_dev() {
     assert_eq!(client.run("INCR a"), Reply::Int(1));
     let node = process(&mut client);
 
-    // A different guest is not accepted as a new version.
+    // Overwrite the watched file with the component of another service. `host dev` must not accept
+    // it as a new version.
     fs::copy(guest("kv"), &file).expect("the file can be copied");
     dev.await_output(
         1,

@@ -181,7 +181,7 @@ fn deleting_or_expiring_some_keys_makes_room() {
 }
 
 #[test]
-fn a_node_restarts_and_purges_on_a_disk_that_something_else_has_filled() {
+fn a_node_can_restart_and_purge_a_service_on_a_disk_that_another_program_has_filled() {
     let Some(disk) = SmallDisk::mount() else {
         return;
     };

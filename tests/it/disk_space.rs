@@ -7,8 +7,8 @@ use tests::{Cluster, Node, Starter, eventually};
 
 const VALUE_BYTES: usize = 100_000;
 
-/// The total size of the files under `path`, excluding the reserve. Tolerates files that are
-/// deleted during the walk.
+/// The total size of the files under `path`, excluding the file that reserves emergency disk space.
+/// Ignores files that are deleted while the directory is being listed.
 fn size(path: &Path) -> u64 {
     match path.read_dir() {
         _ if path.ends_with("reserve") => 0,
@@ -37,7 +37,8 @@ fn get(node: &Node, key: usize) -> Option<Vec<u8>> {
     redis::cmd("GET").arg(key).query(&mut node.redis()).unwrap()
 }
 
-/// Writes half of the keys to tables and half to the journal, and deletes all but one.
+/// Writes `keys` keys, half of them flushed to tables and half still in the journal. Then deletes
+/// all keys but one, and checks that the disk space is reclaimed.
 fn deleted_rows_are_reclaimed(keys: usize) {
     let data = tempfile::tempdir().unwrap();
     let flags = ["--n", "1", "--tombstone-grace", "1ms"];

@@ -15,7 +15,8 @@ const WRITERS: usize = 3;
 struct WriteLog {
     /// For each key: the last version sent, and each acknowledged version with its time.
     keys: BTreeMap<String, (u64, Vec<(u64, Instant)>)>,
-    /// The number of increments sent. `counted` has each acknowledged sum with its time.
+    /// The number of increments sent. The `counted` field lists the reply to each acknowledged
+    /// increment, and when it arrived.
     sent: i64,
     counted: Vec<(i64, Instant)>,
 }
@@ -100,8 +101,8 @@ fn write_and_kill(
     })
 }
 
-/// Asserts that each write acknowledged by the time `before`, or a newer write to its key, has
-/// survived. Returns the number of keys checked.
+/// Asserts that no write acknowledged by the time `before` was lost: each key must have that
+/// write's version or a newer one. Returns the number of keys checked.
 fn check(node: &Node, notes: &[WriteLog], before: Instant) -> usize {
     let mut client = node.client();
     let mut checked = 0;

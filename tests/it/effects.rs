@@ -40,7 +40,8 @@ fn notes(node: &Node, key: &str) -> String {
     }
 }
 
-/// Waits until a key's last note is `last`, and returns all its notes.
+/// Waits until the last note that the `courier` guest recorded under `key` is `last`. Returns all
+/// notes of that key.
 fn await_note(node: &Node, key: &str, last: &str) -> String {
     let has_last = |notes: &String| notes.ends_with(&format!("{last};"));
     eventually(last, || Some(notes(node, key)).filter(has_last))
@@ -75,7 +76,8 @@ fn a_command_that_fails_has_no_effects() {
         let (node, mut subscriber) = (cluster.node(1), cluster.node(1).client());
         subscriber.run("SUBSCRIBE k");
         assert!(node.client().run("ABORT k").is_error("ABORTED"));
-        // Any effect of the aborted command would arrive before these effects.
+        // Trigger one effect of each kind. If the aborted command had any effects, they would
+        // arrive before these.
         ok(node, "TELL k courier NOTE k message");
         assert_eq!(await_note(node, "k", "message"), "message;");
         ok(node, "TIMER k t 0 0 NOTE k timer");
@@ -108,7 +110,7 @@ fn an_invalid_effect_is_refused_with_the_reason() {
 }
 
 #[test]
-fn rollback_with_restore_keeps_rows_written_together_with_a_message() {
+fn rollback_with_restore_does_not_undo_the_writes_of_a_command_that_sent_a_message() {
     let cluster = couriers(1, &[]);
     let (node, other) = (cluster.node(1), tests::guest("courier-other"));
     let declared = ["--expect-divergence=SEND", "--soak", "0s", "--wait"];
@@ -126,7 +128,7 @@ fn rollback_with_restore_keeps_rows_written_together_with_a_message() {
 }
 
 #[test]
-fn a_guarded_rollout_compares_messages() {
+fn a_guarded_rollout_compares_the_messages_that_both_versions_send() {
     let cluster = couriers(1, &[]);
     let (node, other) = (cluster.node(1), tests::guest("courier-other"));
     node.must(&[

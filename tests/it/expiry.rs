@@ -4,7 +4,8 @@ use tests::resp::{Reply, line};
 use tests::{Cluster, Node, Starter, arg, eventually, guest};
 
 const SMALL: &[&str] = &["--ring-size", "16"];
-/// The built-in kv, and the same guest as a strong service.
+/// The services under test: the built-in causal `kv`, and the same guest deployed as the strong
+/// service `firm`.
 pub(crate) const SERVICES: [&str; 2] = ["kv", "firm"];
 const KEYS: u64 = 40;
 /// A TTL in seconds that is longer than any test.
@@ -130,7 +131,8 @@ fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
         }
     };
     set(cluster.node(1), "long", &format!("v EX {LONG}"));
-    // Write to all replicas, so that whichever one coordinates the next write has seen this one.
+    // Write to all replicas, so that the next write supersedes this value no matter which replica
+    // coordinates it.
     each(
         cluster.node(1),
         "VNODE.WITH W 3 -- kv.SET",
@@ -174,7 +176,7 @@ fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
 }
 
 #[test]
-fn newer_kv_commands_yield_their_short_names_to_other_services() {
+fn unqualified_names_of_newer_kv_commands_resolve_to_another_service_that_defines_them() {
     let shelf = guest("shelf");
     let together = Starter::three(&["--storage", "memory", "--vnode", arg(&shelf)]).start();
     let later = Node::in_memory();

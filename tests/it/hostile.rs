@@ -61,8 +61,8 @@ fn a_client_that_never_reads_does_not_fill_the_memory_and_others_are_served() {
         assert_eq!(other.run("DBSIZE"), Reply::Int(turn + 2));
     }
     assert_eq!(node.get("/healthz").0, 200);
-    // Pending replies are limited to 32 MiB, and a buffer that grows by doubling may have as much
-    // spare capacity.
+    // Pending replies are limited to 32 MiB. The check allows more, because a buffer that grows by
+    // doubling may have another 32 MiB of spare capacity.
     let grown = (resident(&node) - before) / MIB;
     greedy.stream().shutdown(std::net::Shutdown::Both).unwrap();
     asking.join().unwrap();
@@ -91,7 +91,8 @@ fn earlier_small_replies_do_not_let_large_replies_exceed_the_memory_bound() {
     // The node may have closed the connection already.
     drop(greedy.stream().shutdown(std::net::Shutdown::Both));
     asking.join().unwrap();
-    // The bound is four times the 32 MiB limit, doubled for memory that the allocator retains.
+    // Pending replies may reach four times the 32 MiB output limit. The check doubles that again,
+    // to allow for freed memory that the allocator retains.
     assert!(grown < 256.0, "the node's memory grew by {grown:.0} MiB");
 }
 
@@ -110,7 +111,8 @@ fn a_client_that_resumes_reading_gets_every_reply() {
     asking.join().unwrap();
 }
 
-/// Flags that allow the reply backlog of `stay_behind`.
+/// Flags that raise the output buffer limit above the 100 MiB of unread replies that `stay_behind`
+/// causes.
 const LARGE_OUTPUT_BUFFER: &[&str] =
     &["--storage", "memory", "--output-buffer-bytes-max", "256MiB"];
 
@@ -228,7 +230,8 @@ fn idle_connections_do_not_retain_large_buffers() {
         assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
     }
     let grown = (resident(&node) - before) / MIB;
-    // The value in flight and a 64 KiB buffer for each connection would take 44 MiB.
+    // The expected growth is about 44 MiB: the value being transferred, plus a 64 KiB buffer for
+    // each connection.
     assert!(grown < 64.0, "40 idle clients keep {grown:.0} MiB");
 }
 

@@ -45,7 +45,8 @@ fn a_usage_error_is_json_wherever_the_format_flag_appears() {
     }
     let missing = error(&run(&["--format", "json", "cluster", "join"]), 2);
     mentions(&missing, "detail", "required");
-    // In this case standard error has the help text instead of an error line.
+    // When the subcommand is missing, standard error has the help text instead of an error line.
+    // Standard output must still have the JSON error.
     let incomplete = run(&["--format", "json", "cluster"]);
     assert_eq!(incomplete.status.code(), Some(2));
     mentions(

@@ -261,7 +261,8 @@ fn a_context_of_another_key_is_refused() {
     assert_eq!(versions(&mut client, "{tag}a").1, ["v"]);
 }
 
-/// Such a context would cover all future writes, so each of them could be overwritten unseen.
+/// A client could forge a causal context with sequence numbers that have not been issued yet. That
+/// context would supersede future writes that the client has never seen.
 #[test]
 fn a_context_that_covers_future_writes_is_refused() {
     let node = Node::in_memory();

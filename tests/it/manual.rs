@@ -21,7 +21,8 @@ fn repository() -> PathBuf {
         .expect("the repository root exists")
 }
 
-/// A shell in a folder that has the binary where `make run` and `make build` leave it.
+/// Starts a shell in `folder`. First links the `host` binary into `target/debug` and
+/// `target/release`, where `make run` and `make build` would put it.
 fn shell_in(folder: &Path) -> Shell {
     for built in ["target/debug", "target/release"].map(|built| folder.join(built)) {
         fs::create_dir_all(&built).expect("the directory can be created");
@@ -30,10 +31,11 @@ fn shell_in(folder: &Path) -> Shell {
     Shell::start(folder)
 }
 
-/// Gives the guest project in the shell's folder the Rust source that the page shows.
+/// Copies the Rust source shown on a manual page into the guest project in the shell's current
+/// folder.
 ///
-/// With the target folder, profile and lock file of tests/guests, the project's dependencies are
-/// compiled already.
+/// The project reuses the target folder, profile and lock file of tests/guests, so that its
+/// dependencies need not be compiled again.
 fn fill_project(shell: &mut Shell, markdown: &str, target: &Path) {
     shell.run(&format!("export CARGO_TARGET_DIR='{}'", arg(&target)));
     shell.run("export CARGO_PROFILE_RELEASE_STRIP=true CARGO_PROFILE_RELEASE_OPT_LEVEL=1");
@@ -80,7 +82,7 @@ const INSTALL: &str = "export PATH=$PWD/target/release:$PATH";
 
 #[test]
 fn the_readme_works_when_pasted() {
-    // The node that `make run` starts in the reader's first terminal.
+    // Start the node that a reader of the README would start with `make run` in another terminal.
     let setup = [
         "target/debug/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &",
         "target/debug/host cluster wait --for ready --timeout 3m",

@@ -60,7 +60,8 @@ fn a_full_store_refuses_writes_until_keys_are_deleted() {
     assert_eq!(node.metric("vnode_storage_max_bytes"), Some(1_048_576.0));
     node.refuses(&["cluster", "resize", "16"], &["memory_max"]);
 
-    // Both commands go to one vnode and share a commit.
+    // The `SET` and the `DEL` go to the same vnode and are committed together. Only the `SET` must
+    // be refused.
     let replies = client.pipeline(&[line("SET {0}new v"), line("DEL 0")]);
     assert!(replies[0].is_error("OOM"), "{replies:?}");
     assert_eq!(replies[1], 1.into());
@@ -132,7 +133,7 @@ fn a_handoff_to_a_full_node_reports_why_it_waits_and_resumes() {
 }
 
 #[test]
-fn a_full_replica_hides_no_key_and_recovers_after_deletes() {
+fn a_node_at_its_memory_limit_returns_every_acknowledged_key_and_recovers_after_deletes() {
     let mut cluster = Cluster::of(2, MEMORY);
     let small = cluster.add(LIMIT);
     cluster.join(small);

@@ -1,4 +1,4 @@
-//! The ping service of the second tutorial, which reports the partition and node that ran it.
+//! Tests the `ping` service, which replies with the partition and node that ran the command.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@ use tests::{Cluster, arg};
 
 use crate::strong::{await_in_sync, retry};
 
-/// Enough queues that every node is the primary of some.
+/// The number of queues, chosen so that every node is the primary for at least one queue.
 const QUEUES: usize = 12;
 /// A delay in milliseconds that is longer than any test.
 const NEVER: u32 = 3_600_000;

@@ -104,7 +104,7 @@ fn a_range_read_continues_across_pages_and_skips_deleted_and_expired_rows() {
 }
 
 #[test]
-fn a_prefix_must_contain_a_tag_that_the_command_may_touch() {
+fn a_range_prefix_must_contain_a_tag_that_the_command_is_allowed_to_access() {
     let node = Node::in_memory();
     deploy(&node);
     let mut client = node.client();
@@ -165,7 +165,7 @@ fn anti_entropy_repairs_rows_on_any_page_of_a_large_tag() {
             .iter()
             .all(|one| *one == Reply::ok())
     );
-    // The third replica gets neither these writes nor a hint.
+    // Write with `N 2`, so that the third replica misses these writes and no hint is stored for it.
     let missed = ["{t}00000", "{t}09000", "{t}19999"];
     for key in missed {
         assert_eq!(

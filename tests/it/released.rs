@@ -10,7 +10,8 @@ use tempfile::TempDir;
 use tests::resp::{Client, Reply};
 use tests::{Node, Starter, arg, eventually, root};
 
-/// Starts a node on the directory, with the released guests that are stored in it.
+/// Starts a node on a data directory that a released host wrote. The node runs the guest components
+/// stored in that directory.
 fn start(data: &Path, recorded: &Value) -> Node {
     let guests = recorded["members"][0]["guests"].as_array().unwrap().iter();
     let file = |guest: &Value| format!("guests/{}.wasm", guest["digest"].as_str().unwrap());
@@ -87,9 +88,10 @@ fn a_data_directory_of_0_1_0_opens_with_all_its_data() {
     });
     assert_eq!(view["cluster"], recorded["cluster"]);
     assert_eq!(view["members"].as_array().unwrap().len(), 1);
-    // Replaying the Raft log must give the epoch that the released version reached, so every event,
-    // including plan ids, had the same effect. Two events are new: the node's address and the
-    // adoption of its services.
+    // Replaying the Raft log must reach the same epoch as the released version did. This shows that
+    // every entry, including those with plan ids, had the same effect. The current version then
+    // adds two epochs: one for the node's new address, and one for adding its services to the
+    // cluster map.
     eventually("the services to be adopted into the cluster map", || {
         node.json("/v1/services")["services"][0]["id"].as_u64()
     });

@@ -26,9 +26,9 @@ mod upgrade;
 
 const MEMORY: &[&str] = &["--storage", "memory"];
 
-/// Makes acknowledged writes survive an immediate kill. Otherwise an isolated node, which hosts the
-/// fallbacks for all the others, could be the only one to acknowledge a write that is not yet on
-/// its disk.
+/// Flags that sync every write to disk, so that acknowledged writes survive an immediate kill. An
+/// isolated node hosts all of a key's replicas as fallbacks, so without these flags it could
+/// acknowledge a write that is on no disk.
 const ALWAYS: &[&str] = &["--sync", "always"];
 
 /// One replica's values for a key.
@@ -37,7 +37,7 @@ struct ReplicaValues {
     node: String,
     partition: u32,
     kind: String,
-    /// Sorted. Also empty if the replica did not answer.
+    /// The replica's values in sorted order. Empty if the replica has none or did not answer.
     values: Vec<Vec<u8>>,
     /// The error code, if the replica returned an error instead of values.
     error: Option<String>,
@@ -102,8 +102,8 @@ fn await_no_hints(cluster: &Cluster) {
     });
 }
 
-/// The number of rows that a node sent to repair other replicas. `noticed` is the metric label for
-/// how the difference was found.
+/// The number of rows that a node sent to repair other replicas. `noticed` is the metric label that
+/// selects the repair mechanism, such as hinted handoff or anti-entropy.
 fn healed(node: &Node, noticed: &str) -> u64 {
     let name = format!("vnode_healed_rows_total{{noticed=\"{noticed}\"}}");
     let count = node.metric(&name).expect("the node exports the metric");

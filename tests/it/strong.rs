@@ -63,7 +63,8 @@ fn vaults_with(nodes: usize, flags: &[&str]) -> Cluster {
     cluster
 }
 
-/// Flags for tests in which no command may fail. A disk that stalls would cause a failover.
+/// Flags for tests in which no command may fail. They select memory storage, because a stalled disk
+/// would cause a failover.
 pub(crate) fn in_memory() -> Vec<&'static str> {
     [SMALL, &["--storage", "memory"]].concat()
 }
@@ -126,7 +127,8 @@ impl Load {
         load
     }
 
-    /// Waits until every vault has answered new commands.
+    /// Waits until the background clients have received new replies for every vault (each vault is
+    /// one tag of the test service).
     fn await_progress(&self) {
         let now = self.calls.now();
         eventually("every vault to answer", || {

@@ -268,7 +268,7 @@ fn bad_handshakes_are_closed_and_the_client_limit_is_reported_over_tls() {
 }
 
 #[test]
-fn a_connection_from_before_the_join_is_served_afterwards() {
+fn a_tls_connection_opened_while_the_node_is_joining_works_after_the_join() {
     let certificates = Certificates::new(&[]);
     let port = Starter::reserve_ports();
     // The seed is an HTTPS address.

@@ -41,10 +41,10 @@ fn rc_example_pings_until_each_of_three_nodes_has_answered() {
 }
 
 #[test]
-fn rkv_joins_plans_commits_and_finds_its_keys_through_every_node() {
+fn rkv_tutorial_forms_a_cluster_and_reads_its_keys_through_every_node() {
     let cluster = Cluster::apart(3, &["--storage", "memory", "--ring-size", "16"]);
     let first = cluster.node(1);
-    // :riak_core.join('node1@127.0.0.1') on node2 and node3
+    // In the tutorial: `:riak_core.join('node1@127.0.0.1')` on node2 and node3.
     cluster.join(2);
     cluster.join(3);
     let staged = first.must(&["cluster", "status"]);
@@ -52,11 +52,11 @@ fn rkv_joins_plans_commits_and_finds_its_keys_through_every_node() {
         staged.contains("Valid:1 / Leaving:0 / Exiting:0 / Joining:2 / Down:0"),
         "{staged}"
     );
-    // :riak_core_claimant.plan() and commit()
+    // In the tutorial: `:riak_core_claimant.plan()` and `commit()`.
     let plan = cluster.commit_on(1);
     assert!(plan.contains("14 of 16"), "{plan}");
     cluster.agree();
-    // :riak_core_console.member_status([])
+    // In the tutorial: `:riak_core_console.member_status([])`.
     let table = first.must(&["cluster", "status"]);
     let rows: Vec<&str> = lines(&table)
         .into_iter()
@@ -74,7 +74,7 @@ fn rkv_joins_plans_commits_and_finds_its_keys_through_every_node() {
         table.contains("Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0"),
         "{table}"
     );
-    // :riak_core_ring.pretty_print(ring, [:legend])
+    // In the tutorial: `:riak_core_ring.pretty_print(ring, [:legend])`.
     let ring = first.must(&["ring"]);
     for line in [
         "Node a: 6 ( 37.5%) node1@test",
@@ -89,7 +89,7 @@ fn rkv_joins_plans_commits_and_finds_its_keys_through_every_node() {
         letters.chars().all(|letter| "abc|".contains(letter)),
         "{ring}"
     );
-    // Rkv.Service.put and get: k1, k2, k10
+    // In the tutorial: `Rkv.Service.put` and `get` for the keys k1, k2 and k10.
     let mut second = cluster.node(2).client();
     for (key, value) in [("k1", "v1"), ("k2", "v2"), ("k10", "v10")] {
         assert_eq!(second.run(&format!("PUT {key} {value}")), Reply::ok());
@@ -136,7 +136,8 @@ fn rc_example_gathers_keys_and_values_from_all_vnodes_and_clears_them() {
     let mut first = cluster.node(1).client();
     let mut second = cluster.node(2).client();
     let nothing = Reply::Array(Vec::new());
-    // ok = rc_command(Node1, clear), [] = rc_coverage(Node1, keys) and values
+    // In the tutorial: `rc_command(Node1, clear)`, after which `rc_coverage` returns no keys and no
+    // values.
     assert_eq!(first.run("CLEAR"), Reply::ok());
     assert_eq!(first.run("KEYS"), nothing);
     assert_eq!(first.run("VALUES"), nothing);
@@ -176,7 +177,7 @@ fn rc_example_finds_a_key_on_another_node_after_its_owner_leaves() {
     let owner = holder(&mut client, &["k1"]);
     let number = (1..=3).find(|number| cluster.node(*number).name == owner);
     let number = number.expect("a node of the cluster");
-    // riak_core:leave().
+    // In the tutorial: `riak_core:leave()`.
     cluster.node(number).must(&["cluster", "leave"]);
     cluster.commit_on(number);
     assert!(cluster.take(number).ended().status.success());

@@ -1,4 +1,4 @@
-//! Users that are limited to services, keys and channels.
+//! Tests users whose access is restricted to certain services, keys or channels.
 
 use tests::resp::Reply;
 use tests::{Node, arg, guest};

@@ -211,7 +211,7 @@ fn users_survive_a_kill_and_a_lost_password_can_be_replaced() {
 }
 
 #[test]
-fn the_load_generator_logs_in() {
+fn the_load_generator_authenticates_when_access_control_is_on() {
     let node = Node::in_memory();
     let app = User::first(&node).add(&node, "app", "--role write --service kv");
     let folder = tempfile::tempdir().unwrap();
@@ -227,7 +227,7 @@ fn the_load_generator_logs_in() {
 }
 
 #[test]
-fn a_password_in_the_endpoint_logs_in_and_is_never_shown() {
+fn a_password_in_the_endpoint_url_is_used_to_log_in_and_is_never_printed() {
     let mut node = Node::in_memory();
     let admin = User::first(&node);
     let endpoint = format!("http://root:{}@{}", admin.password, node.http);

@@ -1,12 +1,13 @@
-//! Checks every route and command against every role. Both lists come from the node, so new routes
-//! and commands are covered automatically.
+//! Checks every HTTP route and every command against every role. The node itself lists its routes
+//! and commands, so new ones are covered automatically.
 
 use tests::Node;
 use tests::resp::{Protocol, Reply};
 
 use super::User;
 
-/// In ascending order: each role includes the permissions of the roles before it.
+/// The roles in ascending order of privilege. Each role includes the permissions of the roles
+/// before it.
 const ROLES: [&str; 5] = ["nobody", "read", "write", "deploy", "admin"];
 
 fn one_of_each_role(node: &Node) -> [User; 5] {
@@ -37,7 +38,7 @@ fn role_of_route(method: &str, path: &str) -> &'static str {
 }
 
 #[test]
-fn every_route_needs_its_role() {
+fn every_http_route_refuses_users_below_its_required_role() {
     let node = Node::in_memory();
     let document = node.json("/v1/openapi.json");
     let users = one_of_each_role(&node);
@@ -46,7 +47,8 @@ fn every_route_needs_its_role() {
         for method in operations.as_object().unwrap().keys() {
             let method = method.to_uppercase();
             let needed = rank(role_of_route(&method, path));
-            // Other placeholders name something that does not exist, so nothing is changed.
+            // Only the command route gets real arguments. The placeholders of all other routes
+            // become names that do not exist, so those requests change nothing.
             let url = path.replace("{service}/commands/{command}", "kv/commands/set");
             let request = format!("{method} {}", url.replace(['{', '}'], ""));
             for (has, user) in users.iter().enumerate() {
@@ -101,7 +103,7 @@ fn role_of_command(name: &str, flags: &[String]) -> &'static str {
 }
 
 #[test]
-fn every_command_needs_its_role() {
+fn every_command_refuses_users_below_its_required_role() {
     let node = Node::in_memory();
     let all = commands(node.client_in(Protocol::Resp3).run("COMMAND"));
     assert!(all.len() > 80, "{} commands", all.len());

@@ -30,8 +30,8 @@ fn balance(node: &Node, wallet: &str) -> i64 {
 
 /// Waits until the messages that were restored have arrived, and returns the total of all wallets.
 fn settled_total(node: &Node) -> i64 {
-    // The pending-tasks metric includes all of a range's messages only after the range has sent
-    // one.
+    // The pending-tasks metric counts all of a range's messages only after that range has sent a
+    // message. So first make every wallet send a transfer.
     let names = Vec::from_iter((0..WALLETS).map(|nth| format!("w{nth}")));
     let before = balance(node, "sink");
     for name in &names {
@@ -131,13 +131,14 @@ fn backup_with_messages_in_flight_preserves_the_total_of_all_wallets() {
         tempfile::tempdir().unwrap(),
     );
     let (node, at) = (old.node(1), folder.path().to_str().unwrap());
-    // Messages carry their sender's service generation. Redeploy, so that it differs in the new
-    // cluster.
+    // Each message carries the generation number of the service that sent it. Purge and redeploy
+    // the service here, so that its generation differs from the one it will get in the new cluster.
     deploy(node, "wallet", &[]);
     node.must(&["service", "remove", "wallet", "--purge", "--yes"]);
     deploy(node, "wallet", &[]);
     await_in_sync(&old);
-    // Filler rows make the backup take time between reading any sender and its receiver.
+    // Filler rows slow the backup down, so that transfers can happen after it has read one wallet
+    // and before it reads the next.
     fill(node, "wallet", ("filler", 500, 400));
     for nth in 0..WALLETS {
         retry(node, &format!("DEPOSIT w{nth} {INITIAL_BALANCE}"));
@@ -161,7 +162,7 @@ fn backup_with_messages_in_flight_preserves_the_total_of_all_wallets() {
 }
 
 #[test]
-fn messages_held_for_a_backup_survive_a_failover_and_fail_no_command() {
+fn pausing_messages_for_a_backup_fails_no_command_and_loses_none_in_a_failover() {
     let mut cluster = settled_cluster(3, &in_memory());
     deploy(cluster.node(1), "wallet", &[]);
     await_in_sync(&cluster);
@@ -173,7 +174,8 @@ fn messages_held_for_a_backup_survive_a_failover_and_fail_no_command() {
     };
     retry(cluster.node(1), "DEPOSIT ann 5000");
     assert_eq!(hold(cluster.node(1), 7, "begin"), 200);
-    // Send more messages than a queue accepts when it is not held.
+    // Send more messages than a queue normally accepts. That limit must not fail commands while a
+    // backup has paused message delivery.
     let mut client = cluster.node(1).client();
     for _ in 0..11 {
         let replies = client.pipeline(&vec![line("TRANSFER ann 1 bob"); 100]);
@@ -217,7 +219,8 @@ fn backup_of_a_multi_page_tag_is_atomic_under_concurrent_writes() {
     ];
     for (name, flags) in services {
         deploy(node, "wallet", &[&["--as", name], &flags[..]].concat());
-        // The filler keys sort between a wallet's statement rows and its entry count.
+        // The filler keys sort between a wallet's statement rows and the row that counts them, so
+        // the backup reads those rows in different pages.
         fill(node, name, ("{big}a", 300, 1000));
     }
     let deposit = |_| {
@@ -297,7 +300,7 @@ fn a_restore_of_a_strong_service_deletes_nothing_while_a_member_is_down() {
 }
 
 #[test]
-fn sender_deployed_after_a_restore_is_not_deduplicated_against_a_purged_one() {
+fn after_a_restore_messages_from_a_redeployed_service_are_not_dropped_as_duplicates() {
     let (old, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     let send_three = |node: &Node, total: i64| {

@@ -1,5 +1,5 @@
-//! A restore or import deletes nothing until the replacement data is complete, and blocks other
-//! operations on its services.
+//! A restore or import deletes nothing until the replacement data is complete. While it runs, other
+//! operations on the affected services are refused.
 
 use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, eventually};
@@ -24,7 +24,7 @@ fn start_slow_restore(node: &Node, at: &str) -> Running {
 }
 
 #[test]
-fn old_service_serves_during_a_restore_and_a_killed_restore_blocks_nothing() {
+fn a_service_stays_available_during_a_restore_and_after_the_restore_is_killed() {
     let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&node, "kv", ("k", 300, 1_000));
@@ -61,7 +61,7 @@ fn a_restore_that_runs_out_of_memory_frees_what_it_loaded() {
 }
 
 #[test]
-fn restart_keeps_the_old_rows_during_a_restore_and_the_restored_rows_after_it() {
+fn a_restart_keeps_the_old_rows_if_a_restore_is_unfinished_and_the_new_rows_otherwise() {
     let mut cluster = Cluster::of(1, SMALL);
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();

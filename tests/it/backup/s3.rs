@@ -1,4 +1,4 @@
-//! Backups in S3, against SeaweedFS on loopback.
+//! Tests backups to S3, using a local SeaweedFS server as the S3 endpoint.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -96,8 +96,8 @@ impl Drop for Seaweed {
     }
 }
 
-/// Answers requests as an empty bucket would, but leaves the first PUT unanswered and fails the
-/// second. Returns the headers of the PUTs once the backup removes its marker.
+/// Emulates an empty S3 bucket that never answers the first PUT and fails the second. Returns the
+/// headers of all PUT requests when the backup deletes its in-progress marker.
 fn serve_flaky_bucket(listener: &TcpListener) -> Vec<String> {
     let (mut puts, mut stalled) = (Vec::new(), Vec::new());
     loop {
@@ -155,7 +155,7 @@ fn s3_puts_have_checksums_and_are_retried_and_a_dead_endpoint_is_reported() {
 
 #[test]
 #[ignore = "soak"]
-fn a_backup_in_s3_is_incremental_and_restores() {
+fn a_backup_in_s3_is_incremental_and_can_be_restored() {
     let Some(seaweed) = Seaweed::start() else {
         return;
     };

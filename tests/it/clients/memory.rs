@@ -1,6 +1,8 @@
-//! Size limits are enforced before memory is allocated. The tests check the kernel's peak resident
-//! memory figure, so even a short spike fails them. The nodes use disk storage, because memory
-//! storage uses huge pages, which blur that figure by tens of megabytes.
+//! Tests that size limits are enforced before memory is allocated.
+//!
+//! The tests check a node's peak resident memory as reported by the kernel, so even a short spike
+//! fails them. The nodes use disk storage, because memory storage uses huge pages, which make that
+//! measurement vary by tens of megabytes.
 #![cfg(target_os = "linux")]
 
 use serde_json::json;
@@ -91,7 +93,8 @@ fn unread_replies(nodes: usize, scale: usize) {
         key,
         value,
     } = Fixture::new(nodes, scale);
-    // Send small replies first, so that the connection underestimates the size of later replies.
+    // Request many small replies first, so that the node underestimates the size of this
+    // connection's later replies.
     client.pipeline(&vec![line("GET missing"); 1000]);
     capped(&cluster, "unread replies", 80 / scale + SLACK_MIB, || {
         client.send(&line(&format!("GET {key}")).repeat(400));
@@ -138,7 +141,7 @@ fn long_reply(scale: usize) {
 }
 
 #[test]
-fn a_client_that_stops_reading_is_paused_at_its_limit_and_loses_no_reply() {
+fn a_client_that_stops_reading_is_paused_at_the_output_buffer_limit_and_loses_no_reply() {
     unread_replies(1, SMALL);
     unread_replies(2, SMALL);
 }
@@ -150,7 +153,7 @@ fn an_oversized_mget_is_refused_without_buffering_its_values() {
 }
 
 #[test]
-fn a_long_reply_is_not_copied() {
+fn a_long_reply_is_sent_without_extra_copies_in_memory() {
     long_reply(SMALL);
 }
 

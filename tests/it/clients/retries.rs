@@ -1,4 +1,5 @@
-//! A client that retries as go-redis does applies no write twice, and refusals are counted.
+//! Tests that no write is applied twice when a client retries the way go-redis does, and that
+//! metrics count refused commands.
 
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -20,8 +21,8 @@ fn like_go_redis(client: &mut Client, commands: &[String]) -> Vec<Reply> {
     replies
 }
 
-/// Starts two nodes with `pr = pw = 2` and kills one. Returns the cluster, a key whose commands are
-/// refused and a key that is still served.
+/// Starts two nodes with `pr = pw = 2` and kills one of them. Returns the cluster, a key that can
+/// no longer reach its quorum, and a key that still can.
 fn degraded(service: &str) -> (Cluster, String, String) {
     let config = NamedTempFile::new().unwrap();
     std::fs::write(&config, format!("[service.{service}]\npr = 2\npw = 2\n")).unwrap();

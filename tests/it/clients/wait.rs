@@ -7,8 +7,8 @@ use tests::{Cluster, Node, eventually};
 
 use super::{MEMORY, key_on, led_by, send_signal, take_down};
 
-/// Asserts that `WAIT 2` times out with a count of one. Retries, because the replica may be slow to
-/// answer or not yet be seen as up.
+/// Asserts that `WAIT 2` times out and reports one replica. Retries while the count is zero,
+/// because the replica may be slow to answer or not yet be seen as up.
 fn assert_only_one_replica(client: &mut Client) {
     let count = eventually("a replica to be counted", || {
         Some(client.run("WAIT 2 100").int()).filter(|count| *count > 0)
@@ -58,7 +58,7 @@ fn wait_counts_replicas_after_the_coordinating_replica_dies() {
     assert_eq!(client.call(&["SET", &key, "v"]), Reply::ok());
     take_down(&mut cluster, 3);
     assert_eq!(client.run("WAIT 1 0"), Reply::Int(1));
-    // The fallback does not count.
+    // `WAIT` does not count the fallback that stands in for the dead node.
     assert_only_one_replica(&mut client);
 
     client.send(&line("WAIT 2 0"));

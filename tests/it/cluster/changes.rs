@@ -5,7 +5,7 @@ use tests::{Cluster, eventually, text};
 use super::{DISK, MEMORY, seen_unreachable, set_and_get_everywhere, shares};
 
 #[test]
-fn three_nodes_join_and_each_answers_for_every_key() {
+fn after_three_nodes_join_every_key_is_readable_through_each_node() {
     let cluster = Cluster::apart(3, MEMORY);
     cluster.join(2);
     cluster.join(3);
@@ -130,7 +130,8 @@ fn a_joining_node_can_replace_or_force_replace_a_member() {
     first.must(&["cluster", "force-replace", "node3@test", "node5@test"]);
     let plan = cluster.commit_on(1);
     assert!(plan.contains('!'), "{plan}");
-    // The change has settled on the node that committed it. Other nodes learn of it a little later.
+    // The commit waits only for the node that ran it. The other nodes learn of the change a little
+    // later.
     eventually("node4 to list the remaining members", || {
         let view = cluster.node(4).json("/v1/cluster");
         let names: Vec<String> = shares(&view).into_iter().map(|(name, _)| name).collect();
@@ -196,7 +197,7 @@ fn a_stale_plan_is_refused_and_staged_changes_can_be_cleared() {
     assert_eq!(shares(&first.json("/v1/cluster")).len(), 1);
 }
 
-/// A write accepted by a removed node would never reach the cluster.
+/// A removed node must refuse writes, because they would never reach the cluster.
 #[test]
 fn a_node_removed_while_down_refuses_writes_after_restart() {
     let mut cluster = Cluster::of(3, DISK);

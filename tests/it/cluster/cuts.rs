@@ -165,8 +165,8 @@ fn await_seen_down(cluster: &Cluster, node: usize, other: usize) {
     });
 }
 
-/// The third node reaches both sides. It hosts fallbacks for each, and forwards membership changes
-/// to the claimant.
+/// Two nodes cannot reach each other, but a third node reaches both. The third node hosts fallbacks
+/// for each of them, and forwards membership changes to the claimant.
 #[test]
 fn a_cut_link_between_two_nodes_leaves_all_keys_available() {
     let Some(cluster) = Cluster::in_network(3, &["--storage", "memory"]) else {
@@ -194,7 +194,8 @@ fn a_cut_link_between_two_nodes_leaves_all_keys_available() {
     get_everywhere(&cluster, "k", 60);
 }
 
-/// The third node reaches both sides, so its clients are served.
+/// The link between two nodes fails in one direction. A third node can still reach both, so it
+/// keeps serving its clients.
 #[test]
 fn a_one_way_link_failure_neither_splits_the_cluster_nor_causes_flapping() {
     let Some(cluster) = settled(3) else { return };
@@ -212,7 +213,8 @@ fn a_one_way_link_failure_neither_splits_the_cluster_nor_causes_flapping() {
     cluster.network().heal();
     cluster.agree();
     get_everywhere(&cluster, "k", 60);
-    // Read each node's events up to one that every node receives: the leave.
+    // Stage a leave as an end marker, because every node receives that event. Then read each node's
+    // events up to the marker.
     let leaver = cluster.node(deaf).name.as_str();
     cluster.node(between).must(&["cluster", "leave", leaver]);
     cluster.node(between).must(&["cluster", "plan"]);

@@ -92,7 +92,7 @@ fn nodes_wait_for_every_seed_and_then_form_one_cluster() {
 }
 
 #[test]
-fn a_node_whose_only_seed_is_itself_founds_a_cluster() {
+fn a_node_whose_only_seed_is_itself_creates_a_new_cluster() {
     let (mut cluster, seeds) = formed(1);
     set_and_get_everywhere(&cluster, "k", 5);
     cluster.restart_with(1, &["--join", &seeds]);
@@ -216,13 +216,13 @@ fn ordinary_joins_log_no_warning() {
 }
 
 #[test]
-fn auto_commit_does_not_commit_a_plan_that_would_strand_rows() {
+fn auto_commit_does_not_commit_a_join_while_a_node_has_rows_of_a_service_it_cannot_run() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let data = folder.path().join("data");
     let first = Starter::three(FLAGS).data(&data).start();
     assert_eq!(first.client().run("INCR hits"), Reply::Int(1));
     first.terminate();
-    // Neither node can run the counter without its component.
+    // Delete the counter's component, so that neither node can run the counter service.
     std::fs::remove_dir_all(data.join("guests")).expect("the directory can be deleted");
     let first = Starter::new(&["--vnode", "kv"]).data(&data).start();
     let flags = ["--join", &first.peer.to_string(), "--auto-commit"];

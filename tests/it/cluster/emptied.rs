@@ -18,7 +18,8 @@ fn placement(cluster: &Cluster, number: usize) -> (Value, Value) {
     )
 }
 
-/// Empties every node in turn, the claimant first, waiting only for `/readyz` in between.
+/// Restarts each node in turn with an empty data directory, starting with the claimant. Between
+/// restarts it waits only for `/readyz`.
 fn empty_each_in_turn(count: usize) {
     let (mut cluster, seeds) = formed(count);
     set_and_get_everywhere(&cluster, "k", KEYS);
@@ -34,17 +35,17 @@ fn empty_each_in_turn(count: usize) {
 }
 
 #[test]
-fn each_of_three_members_regains_its_partitions_after_being_emptied() {
+fn each_of_three_members_regains_its_partitions_after_its_disk_is_wiped() {
     empty_each_in_turn(3);
 }
 
 #[test]
-fn each_of_two_members_regains_its_partitions_after_being_emptied() {
+fn each_of_two_members_regains_its_partitions_after_its_disk_is_wiped() {
     empty_each_in_turn(2);
 }
 
 #[test]
-fn an_emptied_founder_waits_for_a_majority_instead_of_founding_a_new_cluster() {
+fn a_wiped_first_node_waits_for_a_majority_instead_of_creating_a_new_cluster() {
     let (mut cluster, seeds) = formed(3);
     set_and_get_everywhere(&cluster, "k", KEYS);
     let (before, port) = (placement(&cluster, 1), cluster.node(1).resp.port());
@@ -63,7 +64,7 @@ fn an_emptied_founder_waits_for_a_majority_instead_of_founding_a_new_cluster() {
 }
 
 #[test]
-fn an_emptied_node_that_is_its_own_only_seed_is_found_by_the_others() {
+fn a_wiped_node_rejoins_its_cluster_even_if_its_only_seed_is_itself() {
     let (mut cluster, _) = formed(3);
     let (before, own) = (placement(&cluster, 1), cluster.node(1).peer.to_string());
     cluster.wipe(1);
@@ -71,7 +72,8 @@ fn an_emptied_node_that_is_its_own_only_seed_is_found_by_the_others() {
     assert_eq!(placement(&cluster, 1), before);
 }
 
-/// Empties a node and rejoins it immediately, before the other nodes can notice that it stopped.
+/// Wipes a node's data directory and rejoins the node immediately, before the other nodes can
+/// notice that it stopped.
 fn empty_and_join(count: usize, emptied: usize) {
     let mut cluster = Cluster::of(count, &["--ring-size", "8"]);
     cluster.seated();
@@ -89,17 +91,17 @@ fn empty_and_join(count: usize, emptied: usize) {
 }
 
 #[test]
-fn cluster_join_puts_an_emptied_member_back_without_a_plan() {
+fn cluster_join_readmits_a_wiped_member_without_a_plan() {
     empty_and_join(3, 3);
 }
 
 #[test]
-fn cluster_join_of_an_emptied_leader_waits_for_a_new_leader() {
+fn cluster_join_of_a_wiped_raft_leader_waits_for_a_new_leader() {
     empty_and_join(3, 1);
 }
 
 #[test]
-fn cluster_join_readmits_an_emptied_member_of_a_two_voter_cluster() {
+fn cluster_join_readmits_a_wiped_member_of_a_two_voter_cluster() {
     empty_and_join(2, 2);
 }
 
@@ -117,7 +119,8 @@ fn a_member_is_replaced_at_another_address_only_once_it_has_stopped() {
 
     cluster.kill(3);
     let successor = twin().start();
-    // The old directory no longer belongs to a member.
+    // The successor has replaced node 3, so a node started on node 3's old data directory must
+    // exit.
     let port = cluster.node(3).resp.port();
     cluster.spawn(3, port, &[]);
     let old = cluster.take(3).ended();
@@ -130,7 +133,7 @@ fn a_member_is_replaced_at_another_address_only_once_it_has_stopped() {
 }
 
 #[test]
-fn an_emptied_node_without_join_stops_serving_but_keeps_its_acknowledged_writes() {
+fn a_wiped_node_without_a_join_flag_stops_serving_but_keeps_its_acknowledged_writes() {
     let (mut cluster, seeds) = formed(3);
     set_and_get_everywhere(&cluster, "old", KEYS);
     cluster.replace_machine(3);
@@ -152,7 +155,8 @@ fn an_emptied_node_without_join_stops_serving_but_keeps_its_acknowledged_writes(
     get_everywhere(&cluster, "new", KEYS);
 }
 
-/// Returns a cluster of three stopped nodes, each with a member file.
+/// Returns a cluster of three stopped nodes. Each node has written the file that lists the
+/// cluster's members.
 fn stopped_members() -> Cluster {
     let (mut cluster, _) = formed(3);
     for number in 1..=3 {
@@ -166,7 +170,7 @@ fn stopped_members() -> Cluster {
 }
 
 #[test]
-fn an_emptied_node_refuses_commands_while_its_peers_are_down() {
+fn a_wiped_node_refuses_commands_while_its_peers_are_down() {
     let mut cluster = stopped_members();
     cluster.wipe(3);
     for _ in 0..2 {
@@ -183,7 +187,7 @@ fn an_emptied_node_refuses_commands_while_its_peers_are_down() {
 }
 
 #[test]
-fn a_founder_restored_from_before_it_had_peers_refuses_commands() {
+fn a_member_restored_from_a_copy_taken_when_it_was_the_only_node_refuses_commands() {
     let mut cluster = Cluster::apart(1, &["--ring-size", "8"]);
     let (data, copy) = (cluster.node(1).data.clone(), cluster.folder().join("copy"));
     cluster.kill(1);
@@ -212,7 +216,7 @@ fn a_cluster_on_one_machine_starts_over_when_all_its_directories_are_deleted() {
 }
 
 #[test]
-fn a_replaced_machine_waits_for_peers_and_records_that_they_contacted_it() {
+fn a_member_on_a_new_machine_refuses_commands_and_remembers_the_peers_that_contact_it() {
     let (mut cluster, _) = formed(3);
     cluster.replace_machine(3);
     cluster.restart_with(3, &["--founding-delay", "1h"]);
@@ -229,7 +233,7 @@ fn a_replaced_machine_waits_for_peers_and_records_that_they_contacted_it() {
 }
 
 #[test]
-fn the_join_command_puts_a_running_emptied_node_back() {
+fn the_join_command_readmits_a_wiped_node_without_a_restart() {
     let (mut cluster, _) = formed(3);
     set_and_get_everywhere(&cluster, "k", KEYS);
     cluster.wipe(3);
@@ -242,7 +246,7 @@ fn the_join_command_puts_a_running_emptied_node_back() {
 }
 
 #[test]
-fn an_emptied_node_at_a_new_address_is_found_through_the_seeds() {
+fn a_wiped_node_at_a_new_address_is_found_through_the_seeds() {
     let (mut cluster, _) = formed(3);
     let (before, port) = (placement(&cluster, 1), Starter::reserve_ports());
     let seed = format!("127.0.0.1:{}", port + 2);
@@ -262,14 +266,15 @@ fn replacing_a_node_that_held_the_only_replica_needs_an_operator() {
 }
 
 #[test]
-fn replacing_a_node_that_held_one_services_only_replica_needs_an_operator() {
+fn replacing_a_node_needs_an_operator_if_any_service_has_a_single_replica() {
     let config = tempfile::NamedTempFile::new().expect("a temporary file can be created");
     std::fs::write(&config, "[service.kv]\nn = 1\nr = 1\nw = 1\n")
         .expect("the file can be written");
     give_up_the_only_copy(&["--config", arg(&config.path())]);
 }
 
-/// Starts the second of two nodes without its volume, under flags that leave `kv` one replica.
+/// Starts two nodes with `flags`, which give `kv` a single replica. Then restarts node 2 with an
+/// empty data directory, so that the only copy of its rows is lost.
 fn give_up_the_only_copy(flags: &[&str]) {
     let mut cluster = Cluster::of(2, &[FLAGS, flags].concat());
     cluster.seated();
@@ -306,7 +311,7 @@ fn give_up_the_only_copy(flags: &[&str]) {
 }
 
 #[test]
-fn an_interrupted_replacement_resumes_during_a_resize() {
+fn an_interrupted_replacement_of_a_wiped_node_resumes_during_a_ring_resize() {
     let mut cluster = Cluster::faulty(3, FLAGS);
     cluster.join(2);
     cluster.join(3);

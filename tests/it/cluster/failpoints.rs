@@ -1,6 +1,6 @@
-//! Crashes a node, as `kill -9` would, at each failpoint of a transfer. Whether it is the sender,
-//! the receiver or the claimant, the transfer completes after its restart, no partition has two
-//! owners, and no write is lost or applied twice.
+//! Crashes a node, as `kill -9` would, at each failpoint of a transfer. The crashed node is the
+//! sender, the receiver or the claimant. After it restarts, the transfer must complete, no
+//! partition may have two owners, and no write may be lost or applied twice.
 
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,8 @@ use tests::{Cluster, Node, eventually};
 use super::retry_until_ok;
 
 const KEYS: usize = 600;
-/// The value size that gives each partition of a ring of eight two transfer pages.
+/// The size of each value in bytes. It is chosen so that transferring one of the eight partitions
+/// takes two pages.
 const VALUE: usize = 6 * 1024;
 const FLAGS: &[&str] = &[
     "--sync",
@@ -189,8 +190,8 @@ fn receiver_crash_before_its_periodic_sync_loses_no_transferred_row() {
     }
 }
 
-/// Commands wait while a node does not know whether it still owns their partition. A command that
-/// timed out while waiting must not run when the other node returns.
+/// During a handoff, commands wait while a node does not know whether it still owns their
+/// partition. A command that timed out while waiting must not run after the crashed peer restarts.
 #[test]
 fn a_clear_that_timed_out_during_a_handoff_is_not_applied_later() {
     let flags = ["--coverage-timeout", "500ms", "--sync", "always"];

@@ -131,7 +131,8 @@ fn the_transfer_list_names_nodes_that_did_not_answer() {
     signal("STOP", &stopped);
     let first = cluster.node(1);
     let silent = first.json("/v1/transfers")["silent"].clone();
-    // A node that is already seen as down is not queried, so it is not listed as silent.
+    // A node that is already seen as down is not queried, so it is missing from the list of nodes
+    // that did not answer.
     let up = first.json("/v1/cluster")["members"][1]["up"] == true;
     assert!(
         silent == serde_json::json!(["node2@test"]) || !up,
@@ -170,8 +171,8 @@ fn a_minority_keeps_serving_refuses_changes_and_converges_afterwards() {
     );
 }
 
-/// The peers know only the node's old address, so the node cannot learn from them who the leader
-/// is.
+/// The peers know only the restarted node's old address. Their messages do not reach it, so they
+/// cannot inform it of the new Raft leader.
 #[test]
 fn a_node_rejoins_at_a_new_address_after_the_claimant_restarted() {
     let mut cluster = Cluster::of(3, DISK);
@@ -190,7 +191,8 @@ fn a_node_rejoins_at_a_new_address_after_the_claimant_restarted() {
     get_everywhere(&cluster, "k", 60);
 }
 
-/// The peers still see the node as up, so committed changes must continue to reach it.
+/// After a node fails to write its Raft log, its peers still see it as up. Committed changes must
+/// therefore continue to reach it.
 #[test]
 fn a_node_recovers_from_a_failed_raft_log_write() {
     let cluster = Cluster::faulty(3, DISK);

@@ -11,7 +11,7 @@ use tests::{Cluster, eventually};
 use super::{DISK, MEMORY};
 
 #[test]
-fn a_cluster_is_found_by_the_peer_address_and_by_the_http_address_of_a_member() {
+fn a_node_can_join_through_either_the_peer_address_or_the_http_address_of_a_member() {
     let cluster = Cluster::apart(4, MEMORY);
     let (peer, http) = (cluster.node(1).peer, cluster.node(1).http);
     let addresses = [
@@ -92,8 +92,8 @@ fn the_last_member_serves_although_its_join_seed_has_left() {
     assert_eq!(cluster.node(2).client().run("GET k"), "v".into());
 }
 
-/// Starts a non-node server on a free port. For each of `connections` connections it reads once,
-/// sends `answer` and closes.
+/// Starts a TCP server on a free port that imitates an unrelated program. It accepts `connections`
+/// connections. On each, it reads once, sends `answer` and closes the connection.
 fn foreign_server(answer: &'static [u8], connections: usize) -> (SocketAddr, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
     let address = listener.local_addr().expect("the listener has an address");
@@ -109,7 +109,7 @@ fn foreign_server(answer: &'static [u8], connections: usize) -> (SocketAddr, Joi
 }
 
 #[test]
-fn joining_a_port_of_another_program_reports_what_answered() {
+fn joining_the_port_of_an_unrelated_program_reports_that_programs_response() {
     let cluster = Cluster::apart(1, MEMORY);
     let page: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello";
     // The node probes each address with HTTP, then with the peer protocol, and finally with RESP if

@@ -21,17 +21,18 @@ enum Victim {
 /// When the node is killed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Moment {
-    /// While the request is in flight. The node restarts immediately.
+    /// Kill the victim while the request is in flight, and restart it immediately.
     Sent,
-    /// After another node has seen the request's first effect. The node restarts once it is seen as
-    /// down.
+    /// Kill the victim as soon as another node shows that the request has begun to take effect.
+    /// Restart the victim once its peers see it as down.
     Seen,
-    /// Like `Seen`, but after partitions have moved and received writes.
+    /// Kill the victim after partitions have moved and received writes. Restart the victim once its
+    /// peers see it as down.
     Moved,
 }
 
-/// Keys below `SEEDED` are written at the start, keys below `WRITTEN` continuously, and the rest up
-/// to `KEYS` after partitions have moved.
+/// The number of keys written at the start of the test. Keys below `WRITTEN` are then written
+/// continuously. The remaining keys, up to `KEYS`, are written after partitions have moved.
 const SEEDED: usize = 15;
 const WRITTEN: usize = 30;
 const KEYS: usize = 45;
@@ -155,7 +156,8 @@ impl Scenario {
         let status = self.kill_during(victim, moment, &request);
         let home = self.observer(victim).json("/v1/cluster")["cluster"].clone();
         let joiner = self.cluster.node(self.joiner);
-        // An admitted node may still be waiting for a claimant to send it the cluster map.
+        // The new node may have been admitted without having received the cluster map yet, so check
+        // the response status as well as the node's cluster id.
         if status != Some(200) && joiner.json("/v1/cluster")["cluster"] != home {
             // The new node was not admitted. Wait for the existing members, then join again.
             let others: Vec<&Node> = self.cluster.nodes().collect();
@@ -252,8 +254,9 @@ impl Scenario {
         for node in self.cluster.nodes() {
             let mut client = node.client();
             for key in self.registers.keys() {
-                // Retry: a broken link may fail a command, and a node starved of CPU is replaced by
-                // fallbacks until it is seen as up and their writes are handed back.
+                // Retry, for two reasons. A broken link may fail a command. And a node that is
+                // starved of CPU may be seen as down, in which case fallbacks serve its keys until
+                // hinted handoff completes.
                 eventually(&format!("{key} by {}", node.name), || {
                     let traced = client.run(&format!("VNODE.TRACE GET {key}")).items();
                     let right = !matches!(traced[0], Reply::Error(_)) && {

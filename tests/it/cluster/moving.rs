@@ -43,8 +43,8 @@ fn assert_all_keys_everywhere(cluster: &Cluster, names: &[String]) {
     }
 }
 
-/// As in the second tutorial: three nodes hold 100 keys each before they join, and each serves all
-/// 300 afterwards.
+/// Follows the Elixir riak_core tutorial: three separate nodes store 100 keys each. After they form
+/// a cluster, each node serves all 300 keys.
 #[test]
 fn nodes_that_join_with_data_add_it_to_the_cluster() {
     for flags in [MEMORY.to_vec(), [DISK, &["--n", "1"]].concat()] {

@@ -39,7 +39,8 @@ fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
     }
     cluster.join(2);
     let held = held(first);
-    // The joining node gets the sizes from the owner.
+    // Both nodes must report the same partition sizes. The joining node fetches them from the
+    // current owner.
     for node in cluster.nodes() {
         let plan = eventually("the joiner to know the plan", || {
             let (status, body) = node.get("/v1/plan");
@@ -48,8 +49,8 @@ fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
         });
         let (mut objects, mut bytes) = (0, 0);
         for step in moves(&plan) {
-            // A partition moves with three ranges, and a single node stores each range only in its
-            // first replica.
+            // Each moved partition holds three ranges. A single-node cluster stores each range only
+            // in the range's first partition, so add up this partition and the two before it.
             let (partition, ring) = (step["partition"].as_u64().unwrap(), held.len() as u64);
             let ranges = [0, 1, 2].map(|behind| held[&((partition + ring - behind) % ring)]);
             let count: u64 = ranges.iter().map(|range| range.0).sum();

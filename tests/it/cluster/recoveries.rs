@@ -45,10 +45,10 @@ fn one_node_continues_after_the_others_are_permanently_lost() {
     get_everywhere(&cluster, "k", 60);
 }
 
-/// The last member owns all replicas of each key, and two empty replicas would satisfy a read
-/// quorum.
+/// After a recovery, the only remaining member owns all three replicas of each key. It must fill
+/// the two new replicas, because two empty replicas would satisfy a read quorum.
 #[test]
-fn the_last_member_fills_its_new_partitions_from_its_own_replicas() {
+fn the_only_surviving_member_fills_its_new_partitions_from_its_own_replicas() {
     let mut cluster = Cluster::of(3, DISK);
     let mut client = cluster.node(3).client();
     let is_here = |n: &usize| {
@@ -76,7 +76,7 @@ fn the_last_member_fills_its_new_partitions_from_its_own_replicas() {
 }
 
 #[test]
-fn a_surviving_majority_follows_a_recovered_node_at_a_new_address_and_keeps_rows() {
+fn a_running_majority_adopts_the_map_of_a_force_recovered_node_and_keeps_its_rows() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     cluster.kill(3);
@@ -95,7 +95,7 @@ fn a_surviving_majority_follows_a_recovered_node_at_a_new_address_and_keeps_rows
 }
 
 #[test]
-fn nodes_with_a_resize_that_the_recovered_node_lacks_exit_and_keep_their_rows() {
+fn if_a_force_recovered_node_missed_a_resize_its_peers_exit_and_keep_their_rows() {
     let mut cluster = Cluster::of(3, &[DISK, &["--ring-size", "16"]].concat());
     set_and_get_everywhere(&cluster, "k", 60);
     cluster.kill(3);

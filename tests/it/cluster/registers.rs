@@ -19,7 +19,7 @@ struct Register {
     tried: u64,
 }
 
-/// A set of numbered keys, and the last value written to any of them.
+/// A set of numbered keys, with a shared counter that generates their increasing values.
 #[derive(Clone)]
 pub(super) struct Registers {
     registers: Vec<Register>,
@@ -111,8 +111,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Stops the writer, then runs `event`. Returns the registers without any write that was
-    /// acknowledged after the stop.
+    /// Signals the writer to stop, then runs `event`. Returns the writer's record of its writes, in
+    /// which a write acknowledged after the signal counts as unacknowledged.
     pub(super) fn stop_before(self, event: impl FnOnce()) -> Registers {
         self.stop.store(true, Ordering::SeqCst);
         event();

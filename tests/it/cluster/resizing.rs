@@ -225,7 +225,8 @@ fn a_cancelled_resize_leaves_owners_and_data_unchanged() {
     let before = cluster.node(1).json("/v1/ring")["owners"].clone();
     let seen = under_load(&mut cluster, 1, |cluster| {
         let node = cluster.node(2);
-        // With transfers paused, the moves that precede halving a ring never finish.
+        // Halving a ring first moves partitions between nodes. Pause transfers, so that the resize
+        // stays in that phase.
         node.must(&["transfers", "pause"]);
         stage(node, 8);
         node.must(&["cluster", "commit"]);
@@ -340,7 +341,7 @@ fn a_node_removed_after_a_resize_restarts_alone_with_the_resized_ring() {
     stage(cluster.node(1), 32);
     cluster.node(1).must(&["cluster", "commit"]);
     settled(&cluster, 32);
-    // Otherwise the removed node would hand off its rows before it exits.
+    // Pause transfers, because the removed node would otherwise hand off its rows before it exits.
     cluster.node(1).must(&["transfers", "pause"]);
     let first = cluster.node(1);
     first.must(&["cluster", "force-remove", "node3@test"]);
@@ -369,7 +370,8 @@ fn a_node_removed_after_a_resize_restarts_alone_with_the_resized_ring() {
     }
     let first = cluster.node(1).http.to_string();
     let join = ["cluster", "join", &first];
-    // The node cannot rejoin, because the cluster may have deleted some of its keys since.
+    // The node cannot rejoin, because the cluster may have deleted some of the node's keys since it
+    // was removed.
     cluster.node(3).refuses(
         &join,
         &["removed from that cluster", "empty data directory"],
@@ -388,8 +390,8 @@ fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
             (view["ring_size"] == json!(partitions) && view["resize"] == Value::Null).then_some(())
         });
     }
-    // Node 2 is empty. Node 3 has rows under the partition ids of its own ring, which was never
-    // resized.
+    // Node 2 joins without data. Node 3 joins with rows that are stored under the partition ids of
+    // a ring that was never resized.
     let mut client = cluster.node(3).client();
     for n in KEYS..KEYS + 100 {
         assert_eq!(client.run(&format!("SET k{n} v{n}")), Reply::ok());
@@ -423,8 +425,8 @@ fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
 fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
     let mut cluster = Cluster::faulty(0, &["--sync", "always"]);
     cluster.add(&["--ring-size", "16"]);
-    // After its resize, node 2's ring has the cluster's size but the next generation, so its rows
-    // look like copies made for a resize.
+    // Resize node 2's own ring to the cluster's size before it joins. Its ring generation is then
+    // one ahead of the cluster's, so its rows could be mistaken for the copies that a resize makes.
     cluster.add(&["--ring-size", "8"]);
     seed(cluster.node(2));
     stage(cluster.node(2), 16);
@@ -481,7 +483,8 @@ fn commands_waiting_for_rows_from_the_old_ring_time_out() {
         settled(cluster, 32);
     });
     assert!(
-        // Some commands time out waiting for rows, others waiting for replicas that lack the rows.
+        // Every error must be a timeout. Some commands time out waiting for rows from the old ring,
+        // and others waiting for replicas that lack those rows.
         seen.refused
             .iter()
             .all(|why| why.contains("TIMEOUT") || why.contains(" timeout")),

@@ -117,8 +117,8 @@ fn a_node_with_a_certificate_from_another_ca_is_rejected() {
         ],
         &["rejected a peer connection", "no TLS: it does not trust"],
     );
-    // A joiner that trusts both CAs but has the foreign CA's certificate is rejected by the member
-    // instead.
+    // Now make the joining node trust both CAs. Its own certificate is still from the foreign CA,
+    // so this time the existing member rejects the connection.
     let both = [ours.join("ca.pem"), ca.clone()].map(|path| std::fs::read_to_string(path).unwrap());
     std::fs::write(&ca, both.concat()).unwrap();
     let own = theirs.join("node.pem");

@@ -146,8 +146,8 @@ fn a_partition_that_lost_its_rows_is_filled_again_from_its_neighbours() {
     assert_eq!(refusal.status.code(), Some(1));
 }
 
-/// The keys share one ring position, and there are more of them than replicas exchange in one
-/// message.
+/// All keys have the same tag, and so the same ring position. There are too many of them to fit in
+/// one repair message.
 #[test]
 fn repair_restores_all_keys_of_a_large_tag_within_the_rate_limit() {
     let mut cluster = Cluster::of(3, MEMORY);
@@ -179,7 +179,8 @@ fn repair_restores_all_keys_of_a_large_tag_within_the_rate_limit() {
 /// Erases node 3's rows and starts the repair of one of its partitions that had at least `least`
 /// rows. Returns that partition and its former row count.
 fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Value) {
-    // A write is acknowledged before its third replica has it.
+    // Wait until all replicas have their rows, because a write is acknowledged before its third
+    // replica has it.
     let copies = |node: &Node| -> u64 {
         let vnodes = node.json("/v1/vnodes");
         let vnodes = vnodes["vnodes"]

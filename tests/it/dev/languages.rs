@@ -1,4 +1,5 @@
-//! Projects in Python and TypeScript, from `host new` to a swap.
+//! Tests Python and TypeScript guest projects: creating them with `host new`, building them, and
+//! hot-swapping a changed version.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -57,8 +58,11 @@ fn a_new_project_includes_its_sdk_and_build_names_a_missing_tool() {
     }
 }
 
-/// Serves a new project and runs its own tests. Then replaces `counted` in `source` with `fails`,
-/// and checks the swap. `fails` must print "about to fail" and raise an exception, on one line.
+/// Creates a project, serves it with `host dev` and runs the project's own tests. Then replaces the
+/// code `counted` with the code `fails` in the file `source`, and checks that the new version is
+/// swapped in.
+///
+/// `fails` must be one line that prints "about to fail" and raises an exception.
 fn build_test_and_swap(language: &str, test: &[&str], source: &str, [counted, fails]: [&str; 2]) {
     let folder = tempfile::tempdir().unwrap();
     let project = new(folder.path(), language);

@@ -1,4 +1,4 @@
-//! A wrong system clock expires no key, and neither fires nor stops a timer.
+//! A wrong system clock must not expire keys, fire timers early or stop timers from firing.
 #![cfg(target_os = "linux")]
 
 use std::time::UNIX_EPOCH;

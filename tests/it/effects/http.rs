@@ -117,7 +117,7 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
 }
 
 #[test]
-fn status_409_is_retried_only_after_an_earlier_attempt_and_up_to_the_limit() {
+fn http_409_is_final_on_the_first_attempt_but_retried_up_to_the_limit_on_later_ones() {
     let (url, requests) = endpoint(&[
         "409 First",
         "504 Unknown",
@@ -129,8 +129,8 @@ fn status_409_is_retried_only_after_an_earlier_attempt_and_up_to_the_limit() {
     ]);
     let cluster = couriers(1, &["--allow-http", &url, "--delivery-attempts", "3"]);
     let node = cluster.node(1);
-    // Wait until the node is the range's primary: requests queued before then would count as
-    // retries.
+    // Wait until the node is the range's primary. An HTTP request queued before then would be
+    // treated as a retry on its first attempt.
     ok(node, "TIMER k t 0 0 NOTE k led");
     await_note(node, "k", "led");
     (0..3).for_each(|_| ok(node, &format!("HOOK k {url}/")));

@@ -7,7 +7,7 @@ use tests::{Cluster, Node, arg, eventually, text};
 use super::{await_note, couriers, notes, ok};
 use crate::strong::{SMALL, deploy, retry};
 
-/// The pending timers and messages of the courier.
+/// The number of pending timers and the number of pending messages of the `courier` service.
 fn counts(node: &Node) -> [Value; 2] {
     let effects = eventually("every range to answer", || {
         let effects = node.json("/v1/effects")["services"][0].clone();
@@ -31,7 +31,7 @@ fn assert_prints(node: &Node, args: &[&str], words: &str) {
 }
 
 #[test]
-fn paused_effects_survive_a_restart_removal_and_conversion_then_run_once() {
+fn paused_effects_run_once_after_their_service_is_restarted_removed_and_made_strong() {
     let mut cluster = Cluster::of(1, SMALL);
     deploy(cluster.node(1), "courier", &["--consistency", "causal"]);
     assert_prints(cluster.node(1), &["effects", "pause", "courier"], "paused");
@@ -59,7 +59,7 @@ fn paused_effects_survive_a_restart_removal_and_conversion_then_run_once() {
 }
 
 #[test]
-fn purging_a_service_clears_its_effects_pause() {
+fn purging_a_service_clears_the_setting_that_paused_its_effects() {
     let cluster = couriers(1, &[]);
     let node = cluster.node(1);
     node.must(&["effects", "pause", "courier"]);

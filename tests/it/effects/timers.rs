@@ -51,7 +51,7 @@ fn a_timer_repeats_until_it_is_cancelled_even_by_itself() {
 }
 
 #[test]
-fn a_timer_that_keeps_failing_is_a_dead_letter_that_survives_a_restart() {
+fn a_timer_that_keeps_failing_becomes_a_dead_letter_that_survives_a_restart() {
     for mode in MODES {
         let mut cluster = Cluster::of(1, &[SMALL, &["--sync", "always"]].concat());
         let settings = [
@@ -83,7 +83,7 @@ fn a_timer_that_keeps_failing_is_a_dead_letter_that_survives_a_restart() {
 }
 
 #[test]
-fn a_node_whose_only_data_is_a_strong_timer_is_refused_a_join() {
+fn a_node_cannot_join_if_its_strong_service_has_a_pending_timer_even_without_rows() {
     let cluster = Cluster::apart(2, SMALL);
     cluster
         .nodes()

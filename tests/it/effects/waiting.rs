@@ -1,5 +1,5 @@
-//! Blocking commands wait for a change to their tag on the receiving node, without occupying a
-//! vnode.
+//! A blocking command waits until a row with its tag changes. It waits on the node that the client
+//! is connected to, so it does not occupy a vnode.
 
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node};
@@ -20,7 +20,7 @@ fn await_waiters(cluster: &Cluster, count: u32) {
 }
 
 #[test]
-fn each_write_is_taken_by_exactly_one_waiter_on_any_node() {
+fn each_written_value_is_consumed_by_exactly_one_blocked_client_on_any_node() {
     for mode in MODES {
         let cluster = couriers(3, &["--consistency", mode]);
         let mut waiters: Vec<_> = cluster

@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::repository;
 
-/// Folders that builds and nodes create, and templates, whose links are those of a new project.
+/// Folders that the link check skips: build output, node data and project templates. A template's
+/// links resolve only in a project generated from it.
 const SKIPPED: [&str; 4] = ["target", "node_modules", "data", "templates"];
 
 fn markdown_files(folder: &Path) -> Vec<PathBuf> {

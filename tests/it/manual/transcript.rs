@@ -69,7 +69,7 @@ fn glob<T>(
 }
 
 #[test]
-fn only_console_blocks_have_steps() {
+fn commands_are_extracted_only_from_console_code_blocks() {
     let page = "$ prose\n```sh\n$ skipped\n```\n```console\n$ one\n$ two\na\nb\n```\nprose\n";
     let step = |command: &str, shown: &str| Step {
         command: command.to_owned(),

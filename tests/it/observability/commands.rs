@@ -79,7 +79,7 @@ fn only_commands_that_reach_the_threshold_are_logged() {
 }
 
 #[test]
-fn the_hottest_keys_of_one_node_are_listed_by_another() {
+fn the_hot_keys_of_one_node_can_be_listed_through_another_node() {
     let cluster = Cluster::of(2, SMALL);
     let mut client = cluster.node(1).client();
     let mut round = 0;

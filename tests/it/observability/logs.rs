@@ -107,7 +107,7 @@ fn a_trap_is_logged_with_its_message_and_counted() {
 }
 
 #[test]
-fn a_guest_log_flood_is_bounded_and_readers_get_the_missed_count() {
+fn the_log_buffer_stays_bounded_when_a_guest_floods_it_and_reports_the_dropped_lines() {
     let node = hostile();
     let start = node.json(LOGS)["next"].as_str().unwrap().to_owned();
     for _ in 0..4 {
@@ -115,8 +115,8 @@ fn a_guest_log_flood_is_bounded_and_readers_get_the_missed_count() {
     }
     let body = node.json(&format!("{LOGS}?limit=1000&after={start}"));
     let kept = items(&body["entries"]).len() as u64;
-    // Each command logs 64 lines of 4 KiB and one line about the dropped rest, and more if it is
-    // rerun.
+    // Each `LOGFLOOD` command logs at least 65 lines: 64 lines of 4 KiB, and a notice that further
+    // lines were dropped. It logs more if the host runs it again.
     assert!(kept + body["missed"].as_u64().unwrap() >= 4 * 65);
     assert!((100..140).contains(&kept), "{kept}");
 

@@ -9,7 +9,8 @@ use tests::{Cluster, arg, eventually, finish, run, text, tool};
 use super::items;
 use crate::strong::{await_in_sync, deploy, retry};
 
-/// Relative to the package's folder, where Cargo runs tests.
+/// The folder with the alert rules and the Grafana dashboard. The path is relative to the package's
+/// folder, where Cargo runs tests.
 const FOLDER: &str = "../host/deploy/monitoring";
 
 fn read(name: &str) -> String {

@@ -123,8 +123,10 @@ impl PausedImport {
         })
     }
 
-    /// Sends SIGINT and waits for the import to exit. The signal is handled asynchronously, so this
-    /// appends a page for each page that the import may read, to keep it from finishing first.
+    /// Sends SIGINT and waits for the import to exit.
+    ///
+    /// The import handles the signal asynchronously, and must not finish before it does. So the
+    /// source list grows by one page each time the import is allowed to read a page.
     fn interrupt(&mut self) {
         tests::signal("INT", &self.import.id().to_string());
         let mut client = self.source.client();

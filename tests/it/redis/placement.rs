@@ -1,11 +1,13 @@
-//! Single placement and private rows through deploys, joins, restarts and resizes.
+//! Tests that a service's `single` placement and its private rows survive deploys, joins, restarts
+//! and resizes.
 
 use tests::{Cluster, Node, Starter, eventually};
 
 use super::{run, serving, shown, single};
 use crate::strong::{SMALL, await_in_sync, retry};
 
-/// Writes multi-page sets, including under keys that cannot be written as a `{tag}`.
+/// Writes sets that span several pages. Some of their keys contain braces, and so cannot be
+/// enclosed in a `{tag}`.
 fn fill(node: &Node) {
     let members: Vec<_> = (0..500).map(|nth| format!("member-number-{nth}")).collect();
     for key in ["a}b", "{}", "plain"] {

@@ -70,7 +70,7 @@ fn rollback_with_restore_does_not_revive_a_collection_whose_pages_were_freed() {
 }
 
 #[test]
-fn a_transaction_with_an_undeclared_command_uses_the_old_versions_result() {
+fn a_guarded_transaction_uses_the_old_version_unless_all_its_commands_may_diverge() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     upgrade(&cluster, "SET");

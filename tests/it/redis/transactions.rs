@@ -9,14 +9,14 @@ use super::{primary, run, sharded, shown, single};
 use crate::strong::retry;
 
 #[test]
-fn keys_of_different_tags_fan_out_or_are_refused() {
+fn a_command_on_keys_with_different_tags_is_split_up_or_refused_with_crossslot() {
     let cluster = sharded(1);
     let client = &mut cluster.node(1).client();
     assert_eq!(run(client, "MSET a 1 b 2; MGET a b c"), "[1 2 nil]");
     assert_eq!(run(client, "DEL a b c"), "2");
     assert_eq!(run(client, "RANDOMKEY"), "nil");
-    // Some of these pairs happen to share a range. They are refused too, because a resize could
-    // separate them.
+    // Some of these key pairs happen to hash to the same range. The command is refused for those
+    // pairs too, because a resize could separate the keys.
     for nth in 0..64 {
         assert_eq!(run(client, &format!("MSETNX a 1 k{nth} 1")), "CROSSSLOT");
         assert_eq!(run(client, &format!("ZUNION 2 a k{nth}")), "CROSSSLOT");
@@ -95,7 +95,7 @@ fn a_command_that_is_too_big_fails_its_transaction() {
 }
 
 #[test]
-fn transfers_under_watch_keep_their_total_through_a_kill() {
+fn balance_transfers_with_watch_preserve_the_total_when_the_primary_is_killed() {
     let mut cluster = single(3);
     let primary = primary(&cluster, "a");
     let others = [primary % 3 + 1, (primary + 1) % 3 + 1];

@@ -29,7 +29,7 @@ fn rows_on(cluster: &Cluster, number: usize) -> u64 {
 }
 
 #[test]
-fn one_copy_meets_every_quorum_of_a_single_node_and_shows_as_three_replicas() {
+fn a_single_node_stores_each_row_once_but_counts_it_as_three_replicas_for_quorums() {
     let mut cluster = filled(1, ALWAYS, "v");
     for _ in 0..2 {
         let node = cluster.node(1);
@@ -65,7 +65,8 @@ fn each_of_two_nodes_has_every_row_once_and_serves_without_the_other() {
     let mut cluster = filled(2, ALWAYS, "v");
     cluster.join(2);
     cluster.commit();
-    // Strict quorums are met both while aliases are being filled and after they are retired.
+    // A node's extra replicas of a range are aliases, which store no rows of their own. Strict
+    // quorums must be met both while the join converts replicas to or from aliases, and afterwards.
     for round in 1..=3 {
         expect(cluster.node(1), "VNODE.WITH PR 2 -- GET k#", 0..KEYS, "v");
         expect(cluster.node(2), "INCR c#", 0..KEYS, round);
@@ -92,7 +93,7 @@ fn each_of_two_nodes_has_every_row_once_and_serves_without_the_other() {
 }
 
 #[test]
-fn taking_over_from_a_lost_node_hides_no_key_and_leaves_one_copy_per_node() {
+fn force_removing_a_dead_node_keeps_all_keys_readable_and_leaves_one_copy_per_node() {
     let mut cluster = filled(3, ALWAYS, "v");
     (2..=3).for_each(|number| cluster.join(number));
     cluster.commit();

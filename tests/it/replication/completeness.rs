@@ -167,7 +167,7 @@ fn a_node_that_kept_its_disk_is_ready_once_it_has_the_writes_that_it_missed() {
 }
 
 #[test]
-fn a_node_that_became_ready_alone_waits_for_the_hints_of_peers_that_appear() {
+fn a_node_that_started_alone_reports_incomplete_replicas_when_peers_with_hints_return() {
     let mut cluster = Cluster::of(3, &[]);
     pause_transfers(&cluster);
     stop(&mut cluster, 3);

@@ -1,5 +1,6 @@
-//! The tutorial's fault-tolerance chapter with a hundred keys: an owner is killed, fallbacks accept
-//! its writes, and hinted handoff returns them to it, even if other nodes are killed meanwhile.
+//! Follows the riak_core tutorial's chapter on fault tolerance, with a hundred keys. An owner is
+//! killed, and fallbacks accept its writes. Hinted handoff must return those writes to the owner,
+//! even if other nodes are killed meanwhile.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -77,8 +78,8 @@ fn commands_that_timed_out_in_a_partition_do_not_run_after_it_heals() {
         let reply = client.run(&format!("SET k{n} new"));
         assert_eq!(reply, Reply::ok(), "k{n}");
     }
-    // TCP backs off its retransmissions. Wait until the next one is so late that node 3 will have
-    // caught up before it arrives.
+    // TCP retransmits with exponential backoff. Wait until the next retransmission is more than 4 s
+    // away, so that node 3 receives the new values before the stale deletes arrive.
     let patient = |left: &Duration| *left > Duration::from_secs(4);
     eventually("the TCP retransmission backoff to exceed 4 s", || {
         pending_retransmissions(cluster.node(1))
@@ -178,8 +179,8 @@ fn keys_stay_available_while_an_owner_is_down_and_hints_return_to_it() {
     assert_eq!(healed_by_all(&cluster, "hint"), objects);
     all_equal(&cluster, "k", 120);
     assert_values_everywhere(&cluster, "k", 120);
-    // Node 3 now has the keys itself, so it can serve them alone. It has no replica of two of the
-    // 64 ranges, where the ring wraps unevenly.
+    // Node 3 has received the hints, so it can serve its keys alone. Skip the keys for which it has
+    // no replica: the ring wraps unevenly, so two of the 64 ranges do not include node 3.
     let mut client = cluster.node(1).client();
     let its = |n: &usize| {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
@@ -335,8 +336,8 @@ fn hinted_handoff_resumes_after_the_owner_is_killed_while_receiving() {
     assert!(healed(cluster.node(1), "hint") > 0);
 }
 
-/// A fallback that has handed off its rows starts empty the next time. Its new writes must not
-/// appear to have seen its earlier ones.
+/// After a fallback has handed off its rows, it starts empty in the next outage. Its writes in the
+/// second outage must not causally supersede its writes in the first.
 #[test]
 fn a_fallback_used_twice_does_not_overwrite_its_earlier_writes() {
     let mut cluster = Cluster::of(5, ALWAYS);
@@ -358,7 +359,8 @@ fn a_fallback_used_twice_does_not_overwrite_its_earlier_writes() {
             cluster.kill(number);
         }
         seen_down(&cluster, &[3, 4, 5]);
-        // Late gossip can show a dead node as up for a moment. Such a refusal has no effect.
+        // Delayed gossip can briefly show a dead node as up, which makes a command fail with
+        // TRYAGAIN. The failed command has no effect, so it is safe to retry.
         let mut call = |words: &[&str]| {
             eventually("a fallback to answer", || {
                 Some(client.call(words)).filter(|reply| !reply.is_error("TRYAGAIN"))
@@ -403,8 +405,9 @@ const UNSYNCED: &[&str] = &[
     "10s",
 ];
 
-/// The bug of riak_kv issue 679: a killed node loses its unsynced writes, and its next write to
-/// such a key must not appear to have seen them.
+/// Covers the bug of riak_kv issue 679. A killed node loses its unsynced writes, but other replicas
+/// still have them. The node's next write to the same key must not causally supersede those lost
+/// writes.
 #[test]
 fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() {
     let mut cluster = Cluster::of(3, UNSYNCED);

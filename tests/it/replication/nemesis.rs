@@ -60,8 +60,8 @@ fn campaign(seed: u64) {
     check_history(&cluster, &history);
 }
 
-/// Starts the nodes, in a network that can be partitioned if the machine allows it. The flag is
-/// true if it does.
+/// Starts a cluster, in a network that can be partitioned if this machine supports that. Returns
+/// the cluster, and whether its network can be partitioned.
 pub(crate) fn cluster(args: &[&str]) -> (Cluster, bool) {
     let nodes = index(NODES);
     let networked = Cluster::in_network(nodes, args);

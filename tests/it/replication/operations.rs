@@ -1,8 +1,8 @@
-//! A seeded sequence of routine operator actions on three nodes under load, verified by the history
-//! checkers.
+//! Runs a seeded sequence of routine operator actions on three nodes under load, and verifies the
+//! result with the history checkers.
 //!
-//! All nodes share one command line, and between two steps on single nodes the operator waits for
-//! nothing but `/readyz`. `OPERATIONS_SEED` runs one seed.
+//! All nodes are started with the same command line. After acting on one node, the test waits only
+//! for `/readyz` before it acts on the next. Set `OPERATIONS_SEED` to run a single seed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,7 +23,8 @@ enum Action {
     RollingRestart,
     EmptyVolume,
     RestoreCopy,
-    /// One node runs on a memory store, and then on its outdated disk again.
+    /// Restarts one node with memory storage, and then again with its disk storage, which is
+    /// outdated by then.
     ChangeStorage,
     /// All nodes run with two replicas, and then with three again.
     ChangeReplicas,

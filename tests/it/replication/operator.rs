@@ -42,7 +42,8 @@ pub(super) fn replace(directory: &Path, source: &Path) {
     snapshot(source, directory);
 }
 
-/// The hint of the problem with this code in a node's status.
+/// Finds the problem with this `code` in a node's `/v1/status`, and returns its `hint` field (the
+/// advice to the operator).
 pub(super) fn problem(node: &Node, code: &str) -> Option<String> {
     let status = node.json("/v1/status");
     let found = status["problems"]
@@ -66,12 +67,14 @@ pub(super) fn for_each(node: &Node, command: &str, numbers: Range<usize>) -> Vec
 }
 
 /// Like [`for_each`], but retries failed commands that are safe to repeat. Use it only while a
-/// test's own fault is active: ready nodes must not refuse commands.
+/// fault injected by the test is active, because a healthy cluster must not refuse commands.
 pub(super) fn retrying(node: &Node, command: &str, numbers: Range<usize>) -> Vec<Reply> {
     let is_final = |reply: &Reply| {
         let refusals = ["NOREPLICAS", "TRYAGAIN", "CLUSTERDOWN"];
         let refused = refusals.iter().any(|word| reply.is_error(word));
-        // The first refusal of a pipeline with writes is reported as a timeout.
+        // In a pipeline that contains writes, the node reports the first refused command as
+        // TIMEOUT. The error text shows that the command was only refused, and so is safe to
+        // repeat.
         let may_repeat =
             || command.contains("SET ") || reply.text().contains("command was refused");
         !(refused || reply.is_error("TIMEOUT") && may_repeat())

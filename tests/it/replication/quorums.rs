@@ -75,7 +75,7 @@ fn a_trace_has_one_step_for_each_replica_contacted() {
             ("VNODE.TRACE VNODE.WITH N 1 -- SET k v", Reply::ok(), 1),
             // A read with `R 1` contacts only one replica.
             ("VNODE.WITH R 1 -- VNODE.TRACE GET k", "v".into(), 1),
-            // The innermost option wins.
+            // When `VNODE.WITH` is nested, the innermost option takes precedence.
             (
                 "VNODE.WITH N 1 -- VNODE.WITH N 2 -- VNODE.TRACE SET k v",
                 Reply::ok(),
@@ -450,8 +450,8 @@ fn wait_returns_the_number_of_other_nodes_that_have_the_write() {
     }
 }
 
-/// The receiving node answers a forwarded write itself once its own replica has the rows. The
-/// forwarded request must still be released on the link.
+/// A node that forwards a write replies to the client as soon as its own replica has the rows. It
+/// must still free the in-flight slot that the forwarded request occupies on the peer link.
 #[test]
 fn forwarded_writes_do_not_leak_a_links_in_flight_slots() {
     let cluster = Cluster::of(3, MEMORY);

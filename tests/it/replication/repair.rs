@@ -59,7 +59,8 @@ fn read_repair_refills_a_replica_that_restarted_empty() {
     assert_eq!(healed_by_all(&cluster, "hint"), 0);
 }
 
-/// Waiting for the cluster to settle after each restart restores all replicas before the next one.
+/// After each restart the test waits for the cluster to settle. This refills the empty node's
+/// replicas before the next node loses its data.
 #[test]
 fn no_key_is_lost_when_each_node_in_turn_restarts_empty() {
     let mut cluster = filled(MEMORY, 300);

@@ -224,7 +224,7 @@ fn a_node_restored_from_before_its_join_does_not_resurrect_deleted_keys() {
 }
 
 #[test]
-fn a_quarantined_node_does_not_use_its_own_replicas() {
+fn a_node_quarantined_after_a_restore_does_not_use_its_own_replicas() {
     let mut cluster = Cluster::of(2, NO_GRACE);
     fill(cluster.node(1));
     expect(cluster.node(1), "VNODE.WITH W 3 -- INCR c", 0..1, 1);
@@ -236,7 +236,8 @@ fn a_quarantined_node_does_not_use_its_own_replicas() {
     stop(&mut cluster, 2);
     let second = cluster.node(2);
     replace(&second.data, &backup);
-    // Without the component of one of its services the node stays in quarantine.
+    // The restored node starts in quarantine, because tombstones were collected after its copy was
+    // made. Delete the guest components: a node that cannot load a service stays in quarantine.
     for node in cluster.nodes() {
         std::fs::remove_dir_all(node.data.join("guests")).unwrap();
     }

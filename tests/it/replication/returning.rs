@@ -78,8 +78,9 @@ fn writes_through_a_just_restarted_node_create_no_hints() {
     assert_eq!(hints(cluster.node(3)), Vec::<serde_json::Value>::new());
 }
 
-/// While the owner was down, other replicas coordinated its keys, and their hints have not been
-/// handed off yet.
+/// While the owner was down, other replicas coordinated the writes to its keys. A new write through
+/// the restarted owner must supersede those values, although hinted handoff has not delivered them
+/// yet.
 #[test]
 fn a_plain_write_replaces_values_written_while_the_owner_was_down() {
     let mut cluster = Cluster::of(3, super::ALWAYS);
@@ -129,7 +130,8 @@ fn a_restarted_node_is_ready_once_it_has_probed_its_peers() {
     assert_eq!(tests::up(&view), ["node1@test", "node3@test"]);
 }
 
-/// The disk usage of removed rows is only an estimate, and must not keep a finished hint listed.
+/// The store only estimates disk usage, and the estimate may stay above zero after rows are
+/// removed. A completed hinted handoff must leave the transfer list regardless.
 #[test]
 fn hints_stored_in_tables_are_no_longer_listed_after_their_handoff() {
     let mut cluster = Cluster::of(3, &[]);
@@ -145,8 +147,8 @@ fn hints_stored_in_tables_are_no_longer_listed_after_their_handoff() {
     await_no_hints(&cluster);
 }
 
-/// While an owner is unresponsive, the node with the hints may be its fallback. That node must not
-/// acknowledge the hints to itself.
+/// When an owner stalls during a hinted handoff, the sending node may become the owner's fallback
+/// again. The sender must not deliver the hints to itself and treat them as handed off.
 #[test]
 fn hints_survive_an_owner_that_stalls_during_their_handoff() {
     let mut cluster = Cluster::of(2, &[MEMORY, &["--n", "1", "--r", "1", "--w", "1"]].concat());
@@ -187,7 +189,8 @@ fn stop(cluster: &mut Cluster, number: usize) {
     });
 }
 
-/// The peers know the node's later writes, and could mistake its new writes for those.
+/// A node restored from a copy has forgotten the writes that it made after the copy, but its peers
+/// still have them. The peers must not mistake the node's new writes for those forgotten writes.
 #[test]
 fn a_node_whose_store_is_restored_from_a_copy_loses_no_new_write() {
     let mut cluster = Cluster::of(3, &[]);

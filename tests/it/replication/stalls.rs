@@ -10,8 +10,9 @@ use super::{MEMORY, seen_down};
 
 const KEYS: usize = 200;
 
-/// Starts two nodes, so that each range has two replicas on one of them. Node 2 has just resumed,
-/// and lacks the value `new` for the keys that match `key`. Hinted handoff is paused.
+/// Returns a two-node cluster in which node 2 has just resumed from a stall. Node 2 missed the
+/// writes of the value `new` to the keys that match `key`, and hinted handoff is paused. With two
+/// nodes, each range has two of its three replicas on the same node.
 fn behind_on(key: &str) -> Cluster {
     let cluster = Cluster::of(2, &[MEMORY, &["--ring-size", "8"]].concat());
     let (first, pid) = (cluster.node(1), cluster.node(2).pid().to_string());
@@ -26,7 +27,7 @@ fn behind_on(key: &str) -> Cluster {
 }
 
 #[test]
-fn a_node_that_resumes_serves_no_old_value_from_its_own_two_replicas() {
+fn a_stalled_node_serves_no_stale_value_even_if_its_own_two_replicas_form_a_quorum() {
     let cluster = behind_on("k#");
     for reply in for_each(cluster.node(2), "GET k#", 0..KEYS) {
         assert!(
@@ -53,7 +54,8 @@ fn pipelined_reads_keep_their_order_while_other_keys_are_merged() {
                 let numbers = (1..100_000).take_while(|_| !is_done.load(Ordering::Relaxed));
                 numbers.for_each(|number: u64| drop(client.run(&format!("SET {key} {number}"))));
             });
-            // More reads than fit in one replica fetch. Only the first needs a merge.
+            // Pipeline more reads than fit in one request to a replica. Only the first read is of a
+            // key whose replicas differ and must be merged.
             let mut commands = vec![line(&format!("GET {{{tag}}}behind"))];
             commands.extend(std::iter::repeat_n(line(&format!("GET {hot}")), 80));
             let replies = cluster.node(1 + tag % 2).client().pipeline(&commands);

@@ -101,7 +101,8 @@ fn a_down_member_blocks_tombstone_gc_and_resurrects_no_key() {
             assert_eq!(read, Reply::Nil, "k{n} through {}", node.name);
         }
     }
-    // Node 3's metric no longer includes tombstones collected before its restart.
+    // The expected total omits the tombstone that node 3 collected earlier, because the restart
+    // reset that node's metrics.
     all_reaped(&cluster, KEYS as f64);
     for n in 0..KEYS {
         let held = replicas(&mut client, &format!("k{n}"), "kv");

@@ -253,7 +253,8 @@ fn nodes_join_a_mixed_cluster_of_the_second_release_under_load() {
 #[ignore = "needs the released host: make upgrade-test"]
 fn nodes_join_a_mixed_cluster_of_the_first_release_under_load() {
     let cluster = mixed_cluster(&Release::first());
-    // The released host cannot read expiry times, so the newer kv must not store one yet.
+    // The released host cannot read expiry times, so the current `kv` guest must refuse to store
+    // one while the cluster is mixed.
     let mut client = cluster.node(3).client();
     let replies = Vec::from_iter((0..50).map(|n| client.run(&format!("SET e{n} v EX 100"))));
     assert!(

@@ -14,7 +14,7 @@ fn causal_vaults() -> Cluster {
 }
 
 #[test]
-fn an_orderly_restart_keeps_a_causal_services_history_serial() {
+fn the_history_of_a_causal_service_stays_serial_across_graceful_restarts() {
     let mut cluster = causal_vaults();
     let mut load = Load::start(cluster.nodes(), false);
     for number in [1, 2, 3, 1, 2, 3] {
@@ -62,7 +62,7 @@ fn a_node_restarted_at_a_new_address_serves_as_soon_as_its_banner_is_printed() {
 }
 
 #[test]
-fn a_stale_coordinating_replica_reads_undeclared_rows_from_the_quorum() {
+fn a_stale_coordinator_uses_a_quorum_read_for_rows_that_are_not_command_arguments() {
     /// The number of writes to each vault. The first vault's rows span several pages.
     const WRITES: [i64; 3] = [2000, 1, 1];
     let cluster = causal_vaults();

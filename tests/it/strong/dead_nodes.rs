@@ -36,7 +36,7 @@ fn hinted_keys(cluster: &Cluster) -> usize {
     counts.flatten().sum::<f64>() as usize
 }
 
-/// The number of replicas of the causal keys that are fallbacks.
+/// The number of fallback entries in the preference lists of all the test's `kv` keys.
 fn fallbacks(node: &Node) -> usize {
     let mut client = node.client();
     let lists = (0..KEYS).map(|key| client.run(&format!("VNODE.PREFLIST k{key} SERVICE kv")));
@@ -56,7 +56,7 @@ fn assert_keys(node: &Node, deleted: usize) {
 }
 
 #[test]
-fn two_of_five_nodes_serve_all_keys_after_three_deaths_and_hand_them_back() {
+fn two_survivors_of_five_nodes_serve_all_keys_and_hand_them_back_when_the_others_return() {
     let mut cluster = vaults_with(5, &[SMALL, &["--dead-node-timeout", "500ms"]].concat());
     let mut client = cluster.node(1).client();
     for key in 0..KEYS {

@@ -110,7 +110,7 @@ fn a_restored_disk_does_not_bring_back_old_state() {
 }
 
 #[test]
-fn a_restored_voter_and_a_stale_voter_wait_for_the_up_to_date_node() {
+fn a_majority_of_one_restored_and_one_lagging_voter_waits_for_the_up_to_date_node() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (

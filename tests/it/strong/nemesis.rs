@@ -34,7 +34,8 @@ fn histories_are_linearizable_under_random_kills_pauses_and_partitions() {
     load.verdict().require();
 }
 
-/// Retries the CLI commands on node 1 until all succeed, which requires a settled cluster.
+/// Runs the CLI commands on node 1, and retries until all of them succeed. They succeed only once
+/// the cluster has settled.
 fn operate(cluster: &Cluster, commands: &[&[&str]]) {
     eventually(&format!("{commands:?}"), || {
         let succeeds = |words: &&[&str]| {

@@ -80,7 +80,7 @@ fn watch_covers_all_rows_of_a_tag_and_a_failover_aborts_the_transaction() {
 }
 
 #[test]
-fn a_guarded_rollout_compares_transactions() {
+fn a_guarded_rollout_compares_transaction_results_between_guest_versions() {
     let cluster = serving("courier", &[]);
     let (node, other) = (cluster.node(1), tests::guest("courier-other"));
     node.must(&[

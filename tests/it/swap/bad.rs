@@ -154,7 +154,8 @@ fn a_vnode_that_cannot_restart_the_old_version_does_not_block_a_rollback() {
         let vnodes = vnodes["vnodes"].as_array()?.iter();
         let stay =
             vnodes.filter(|vnode| vnode["service"] == "clerk" && vnode["version"] == "1.0.0");
-        // Only the vnodes that hold the key's rows stay on the version being rolled back.
+        // The three vnodes that store the key cannot restart the old version, so they keep running
+        // the new one. All other vnodes must roll back.
         (stay.count() <= 3).then_some(())
     });
 }

@@ -87,9 +87,11 @@ fn other_nodes_keep_serving_when_a_node_dies_during_a_rollout() {
     assert_total(&cluster, vec![load_client]);
 }
 
-/// Starts three nodes with accounts, and arms failpoint `place` on the claimant, which drives
-/// rollouts, if `driver` is set, or else on another node. Returns the cluster, the victim's number
-/// and a survivor's number.
+/// Starts three nodes, creates accounts, and arms the failpoint `place` on one node, the victim.
+/// The victim is the claimant (which drives rollouts) if `driver` is true, and another node
+/// otherwise.
+///
+/// Returns the cluster, the victim's node number and the number of one other node.
 fn cluster_with_failpoint(place: &str, passes: usize, driver: bool) -> (Cluster, usize, usize) {
     let one = guest("clerk");
     let flags = [

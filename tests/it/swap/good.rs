@@ -167,7 +167,8 @@ fn a_joining_or_restarted_node_runs_the_clusters_guest_version() {
     upgrade_to_second_version(node);
     // Corrupt the components on node 1, the first node that a joiner fetches them from.
     damage_components(&cluster, 1);
-    // The new node starts with the first version in its flags, like the others.
+    // The new node's `--vnode` flag names the first guest version, but after joining it must run
+    // the second.
     let third = cluster.add(&[]);
     cluster.join(third);
     cluster.commit();

@@ -114,7 +114,7 @@ fn guard_rolls_back_a_version_with_a_faulty_migration() {
 }
 
 #[test]
-fn an_idle_service_stays_guarded_after_the_last_wave() {
+fn a_rollout_without_traffic_keeps_comparing_versions_after_all_vnodes_have_switched() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     assert_contains(&replace_at_once(node, "clerk-stray", "0s"), "still guarded");
@@ -147,7 +147,7 @@ fn the_rollout_guard_is_lifted_once_enough_writes_are_compared() {
 }
 
 #[test]
-fn rollback_with_restore_undoes_a_new_commands_writes_unless_overwritten() {
+fn rollback_with_restore_undoes_writes_by_a_newly_added_command_unless_overwritten() {
     let cluster = cluster(3, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(2).client());
     replace_at_once(node, "clerk-two", "0s");
@@ -174,7 +174,7 @@ fn rollback_with_restore_undoes_a_new_commands_writes_unless_overwritten() {
 }
 
 #[test]
-fn a_declared_divergence_is_applied_and_rollback_with_restore_undoes_it() {
+fn writes_of_a_command_declared_to_diverge_apply_and_rollback_with_restore_undoes_them() {
     let cluster = cluster(1, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(1).client());
     assert_eq!(client.run("ADD k 1"), Reply::Int(1));

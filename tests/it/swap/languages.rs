@@ -196,8 +196,9 @@ fn guests_in_three_languages_replace_each_other_under_load() {
     replace_each_other(1);
 }
 
-/// Soak only: three nodes that load an interpreter at once can stall a busy machine past the
-/// failure detector's timeout, and commands to a node that is seen as down fail.
+/// This test runs only in the soak suite, because it can fail on a busy machine. Three nodes that
+/// load an interpreter at once can stall past the failure detector's timeout, and commands sent to
+/// a node that is seen as down fail.
 #[test]
 #[ignore = "soak"]
 fn guests_in_three_languages_replace_each_other_on_three_nodes() {

@@ -223,7 +223,7 @@ fn a_version_that_cannot_migrate_the_stored_values_never_serves_them() {
 }
 
 #[test]
-fn a_one_way_migration_needs_force_and_the_old_version_is_denied_migrated_values() {
+fn a_one_way_migration_needs_force_and_the_old_version_cannot_read_migrated_values() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     fill(node, "k");

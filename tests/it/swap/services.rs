@@ -284,7 +284,7 @@ fn lowering_n_is_refused_while_a_member_is_down() {
 }
 
 #[test]
-fn a_removed_node_does_not_rejoin_with_rows_of_services_that_it_no_longer_knows() {
+fn a_removed_node_cannot_rejoin_while_it_stores_rows_of_a_service_it_no_longer_runs() {
     let cluster = Cluster::apart(1, SMALL);
     let first = cluster.node(1);
     fill(first, "kv");

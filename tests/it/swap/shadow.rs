@@ -87,7 +87,7 @@ fn shadow_of_an_equivalent_version_reports_no_difference() {
 }
 
 #[test]
-fn shadow_compares_values_as_stored_regardless_of_the_schema_it_writes() {
+fn a_shadow_version_with_a_new_schema_reports_no_difference_for_equivalent_writes() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
@@ -252,7 +252,7 @@ fn a_shadow_returns_the_same_causal_contexts_as_the_serving_version() {
 }
 
 #[test]
-fn a_shadow_run_stops_on_time_or_at_a_rollout_and_invalid_runs_are_refused() {
+fn a_shadow_run_ends_at_its_time_limit_or_when_a_rollout_starts_and_bad_runs_are_refused() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let two = guest("clerk-two");
@@ -309,7 +309,8 @@ fn canaries_of_an_equivalent_version_match_the_old_version() {
     eventually("the canaries to be compared", || {
         let rollout = rollout(node);
         assert_ne!(rollout["state"], "rolled-back", "{rollout}");
-        // More comparisons than three canaries make in one second.
+        // Require more comparisons than three canaries make in one second, to show that the count
+        // accumulates over time.
         (rollout["gate"]["compared"]["compared"].as_u64()? > 200).then_some(())
     });
     assert_eq!(rollout(node)["gate"]["compared"]["differ"], 0);

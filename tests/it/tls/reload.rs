@@ -12,7 +12,8 @@ use super::{Certificates, KV};
 
 const DAY: f64 = 24.0 * 60.0 * 60.0;
 
-/// The texts of the node's problems with this code. The node must also serve plain HTTP.
+/// Returns the text of each problem with this `code` in the node's `/v1/status`. The request uses
+/// plain HTTP, so the node must not require TLS.
 fn problems(node: &Node, code: &str) -> Vec<String> {
     let status = node.json("/v1/status");
     let all = status["problems"].as_array().unwrap().iter();
@@ -120,7 +121,7 @@ fn sighup_reloads_certificates_and_never_stops_a_node() {
 }
 
 #[test]
-fn peers_use_the_certificate_of_a_swapped_secret() {
+fn peer_connections_use_the_new_certificate_after_a_kubernetes_secret_is_updated() {
     let (old, new) = (
         Certificates::new(&[]),
         Certificates::new(&["--valid-for", "90d"]),

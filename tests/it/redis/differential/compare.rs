@@ -50,7 +50,8 @@ impl Pair<'_> {
         })
     }
 
-    /// Compares the whole content of every key. All but one command per key fail with WRONGTYPE.
+    /// Compares the whole content of every key on both servers. Each key is read with the read
+    /// command of every data type, so most of these commands fail with WRONGTYPE.
     pub(super) fn check_contents(&mut self) -> Result<(), String> {
         let commands = [
             "GET",
@@ -70,9 +71,11 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Runs `SPOP` on the guest and removes the same members from Redis. The replies agree if Redis
-    /// had all those members and `SRANDMEMBER` returns as many. Otherwise the reply of `SREM` is
-    /// reported as the difference.
+    /// Compares `SPOP`, whose result is random. Runs it on the guest, then removes the popped
+    /// members from Redis with `SREM`.
+    ///
+    /// The servers agree if Redis had all those members, and its `SRANDMEMBER` returns the same
+    /// number of members. Otherwise the reply of `SREM` is reported as the difference.
     fn spop(&mut self, words: &[Vec<u8>]) -> (Value, Value) {
         let ours = (self.ours)(words);
         let popped: Words = ours

@@ -65,7 +65,8 @@ impl Generator {
         commands
     }
 
-    /// Adds or removes enough members for a tree of several levels.
+    /// Generates commands that add or remove many members, enough to give a collection's page tree
+    /// several levels.
     fn bulk(&mut self) -> Vec<Words> {
         let (name, key, item) = BULK[self.dice.index(BULK.len())];
         let start = self.expand(&format!("{name} {key}"));
@@ -145,7 +146,7 @@ impl Generator {
             "$timeout" => return self.word("0.001|0.001|0.002|-1|x"),
             "$far" => (number % 3000).cast_signed().wrapping_sub(1500).to_string(),
             "$decimal" => format!("{}.{}", number % 1000, number % 99_991),
-            // Times are far from now and from each other, so no reply depends on the servers'
+            // Expiry times are far in the future and far apart, so no reply depends on the servers'
             // clocks.
             "$ttl" => (100_000_000 + number % 1_000_000_000_000).to_string(),
             "$unix" => (10_000_000_000 + number % 4).to_string(),

@@ -105,7 +105,8 @@ pub(super) const KEYED: &[&str] = &[
 pub(super) const UNQUEUED: &[&str] = &[
     "KEYS $pattern",
     "DBSIZE",
-    // The host refuses a key without a value when MSET is queued, but Redis only when it runs.
+    // MSET is not sent in transactions. If its last key has no value, the host refuses the command
+    // when it is queued, whereas Redis refuses it only when it runs.
     "MSET {$string $value}",
     "!SCAN 0 [MATCH $pattern] [COUNT $count] [TYPE string|HASH|list|set|zset|x]",
     "!HSCAN $hash 0|0|0|x [MATCH $pattern] [COUNT 100|1000|0|x]",
