@@ -76,8 +76,8 @@ impl<'a> Args<'a> {
 }
 
 impl<'a> Key<'a> {
-    /// Returns the key `{self}suffix`, which is stored with this key. Fails if this key is empty or
-    /// contains a brace, because it then cannot be a tag.
+    /// Builds a related key that has this key as its tag: `{key}suffix`. Both keys are stored
+    /// together. Fails if this key is empty or contains a brace, because it then cannot be a tag.
     pub fn row(self, suffix: impl AsRef<[u8]>) -> Result<Vec<u8>> {
         if self.0.is_empty() || self.0.iter().any(|byte| b"{}".contains(byte)) {
             return Err("the key must not be empty or contain braces".into());

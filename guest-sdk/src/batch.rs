@@ -228,7 +228,8 @@ mod tests {
             for byte in [1, 2, 0x7f, 0xff] {
                 let mut corrupted = whole.clone();
                 corrupted[at] = byte;
-                // Success and rejection are both fine; it only must not panic.
+                // A corrupted buffer may be accepted or rejected. The test only checks that
+                // decoding does not panic.
                 let _ = answer(&mut instance, corrupted);
             }
         }

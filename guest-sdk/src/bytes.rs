@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use crate::{Error, Result};
 
-/// A byte string that is cheap to pass on: a value from [`store::get`](crate::store::get) goes into
-/// a reply without a copy.
+/// A byte string that is cheap to move: a value from [`store::get`](crate::store::get) goes into a
+/// reply without being copied.
 ///
 /// It may be a slice of a larger shared buffer. To keep it in a vnode's fields, call
 /// [`into_vec`](Self::into_vec); otherwise the whole buffer stays allocated.

@@ -39,7 +39,7 @@ pub(crate) mod source {
         CALLER.with_borrow(Clone::clone)
     }
 
-    /// Runs the commands of timers and messages, which have no caller.
+    /// Calls `run` with no caller set. Used for commands that timers and messages trigger.
     pub(crate) fn without_caller<T>(run: impl FnOnce() -> T) -> T {
         let caller = CALLER.take();
         let result = run();

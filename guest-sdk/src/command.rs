@@ -61,7 +61,7 @@ pub struct Identity {
     pub actor: u64,
 }
 
-/// The first partition of a ring of 64, for tests.
+/// An identity for tests: the first partition of a 64-partition ring.
 impl Default for Identity {
     fn default() -> Self {
         Self {

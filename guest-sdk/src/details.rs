@@ -50,8 +50,8 @@ impl Details {
         self
     }
 
-    /// The positions of the keys that the key-count argument announces. Empty if that argument is
-    /// not a number.
+    /// The positions of the keys that follow the command's key-count argument (`numkeys`). Empty if
+    /// that argument is not a number.
     pub fn counted_keys(&self, words: &[impl AsRef<[u8]>]) -> Range<usize> {
         let positions = self.key_count.and_then(|at| {
             let at = at as usize;

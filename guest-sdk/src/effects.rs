@@ -78,7 +78,8 @@ pub struct Http {
     pub headers: Vec<(String, String)>,
     /// The request body. Only `POST`, `PUT` and `PATCH` send one.
     pub body: Vec<u8>,
-    /// A command of this tag that gets the status and the body as two more arguments.
+    /// The command to run when the response arrives. It must have the same tag as the requesting
+    /// command, and receives the status and the body as two extra arguments.
     pub on_response: Option<Call>,
 }
 
@@ -122,7 +123,7 @@ impl Http {
 /// One call of the host's `effects` interface.
 #[derive(Clone, Debug)]
 pub(crate) enum Effect {
-    /// The timer's name, due time, period and command.
+    /// Sets a timer. The fields are its name, due time, optional period and command.
     SetTimer(Vec<u8>, u64, Option<u64>, Call),
     CancelTimer(Vec<u8>),
     Send(Option<String>, Call),
@@ -131,15 +132,18 @@ pub(crate) enum Effect {
     Wait(u64),
 }
 
-/// Runs a command of this tag at `due_ms`, in milliseconds since 1970 like
-/// [`now_ms`](crate::Context::now_ms). It replaces the tag's timer of the same name. Its effects
-/// commit exactly once in a strong service, and at least once in a causal one.
+/// Sets a timer that runs `call` at `due_ms`, in milliseconds since 1970 like
+/// [`now_ms`](crate::Context::now_ms). `call` must have the same tag as the running command. The
+/// timer replaces any timer of that tag with the same name.
+///
+/// The timer's command commits exactly once in a strong service, and at least once in a causal
+/// service.
 pub fn set_timer(name: impl AsRef<[u8]>, due_ms: u64, call: Call) -> Result<()> {
     apply(Effect::SetTimer(name.as_ref().into(), due_ms, None, call))
 }
 
-/// [`set_timer`] for a command that runs again after each `period`, of at least 10 ms, until it is
-/// cancelled. Runs that were missed while the cluster was down are skipped.
+/// Like [`set_timer`], but the timer fires again after each `period` until it is cancelled. The
+/// period must be at least 10 ms. Runs that were missed while the cluster was down are skipped.
 pub fn repeat_timer(
     name: impl AsRef<[u8]>,
     due_ms: u64,
@@ -155,19 +159,21 @@ pub fn cancel_timer(name: impl AsRef<[u8]>) -> Result<()> {
     apply(Effect::CancelTimer(name.as_ref().into()))
 }
 
-/// Runs a command of this service, whose first argument is its key, after the commit. Messages from
-/// one tag to another run in order, and exactly once between strong services. Fails with `BUSY`
-/// when 1000 are pending for that receiver.
+/// Sends a message: after the running command commits, the host runs `call` on this service. The
+/// first argument of `call` must be its key.
+///
+/// Messages from one tag to another run in order, and exactly once between strong services. Fails
+/// with `BUSY` when 1000 messages are pending for the receiving tag.
 pub fn send(call: Call) -> Result<()> {
     apply(Effect::Send(None, call))
 }
 
-/// [`send`] to another service.
+/// Like [`send`], but runs the command on another service.
 pub fn send_to(service: impl Into<String>, call: Call) -> Result<()> {
     apply(Effect::Send(Some(service.into()), call))
 }
 
-/// Makes a request after the commit, at least once.
+/// Sends an HTTP request, at least once, after the running command commits.
 pub fn call_http(request: Http) -> Result<()> {
     apply(Effect::Http(request))
 }
@@ -180,10 +186,13 @@ pub fn publish(channel: impl AsRef<[u8]>, message: impl AsRef<[u8]>) -> Result<(
     ))
 }
 
-/// Blocks the client until a row of the command's tag changes, and then runs the command again.
-/// After calling this, return the reply for a timeout: it is sent only in the last run, `timeout`
-/// after the client's request. Zero waits for ever. The command may be a `read`, and must be in
-/// [`WAITS`](crate::Vnode::WAITS).
+/// Blocks the client until a row with the command's tag changes, and then runs the command again.
+///
+/// After calling this, return the reply that the client should get on a timeout. The host sends
+/// that reply only once `timeout` has passed since the client's request. A zero `timeout` waits for
+/// ever.
+///
+/// The command must be listed in [`WAITS`](crate::Vnode::WAITS), and may be a `read`.
 pub fn wait(timeout: Duration) -> Result<()> {
     apply(Effect::Wait(milliseconds(timeout)))
 }
@@ -193,7 +202,8 @@ fn apply(effect: Effect) -> Result<()> {
     rows::effect(effect)
 }
 
-/// Rounds up to whole milliseconds, because 0 means no timeout.
+/// Converts a duration to milliseconds. Rounds up, so that a short timeout does not become 0, which
+/// means no timeout.
 fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

@@ -1,8 +1,8 @@
-//! The store inside the batch interface: the values of one command's declared keys, and its writes
-//! to them.
+//! Implements the store for commands that run through the batch interface. A *frame* holds the
+//! values of one command's declared keys, and the command's writes to them.
 //!
-//! Any other store access defers the command, and the host runs it again through the typed
-//! interface. While no frame is open, the store's functions call the host.
+//! Any other store access defers the command: the host runs it again through the typed interface.
+//! While no frame is open, the store's functions call the host directly.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -15,13 +15,14 @@ thread_local! {
     static FRAME: RefCell<Frame> = const { RefCell::new(Frame::closed()) };
 }
 
-/// The most write-buffer capacity kept between frames, so that one large value does not pin memory
-/// for the instance's life.
+/// The maximum capacity of the write buffer that is kept between commands, so that one large value
+/// does not pin memory for the life of the instance.
 const WRITTEN_BYTES_KEPT: usize = 64 * 1024;
 
 /// One command's declared keys. The vectors are reused between frames to avoid allocations.
 pub(crate) struct Frame {
-    /// The buffer that the ranges index; `None` while no frame is open.
+    /// The input buffer from the host, into which the slots' byte ranges point. `None` between
+    /// commands.
     buffer: Option<Rc<Vec<u8>>>,
     slots: Vec<Slot>,
     /// The written values that are not slices of `buffer`, concatenated.
@@ -202,8 +203,8 @@ impl Frame {
         Ok(had)
     }
 
-    /// Finds the slot to write. A write by a read-only command is deferred, so that the host
-    /// produces the error.
+    /// Finds the slot of a key that the command writes. If the command is read-only, it is deferred
+    /// to the typed interface, where the host produces the error.
     #[inline]
     fn find_to_write(&mut self, key: &[u8]) -> Result<usize> {
         if self.may_write {
@@ -213,8 +214,8 @@ impl Frame {
         }
     }
 
-    /// The first slot of `key`, so a key given twice has one effect. Nearly all commands have one
-    /// key.
+    /// Finds the first slot that holds `key`, so that a key given twice is written only once. A
+    /// linear search is enough, because nearly all commands have one key.
     #[inline]
     fn find(&mut self, key: &[u8]) -> Result<usize> {
         match (0..self.slots.len()).find(|at| self.is_at(*at, key)) {

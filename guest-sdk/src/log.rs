@@ -29,7 +29,7 @@ pub enum Level {
     Trace,
 }
 
-/// Writes one line; the macros of this module are shorter.
+/// Writes one log line. The macros of this module, such as `log::info!`, are more convenient.
 pub fn write(level: Level, message: fmt::Arguments<'_>) {
     let message = message.to_string();
     #[cfg(target_family = "wasm")]

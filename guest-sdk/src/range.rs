@@ -30,7 +30,7 @@ pub struct Range {
 }
 
 impl Range {
-    /// All keys that start with `prefix`, lowest first.
+    /// A range of all keys that start with `prefix`, in ascending order.
     pub fn prefix(prefix: impl AsRef<[u8]>) -> Range {
         let keys = wit::Range {
             prefix: prefix.as_ref().to_vec(),
@@ -42,36 +42,37 @@ impl Range {
         Range { keys, limit }
     }
 
-    /// Only `key` and higher keys. Bounds are whole keys, prefix included.
+    /// Restricts the range to `key` and higher keys. Like all bounds, `key` is a whole key that
+    /// includes the prefix.
     pub fn at_least(mut self, key: impl AsRef<[u8]>) -> Range {
         self.keys.start = Some(key.as_ref().to_vec());
         self
     }
 
-    /// Only keys higher than `key`.
+    /// Restricts the range to keys higher than `key`.
     pub fn above(self, key: impl AsRef<[u8]>) -> Range {
         self.at_least([key.as_ref(), &[0]].concat())
     }
 
-    /// Only keys lower than `key`.
+    /// Restricts the range to keys lower than `key`.
     pub fn below(mut self, key: impl AsRef<[u8]>) -> Range {
         self.keys.end = Some(key.as_ref().to_vec());
         self
     }
 
-    /// Only `key` and lower keys.
+    /// Restricts the range to `key` and lower keys.
     pub fn at_most(self, key: impl AsRef<[u8]>) -> Range {
         self.below([key.as_ref(), &[0]].concat())
     }
 
-    /// Highest key first.
+    /// Reverses the order, so that the highest key comes first.
     pub fn reverse(mut self) -> Range {
         self.keys.reverse = true;
         self
     }
 
-    /// Only the first `rows` rows. Without a limit, the whole range must fit within the command's
-    /// time and memory limits.
+    /// Restricts the range to its first `rows` rows. Without a limit, the whole range must fit
+    /// within the command's time and memory limits.
     pub fn limit(mut self, rows: u32) -> Range {
         self.limit = rows;
         self

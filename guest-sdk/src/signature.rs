@@ -211,7 +211,8 @@ impl Text {
         text
     }
 
-    /// The parameters as in Redis's documentation.
+    /// Builds the command's syntax string from its parameters, in the style of Redis's
+    /// documentation.
     pub const fn syntax(mut parameters: &[Parameter]) -> Text {
         let mut text = Text::EMPTY;
         while let [parameter, rest @ ..] = parameters {
@@ -227,7 +228,7 @@ impl Text {
         text
     }
 
-    /// The text so far.
+    /// The text that has been built so far.
     pub const fn as_str(&self) -> &str {
         match str::from_utf8(self.bytes.split_at(self.len).0) {
             Ok(text) => text,

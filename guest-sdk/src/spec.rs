@@ -34,7 +34,7 @@ pub struct CommandSpec {
 /// How a command is routed and replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Runs once, on the merged view of r replicas; may not write.
+    /// A read-only command. It runs once, on the merged values of r replicas.
     Read,
     /// Runs once on the coordinating replica, which sends the writes to the other replicas.
     Write,
@@ -77,20 +77,20 @@ pub enum Aggregate {
     Cursor,
 }
 
-/// The number of replicas, and the read and write quorums. `None` inherits: a command from its
-/// service, and a service from the cluster.
+/// The number of replicas, and the read and write quorums. Where a field is `None`, a command uses
+/// its service's setting, and a service uses the cluster's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
-    /// Replicas of each key.
+    /// The number of replicas of each key.
     pub n: Option<u32>,
-    /// Replicas that a read waits for.
+    /// The number of replicas that a read waits for.
     pub r: Option<u32>,
-    /// Replicas that a write waits for.
+    /// The number of replicas that a write waits for.
     pub w: Option<u32>,
 }
 
 impl Quorum {
-    /// Inherits all three settings.
+    /// Overrides nothing: `n`, `r` and `w` all keep their defaults.
     pub const DEFAULT: Self = Self {
         n: None,
         r: None,
@@ -202,19 +202,20 @@ impl CommandSpec {
         self
     }
 
-    /// Adds the replies, which are integers.
+    /// Combines the replies from several partitions by adding them. They must be integers.
     pub const fn sum(mut self) -> Self {
         self.aggregate = Aggregate::Sum;
         self
     }
 
-    /// Concatenates the replies, which are arrays.
+    /// Combines the replies from several partitions by concatenating them. They must be arrays.
     pub const fn concat(mut self) -> Self {
         self.aggregate = Aggregate::Concat;
         self
     }
 
-    /// Returns the first reply if all replies are ok.
+    /// Combines the replies from several partitions by returning the first, provided that none is
+    /// an error.
     pub const fn all_ok(mut self) -> Self {
         self.aggregate = Aggregate::AllOk;
         self

@@ -91,8 +91,8 @@ pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
     }
 }
 
-/// [`put`] with a lifetime. From its deadline on the key has no value, and the host frees its
-/// space.
+/// Like [`put`], but also sets when the value expires. After that deadline the key has no value,
+/// and the host frees its space.
 pub fn put_for(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>, lifetime: Lifetime) -> Result<()> {
     let (key, value) = (key.as_ref(), value.as_ref());
     match frame::with(|frame| frame.put(key, value, lifetime)) {
@@ -134,11 +134,12 @@ pub fn count() -> Result<u64> {
     rows::count()
 }
 
-/// Returns the key prefix for the *private rows* of the tag of `key`; `key` may be any bytes.
+/// Returns the key prefix for *private rows*, which are hidden from clients and stored together
+/// with `key`. `key` may be any bytes.
 ///
-/// Keys that start with it are stored with `key` and work everywhere, also in a [`Range`]. But
-/// [`scan`] and [`count`] leave them out, and clients cannot name them. Only the guest removes
-/// them. The prefix never changes, so it may be stored.
+/// Keys with this prefix work in every store function and in a [`Range`], except that [`scan`] and
+/// [`count`] skip them. Clients cannot access them, and only the guest removes them. The prefix
+/// never changes, so it may be stored.
 ///
 /// ```
 /// use guest_sdk::store;
@@ -174,8 +175,8 @@ pub fn put_object(
     rows::put_object(key.as_ref(), value.as_ref(), context.as_ref())
 }
 
-/// Defers the command if it is running in the batch interface, which has only the values of its
-/// declared keys.
+/// If the command is running in the batch interface, marks it to be run again through the typed
+/// interface. The batch interface has only the values of the command's declared keys.
 pub(crate) fn defer_if_batched() -> Result<(), Error> {
     match frame::with(frame::Frame::defer) {
         Some(deferred) => Err(deferred),

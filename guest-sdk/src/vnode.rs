@@ -42,9 +42,9 @@ pub trait Vnode: Default {
     /// value and then decides what to write needs [`Consistency::Strong`].
     const CONSISTENCY: Consistency = Consistency::Causal;
 
-    /// The commands that give up their short name (`GET` rather than `KV.GET`) to any other service
-    /// with the same command, whichever was deployed first. They stay available as
-    /// `SERVICE.COMMAND`.
+    /// The commands whose unqualified name (`GET` rather than `KV.GET`) goes to another service if
+    /// that service has a command of the same name, regardless of which service was deployed first.
+    /// They stay available as `SERVICE.COMMAND`.
     const YIELDS: &'static [&'static str] = &[];
 
     /// The commands that may [wait](crate::effects::wait) for their tag to change.

@@ -22,7 +22,8 @@ impl Vnode for Machine {
             .syntax("program key [key ...]"),
     ];
 
-    /// Each letter of argument 1 is a store call on the next key. The reply lists their results.
+    /// Interprets argument 1 as a program. Each letter selects a store function, which is called on
+    /// the command's next key. The reply lists the results.
     fn handle(&mut self, command: &Command) -> Result<Reply> {
         let mut keys = command.keys().cycle();
         let mut replies = Vec::new();
@@ -37,8 +38,8 @@ impl Vnode for Machine {
                 .map(|()| Reply::ok())?,
                 b'd' => Reply::Bool(store::delete(key)?),
                 b'o' => Reply::count(store::get_object(key)?.values.len()),
-                // The context is not returned: it counts writes, and the batch interface coalesces
-                // writes to one key.
+                // Leave the causal context out of the reply. It counts writes, so it differs
+                // between the interfaces: the batch interface coalesces writes to one key.
                 b'v' => store::put_object(key, "sibling", "").map(|_| Reply::ok())?,
                 b's' => Reply::array(
                     store::scan(None, 2, Projection::Rows)?
@@ -55,7 +56,8 @@ impl Vnode for Machine {
                     };
                     store::put(twin, "twin").map(|()| Reply::ok())?
                 }
-                // A vnode that ignores the error must still be deferred.
+                // The batch interface must defer this command even though the vnode ignores the
+                // error from `count`.
                 b'i' => Reply::Bool(store::count().is_ok()),
                 b'e' => return Err(Error::new("WRONGTYPE", "told to fail")),
                 _ => return command.unknown(),

@@ -51,7 +51,7 @@ impl Vnode for Desk {
 }
 
 #[test]
-fn timer_needs_the_same_tag_and_repeats_until_cancelled() -> Result<()> {
+fn a_timer_must_have_its_commands_tag_and_repeats_until_cancelled() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("EVERY k other").unwrap_err();
     desk.call("EVERY k k")?;
@@ -63,7 +63,7 @@ fn timer_needs_the_same_tag_and_repeats_until_cancelled() -> Result<()> {
 }
 
 #[test]
-fn failing_message_blocks_the_next_until_it_is_dead_lettered() -> Result<()> {
+fn a_failing_message_blocks_later_messages_until_it_becomes_a_dead_letter() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("TELL k desk NOPE x").unwrap_err();
     for message in ["desk FAIL x", "desk NOTE y", "other NOPE z"] {

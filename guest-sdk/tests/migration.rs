@@ -43,7 +43,7 @@ fn migrate_one(written: u32, wanted: u32, value: &str) -> Result<String, String>
 }
 
 #[test]
-fn values_upgrade_to_the_latest_schema_and_downgrade_as_far_as_back_to() {
+fn values_upgrade_to_the_latest_schema_and_downgrade_only_to_the_declared_oldest_one() {
     assert_eq!(migrate_one(2, 4, "v"), Ok("up from 2kv".into()));
     assert_eq!(migrate_one(4, 3, "v"), Ok("down to 3v".into()));
     assert_eq!(migrate_one(4, 3, ""), Err("nothing to put back".into()));

@@ -118,7 +118,8 @@ fn unsupported_import_is_named_in_the_error() {
         "(component (import \"run\" (func)))",
         &["\"run\"", "does not offer"],
     );
-    // An offered interface with a function that it does not have.
+    // Import an interface that the host offers, but with a function that the interface does not
+    // have.
     let more =
         "(component (import \"vnode:host/store@0.1.0\" (instance (export \"steal\" (func)))))";
     text_refused(more, &["vnode:host/vnode@0.1.0"]);
@@ -141,7 +142,7 @@ fn vnode_export_with_wrong_types_is_rejected() {
 }
 
 #[test]
-fn a_component_past_the_limit_is_refused_with_both_sizes() {
+fn an_oversized_component_is_refused_and_the_error_gives_its_size_and_the_limit() {
     let size = kv().len().to_string();
     let kv = tests::guest("kv");
     refused(
@@ -152,14 +153,14 @@ fn a_component_past_the_limit_is_refused_with_both_sizes() {
 }
 
 #[test]
-fn two_guests_of_one_name_are_refused_with_both_files() {
+fn two_guests_with_the_same_name_are_refused_and_the_error_names_both_files() {
     let (first, second) = (liar("honest"), liar("forgets"));
     let words = ["two guests are named \"liar\"", first.arg(), second.arg()];
     refused(&[first.path(), second.path()], &[], &words);
 }
 
 #[test]
-fn guest_exceeding_the_table_limit_is_rejected_at_describe() {
+fn a_guest_that_exceeds_the_wasm_table_limit_is_rejected_when_it_is_loaded() {
     let hostile = rust("hostile");
     refused(&[&hostile], &["--table-elements-max", "1"], &["describe"]);
 }

@@ -252,16 +252,16 @@ fn javascript_guest_serves_and_survives_traps_and_a_restart() {
 }
 
 #[test]
-fn rust_guest_fails_only_the_expected_host_check() {
+fn host_check_reports_only_the_expected_failure_for_the_rust_guest() {
     passes_host_check("rust");
 }
 
 #[test]
-fn python_guest_fails_only_the_expected_host_check() {
+fn host_check_reports_only_the_expected_failure_for_the_python_guest() {
     passes_host_check("python");
 }
 
 #[test]
-fn javascript_guest_fails_only_the_expected_host_check() {
+fn host_check_reports_only_the_expected_failure_for_the_javascript_guest() {
     passes_host_check("javascript");
 }

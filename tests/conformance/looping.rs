@@ -68,9 +68,10 @@ fn looping_guest_does_not_block_health_metrics_or_other_services() {
     }
 }
 
-/// The command budget is an hour, so a merge that stayed on the only executor would block it.
+/// The node has one executor thread and a one-hour command budget. A looping `merge` must move off
+/// that thread, or it would block all other commands.
 #[test]
-fn a_merge_that_loops_does_not_hold_its_executor() {
+fn a_merge_that_loops_does_not_block_its_executor_thread() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
     let node = hostile(&flags);
     let mut client = node.client();
@@ -89,9 +90,10 @@ fn a_merge_that_loops_does_not_hold_its_executor() {
     });
 }
 
-/// A restarted instance runs its `init` on the blocking pool.
+/// A restarted instance must run its `init` on the blocking pool, so that a loop in `init` does not
+/// block the executor thread.
 #[test]
-fn an_init_that_loops_does_not_hold_its_executor() {
+fn an_init_that_loops_does_not_block_its_executor_thread() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
     let node = hostile(&flags);
     let mut client = node.client();
@@ -109,8 +111,8 @@ fn an_init_that_loops_does_not_hold_its_executor() {
     assert_eq!(client.run("KV.GET k"), "v".into());
 }
 
-/// The node stops reading while eight commands are in flight, so the read timeout of a partial
-/// request must start only when reading resumes.
+/// The node stops reading from a connection while eight of its commands are in flight. The read
+/// timeout for a partly received request must start only when the node resumes reading.
 #[test]
 fn slow_guest_does_not_trigger_the_request_read_timeout() {
     const LOOPS: usize = 16;

@@ -172,7 +172,8 @@ fn guest_log_lines_are_limited_in_number_and_length() {
         .lines()
         .filter(|line| line.contains("long long"))
         .count();
-    // On a busy machine the call may be interrupted on its executor and run again.
+    // Allow twice the limit of 64 lines. On a busy machine the host may interrupt the guest call
+    // and run it again.
     assert!((1..=2 * 64).contains(&lines), "{lines} lines");
     assert!(
         printed.lines().all(|line| line.len() < 6000),
@@ -257,7 +258,8 @@ fn endless_coverage_command_stops_at_a_limit() {
     assert_eq!(client.run("KV.SET key value"), Reply::ok());
 }
 
-/// The next commit may be rows from another replica, which involves no command.
+/// The writes of a trapped command must be discarded at once, not when the next command starts. The
+/// vnode's next commit may store rows from another replica without running any command.
 #[test]
 fn trapped_writes_do_not_leak_into_the_next_commit() {
     let node = node();

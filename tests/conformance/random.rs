@@ -24,7 +24,7 @@ fn unkeyed_seed(id: u64) -> u64 {
 }
 
 #[test]
-fn no_value_repeats_across_commands_instances_or_processes() {
+fn random_values_do_not_repeat_across_commands_instances_or_processes() {
     let mut seen = BTreeSet::new();
     for _process in 0..2 {
         let node = beside_kv(&rust("dice"), &[]);
@@ -68,7 +68,8 @@ fn replicas_that_each_run_a_command_get_the_same_seed() {
         let values: BTreeSet<_> = values.iter().map(numbers).collect();
         assert_eq!(values, [[seed]].into());
     }
-    // This seed is derived from the request id, so the id must not be a predictable counter.
+    // The seed that all replicas share is derived from the request id. So request ids must not be
+    // predictable, as they would be from a counter.
     let [next_id, _] = numbers(&client.run("KEEP k"));
     assert!(next_id.abs_diff(id) > 1 << 20);
 }

@@ -80,7 +80,8 @@ fn batch_reply_that_is_not_one_resp_value_is_a_trap() {
     }
 }
 
-/// The command for 64 keys, substituted for `*`, which is enough to reach every partition.
+/// Returns 64 copies of `command`, each with a different key in place of `*`. That many keys reach
+/// every partition.
 fn for_all(command: &str) -> Vec<Vec<u8>> {
     let keys = (0..64).map(|key| line(&command.replace('*', &format!("key{key}"))));
     keys.collect()
@@ -110,7 +111,7 @@ fn stateless_guest_serves_several_vnodes_in_one_call() {
 }
 
 #[test]
-fn failure_in_a_shared_call_is_charged_only_to_the_vnode_that_caused_it() {
+fn a_failure_in_a_guest_call_for_several_vnodes_counts_only_against_the_faulty_vnode() {
     for promise in ["shared-trap", "shared-loop", "shared-noise", "shared-few"] {
         let guest = liar(promise);
         let node = beside_kv(guest.path(), &[]);

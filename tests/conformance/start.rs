@@ -66,7 +66,8 @@ fn failed_init_rejects_commands_with_the_reason_and_spares_other_services() {
         ("init-loop", "budget"),
     ] {
         let guest = liar(promise);
-        // Each attempt to start a looping vnode takes the whole budget.
+        // Use a short command budget, because each attempt to start a vnode whose `init` loops uses
+        // up the whole budget.
         let node = beside_kv(guest.path(), &["--command-budget", "500ms"]);
         let mut client = node.client();
         for call in ["LIAR.SET key value", "LIAR.GET key", "LIAR.LIST"] {
@@ -86,7 +87,7 @@ fn failed_init_rejects_commands_with_the_reason_and_spares_other_services() {
 }
 
 #[test]
-fn a_vnode_that_failed_to_start_is_retried_without_a_command() {
+fn a_vnode_that_failed_to_start_is_restarted_even_if_no_command_arrives() {
     let guest = liar("init-refuse");
     let node = beside_kv(guest.path(), &[]);
     tests::eventually("the vnode to be restarted", || {

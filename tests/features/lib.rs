@@ -1,1 +1,1 @@
-//! Empty: the manifest explains why this crate exists.
+//! This crate has no code. Its `Cargo.toml` explains why it exists.

@@ -5,8 +5,9 @@ use std::path::Path;
 
 pub use libfuzzer_sys::fuzz_target;
 
-/// A decoder that trusts a length in its input fails to allocate, which libFuzzer reports as a
-/// crash. Its own `-malloc_limit_mb` needs a sanitizer, and stable Rust has none.
+/// Limits the heap to 128 MiB. A decoder that trusts a length in its input then fails to allocate,
+/// which libFuzzer reports as a crash. libFuzzer's own `-malloc_limit_mb` cannot be used, because
+/// it needs a sanitizer and stable Rust has none.
 #[global_allocator]
 static ALLOCATOR: cap::Cap<System> = cap::Cap::new(System, 128 << 20);
 

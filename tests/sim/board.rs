@@ -23,7 +23,8 @@ pub(crate) struct Board {
     starts: BTreeMap<&'static str, u64>,
     /// Each node's latest map since its last start, as cluster id and epoch.
     epochs: BTreeMap<&'static str, (ClusterId, u64)>,
-    /// The nodes that were restored from a backup, with the newest epoch at that time.
+    /// The nodes that were restored from a backup, each with the cluster's newest map epoch at the
+    /// time of the restore.
     restored: BTreeMap<&'static str, u64>,
     /// Every map that any node has had.
     maps: BTreeMap<(ClusterId, u64), Arc<ClusterMap>>,
@@ -98,8 +99,9 @@ impl Board {
         self.restored.insert(node, newest.unwrap_or(0));
     }
 
-    /// Asserts that no two nodes of a cluster serve the same partition, whatever their maps. A
-    /// restored node is exempt until it has caught up, because it cannot know what it handed off.
+    /// Asserts that no two nodes of a cluster serve the same partition, even if their cluster maps
+    /// differ. A node restored from a backup is exempt until its map has caught up, because it has
+    /// forgotten which partitions it handed off.
     pub(crate) fn assert_single_owner(&self) {
         let mut served: BTreeMap<(ClusterId, PartitionId), &str> = BTreeMap::new();
         for (node, live) in &self.live {

@@ -40,13 +40,16 @@ pub(crate) enum Goal {
     Deployed,
     /// A version of `clerk` that writes wrong values has been rolled back.
     RolledBack,
-    /// The `kv` service, which the checked workloads use, runs a new version whose guard is lifted.
+    /// The `kv` service, which the checked workloads use, runs a new version. The rollout no longer
+    /// compares it with the old version.
     Upgraded,
     /// The `clerk` service has been purged.
     Purged,
-    /// Not part of the sequence: a rollout of another `vault` version has begun.
+    /// A rollout of a new `vault` version has begun. Only the strong-service simulation uses this
+    /// goal.
     VaultRollout,
-    /// Not part of the sequence: the conversion of `vault` to strong has begun.
+    /// The conversion of `vault` from causal to strong has begun. Only the strong-service
+    /// simulation uses this goal.
     VaultConversion,
 }
 
@@ -93,7 +96,8 @@ impl Goal {
     }
 }
 
-/// Repeats the request for the current goal at whichever node is the claimant.
+/// Acts as the operator: whenever this node is the claimant, it keeps submitting the request for
+/// the current goal.
 pub(crate) async fn operate(
     node: Arc<Shared>,
     desired: Arc<Mutex<DesiredState>>,

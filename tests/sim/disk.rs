@@ -51,8 +51,8 @@ pub(crate) struct Disk {
     rng: SmallRng,
     progress: watch::Sender<Durable>,
     book: book::Shared,
-    /// The commit at which the node hit a failpoint. The crash that follows discards all later
-    /// commits.
+    /// The number of the last commit before the node hit a failpoint. The crash that follows
+    /// discards all later commits.
     halted: Option<u64>,
     /// While set, syncs do not finish.
     pub(crate) is_stalled: bool,

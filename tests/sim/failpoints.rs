@@ -53,8 +53,8 @@ const fn place(name: &'static str, of: Role, passes: u64) -> Place {
 }
 
 impl Place {
-    /// Whether the sender reaches this failpoint after ownership has moved. A leaving node may exit
-    /// before that, so these cases use a join.
+    /// Whether the sender reaches this failpoint only after ownership has moved. Such failpoints
+    /// are tested with a join, because a leaving sender may exit before it reaches them.
     fn is_after_flip(&self) -> bool {
         matches!(self.name, "owner-confirmed" | "rows-removed")
     }
@@ -94,12 +94,14 @@ const RESIZE: [Place; 7] = [
 
 /// Regression cases, which run unless `SIM_FROM` is set.
 const KNOWN: [(&str, Role, u64); 2] = [
-    // A node that had just begun to lead a range delayed comparing its replicas by a round.
+    // This seed found a bug: a node that had just become responsible for a range's anti-entropy
+    // delayed it by one round.
     ("offer-kept", Role::Sender, 6),
     ("resize-flips", Role::Member, 3),
 ];
 
-/// The seeds of a case. Outside a soak, only the node that reaches the place dies.
+/// The seeds to run for one failpoint and one victim role. Except in a soak run, new seeds are used
+/// only when the victim is the node that reaches the failpoint.
 fn seeds(place: &Place, dies: Role) -> Vec<u64> {
     let (first, count) = (number("SIM_FROM", 1), number("SIM_SEEDS", SEEDS));
     let known = KNOWN.iter().filter(|(name, role, _)| {
@@ -126,8 +128,9 @@ struct Case {
 }
 
 impl Case {
-    /// Picks the change. A join has one receiver and a leave has one sender, so if the victim is
-    /// not the node at the failpoint, the change must be the kind that identifies it.
+    /// Picks the cluster change for this case. If the victim is not the node at the failpoint, its
+    /// role must identify a single node. So a join, which has one receiver, is used to crash the
+    /// receiver. A leave, which has one sender, is used to crash the sender.
     fn change(&self, dice: &mut Dice) -> Change {
         let joins = match (self.place.of, self.dies) {
             (Role::Member, _) => {

@@ -42,7 +42,8 @@ fn state(node: &str, map: &ClusterMap, disk: &Disk) -> NodeState {
             let mut first: Option<String> = None;
             for partition in holders.filter(|partition| owns(*partition)) {
                 let own = digest(disk, service, partition, (size, range));
-                // A node stores each row in its first replica only.
+                // A node that owns several replicas of a range stores the rows only in the first of
+                // them. Its other replicas must be empty.
                 let digest = match &first {
                     None => first.insert(own).clone(),
                     Some(first) if own == NO_ROWS => first.clone(),

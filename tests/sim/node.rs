@@ -27,7 +27,7 @@ pub(crate) const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 pub(crate) const SERVICES: [&str; 2] = ["kv", "counter"];
 /// The initial ring size.
 pub(crate) const RING: u16 = 16;
-/// Copies of each range.
+/// The number of replicas of each range.
 pub(crate) const COPIES: u16 = 3;
 /// The peer port.
 const PEER: u16 = 7100;
@@ -46,7 +46,7 @@ const SYNC_MS_MAX: u64 = 8;
 #[derive(Clone)]
 pub(crate) struct DesiredState {
     pub(crate) members: BTreeSet<&'static str>,
-    /// Partitions of the ring.
+    /// The desired number of partitions in the ring.
     pub(crate) ring: u16,
     /// The operator's current goal in [`deploys`].
     pub(crate) deploys: deploys::Goal,
@@ -77,9 +77,9 @@ pub(crate) struct Served {
     pub(crate) consistency: Option<Consistency>,
     /// The components that the operator can deploy.
     pub(crate) components: Vec<deploys::Component>,
-    /// Guests that a node runs once its cluster has them.
+    /// Guests that a node does not start with, but runs after fetching them from its cluster.
     fetched: Vec<Arc<Guest>>,
-    /// Partitions of a new ring.
+    /// The number of partitions in a newly created ring.
     pub(crate) ring: u16,
     dead_node_timeout: Duration,
 }
@@ -106,8 +106,9 @@ impl Served {
         }
     }
 
-    /// A copy that, for even seeds, has a dead-node timeout shorter than most faults. A node then
-    /// returns while its copies are being restored elsewhere, or afterwards.
+    /// Returns a copy of these settings for a run with random faults. For even seeds, the dead-node
+    /// timeout is shorter than most faults. A failed node then returns during or after the
+    /// re-replication of its data.
     pub(crate) fn for_storm(&self, seed: u64) -> Served {
         let mut served = self.clone();
         if seed.is_multiple_of(2) {
@@ -116,7 +117,8 @@ impl Served {
         served
     }
 
-    /// A copy for a node that starts without guests and fetches them from the cluster.
+    /// Returns a copy of these settings for a node that starts without guests and fetches them from
+    /// the cluster.
     pub(crate) fn fetching(&self) -> Served {
         Served {
             guests: Vec::new(),

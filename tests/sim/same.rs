@@ -6,7 +6,8 @@ use std::process::Command;
 use crate::node::Served;
 use crate::{is_soak, number, storm};
 
-/// The first two seeds resize the ring, which would expose work that runs on another thread.
+/// The seeds that are run twice and compared. The first two resize the ring, which would expose any
+/// nondeterminism from work on another thread.
 const SEEDS: [u64; 5] = [1004, 1006, 1007, 1008, 1009];
 /// The environment variable that makes this test, in a child process, print the trace of one seed.
 const SEED: &str = "SIM_PRINT";

@@ -16,8 +16,8 @@ use crate::disk::Disk;
 use crate::node::{self, DesiredState, Served, Setup};
 use crate::{board, deploys, world};
 
-/// Both the step of the simulation and the latency, so a message is in flight after exactly one
-/// step.
+/// The length of a simulation step. It is also the network latency, so every message takes exactly
+/// one step.
 const TICK: Duration = Duration::from_millis(5);
 const WITHIN: Duration = Duration::from_secs(120);
 const IDLE_FOR: Duration = Duration::from_secs(10);
@@ -48,7 +48,8 @@ impl Fleet {
         let source = GuestSource::parse(tests::arg(&file));
         let mut served = Served::of(&[source], ServiceSettings::default());
         served.ring = ring;
-        // A simulated node does not store its own guests, and the others fetch this one.
+        // Write the guest component into the first node's directory, so that the other nodes can
+        // fetch it. A simulated node does not store its guests by itself.
         let components = directory.path().join("n001/guests");
         std::fs::create_dir_all(&components).unwrap();
         let stored = components.join(format!("{}.wasm", served.guests[0].digest()));

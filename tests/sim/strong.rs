@@ -24,10 +24,11 @@ const STORM_MS: u64 = 12_000;
 /// The time allowed after the last fault to reach the desired state, and for every vault to answer.
 const RECOVER_WITHIN: Duration = Duration::from_secs(90);
 const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
-/// The nodes that are members throughout, which clients connect to.
+/// The number of nodes that stay members for the whole run. Clients connect only to these nodes.
 const LASTING: usize = 4;
 
-/// Guests with the consistency that they declare, which is causal for the vault.
+/// Loads these guests, each with its default consistency. The default of the `vault` guest is
+/// causal.
 fn served(guests: &[&str]) -> Served {
     let files = guests
         .iter()
@@ -37,8 +38,8 @@ fn served(guests: &[&str]) -> Served {
     served
 }
 
-/// Runs a client until `stop` is set. Its reference to `calls` tells the test that it is still
-/// running.
+/// Runs a client until `stop` is set. The test detects that the client has exited when its `Rc` of
+/// `calls` is dropped.
 async fn work(
     mut client: VaultClient,
     (nodes, mut dice): (Vec<&str>, Dice),
@@ -96,13 +97,15 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     };
     let joins = seed.is_multiple_of(4);
     let converts = is_strong && seed % 8 == 3;
-    // A resize waits until the operator has finalized a rollout.
+    // Runs that resize the ring do not also start a rollout, because a resize waits until the
+    // operator has finalized the rollout.
     let rolls_out = is_strong && !converts && seed % 4 != 2 && seed % 3 == 1;
     let mut served = served.for_storm(seed);
     served.consistency = (is_strong && !converts).then_some(Consistency::Strong);
     let mut world = World::formed(seed, &served, &NODES[..NODES.len() - usize::from(joins)]);
-    // One node has a disk that stalls. In most runs it is also wiped or restored once. A wiped node
-    // is a cluster of its own until it has joined again, so clients do not use it.
+    // Pick one node whose disk stalls. In most runs that disk is also wiped, or restored from a
+    // backup, once. Clients avoid a wiped node, because it forms its own cluster until it has
+    // rejoined.
     let (unlucky, is_wiped) = (2 + dice.index(LASTING - 1) as u32, dice.percent(50));
     let mut nodes = NODES[..LASTING].to_vec();
     nodes.retain(|node| !is_wiped || *node != NODES[unlucky as usize - 1]);
@@ -123,7 +126,8 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     }
     await_answers(&mut world, &calls);
     if converts {
-        // The causal history must be free of faults, and on disk.
+        // Convert the service to strong before injecting faults, and let its writes reach the disk.
+        // While the service is causal, faults could break linearizability.
         world.set_deploy_goal(Goal::VaultConversion);
         await_goal(&mut world, Goal::VaultConversion);
         world.run_for(Duration::from_millis(100));
@@ -152,7 +156,8 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
             Fault::Resume { node } if node == unlucky => world.stall_disk(node, false),
             fault => world.inject(fault, dice.percent(50)),
         }
-        // An empty node learns of a resized ring only through `--join`, which is not simulated.
+        // Do not wipe the node after a resize has begun. An empty node learns the new ring size
+        // only through `--join`, which is not simulated.
         let has_other_ring = is_wiped && seed % 4 == 2 && nth >= change_at;
         if step.fault == (Fault::Kill { node: unlucky })
             && !has_other_ring
@@ -192,7 +197,8 @@ fn strong_service_stays_linearizable_under_random_faults() {
     let (alone, both) = (served(&["vault"]), served(&["vault", "courier"]));
     let first = number("SIM_FROM", 1);
     for seed in first..first + number("SIM_SEEDS", 4) {
-        // A second service makes a run much slower. Consecutive seeds cover each kind of change.
+        // Only 5 of every 44 seeds add the `courier` service, because it makes a run much slower.
+        // They are consecutive, so that they cover each kind of cluster change.
         run(seed, if seed % 44 <= 4 { &both } else { &alone }, true);
     }
 }

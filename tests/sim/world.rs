@@ -375,10 +375,11 @@ impl World {
         });
     }
 
-    /// Crashes a node. Its machine then refuses connections, or is silent if `machine_too` is set.
+    /// Crashes a node. Its machine then refuses connections, or drops all packets if `machine_too`
+    /// is set.
     ///
-    /// The links are cut first, because a crash closes its connections in an order that does not
-    /// depend on the seed.
+    /// The node's links are cut first to keep the run deterministic: a crash closes connections in
+    /// an order that the seed does not control.
     fn crash(&mut self, node: &'static str, machine_too: bool) {
         self.off.insert(node);
         self.set_links();

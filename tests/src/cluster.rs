@@ -221,8 +221,9 @@ impl Cluster {
         self.arm_failpoint(number, place, passes);
     }
 
-    /// Starts a resize through the first node, and lets another one die before it reports its copy.
-    /// The resize cannot proceed until that node is back.
+    /// Starts a resize to `size` through the first node. Node `number` crashes after copying its
+    /// rows, but before reporting that to the cluster. The resize cannot proceed until that node
+    /// restarts.
     pub fn die_in_resize(&mut self, number: usize, size: u16) {
         self.end_at(number, "resize-filled", 0);
         let first = self.node(1);
@@ -335,8 +336,8 @@ impl Cluster {
         });
     }
 
-    /// The total number of stored rows for a service's keys `{prefix}0` to `{prefix}{count - 1}`:
-    /// one on each node that has a replica.
+    /// The expected number of stored rows for a service's keys `{prefix}0` to
+    /// `{prefix}{count - 1}`. Each key counts once for every distinct node in its preference list.
     pub fn copies(&self, service: &str, prefix: &str, count: usize) -> usize {
         let lists =
             (0..count).map(|nth| line(&format!("VNODE.PREFLIST {prefix}{nth} SERVICE {service}")));

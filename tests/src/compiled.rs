@@ -29,8 +29,8 @@ pub fn bring_guest(data: &Path, guest: &Path) {
     copy(&compiled(&name, once), data);
 }
 
-/// Copies the cache files that a data directory lacks. All caches share the key that authenticates
-/// compiled code.
+/// Copies the compile-cache files in `from` that the data directory `data` lacks. The copies are
+/// valid there, because all test caches use the same key to authenticate compiled code.
 fn copy(from: &Path, data: &Path) {
     for entry in fs::read_dir(from).expect("a folder") {
         let entry = entry.expect("an entry");
@@ -41,8 +41,8 @@ fn copy(from: &Path, data: &Path) {
     }
 }
 
-/// Returns the cached compilation `name`. If it is missing, `once` creates it by running a node in
-/// a new data directory.
+/// Returns the path of the cache entry `name`. If the entry is missing, calls `once` to create it
+/// by running a node in a new data directory.
 fn compiled(name: &str, once: impl Fn(&Path)) -> PathBuf {
     let test = std::env::current_exe().expect("the test binary's path");
     let folder = test
@@ -63,7 +63,8 @@ fn compiled(name: &str, once: impl Fn(&Path)) -> PathBuf {
     path
 }
 
-/// Identifies the engine and the built-in guests. If it misses a change, nodes merely recompile.
+/// A fingerprint of the Wasm engine and the built-in guests, used as the cache key. A change that
+/// it fails to detect is harmless, because nodes then recompile the guests.
 static COMPILER: LazyLock<String> = LazyLock::new(|| {
     let engine = ["Cargo.lock", "host/wasm/src/engine.rs"].map(|file| crate::root().join(file));
     let guests = ["kv", "ping", "counter"].map(crate::guest);

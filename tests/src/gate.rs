@@ -6,7 +6,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use crate::eventually;
 
-/// Forwards connections to a server, and holds each use of one command until it is allowed.
+/// A proxy that forwards connections to a server. It blocks each occurrence of one chosen command
+/// until the test allows it.
 pub struct Gate {
     /// Where clients connect.
     pub address: SocketAddr,
@@ -23,13 +24,14 @@ struct Shared {
 struct State {
     /// How many times the command has arrived, over all connections.
     arrived: usize,
-    /// How many arrivals of the command may pass.
+    /// The number of occurrences of the command that may be forwarded.
     allowed: usize,
     is_dropped: bool,
 }
 
 impl Gate {
-    /// A closed gate for `command`, spelled as the client spells it.
+    /// Starts a proxy to `server` that blocks `command`. The name must have the same case as the
+    /// client sends.
     pub fn before(command: &str, server: SocketAddr) -> Gate {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let gate = Gate {
@@ -47,19 +49,19 @@ impl Gate {
         gate
     }
 
-    /// Lets the command pass `times` more times.
+    /// Allows `times` more occurrences of the blocked command to be forwarded.
     pub fn allow(&self, times: usize) {
         let mut state = self.shared.state();
         state.allowed = state.allowed.saturating_add(times);
         self.shared.changed.notify_all();
     }
 
-    /// Lets the command pass from now on.
+    /// Stops blocking the command.
     pub fn open(&self) {
         self.allow(usize::MAX);
     }
 
-    /// Waits until a client is held.
+    /// Waits until the proxy is blocking a client's command.
     pub fn await_held(&self) {
         eventually("a command to reach the gate", || {
             let state = self.shared.state();

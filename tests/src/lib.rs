@@ -101,7 +101,8 @@ fn patience() -> Duration {
 pub fn skip(why: &str) {
     let in_ci = std::env::var("CI").is_ok_and(|value| value == "true");
     assert!(!in_ci, "SKIPPED, which CI=true does not allow: {why}");
-    // Bypasses the capture, which hides the output of a passing test.
+    // Write to stderr directly, because the test runner would hide `eprintln!` output from a
+    // passing test.
     writeln!(std::io::stderr(), "\n*** SKIPPED: {why} ***\n").expect("stderr");
 }
 
@@ -182,8 +183,8 @@ pub fn signal(name: &str, pid: &str) {
         .status();
     assert!(sent.expect("kill runs").success(), "no process {pid}");
     if name == "STOP" {
-        // One thread receives the signal and stops the others, which can take long on a busy
-        // machine.
+        // SIGSTOP reaches one thread first, which then stops the process's other threads. On a busy
+        // machine that can take a long time.
         eventually("a process to stop", || has_stopped(pid).then_some(()));
     }
 }

@@ -119,7 +119,8 @@ pub struct Limits {
     pub lasts_ms: RangeInclusive<u64>,
     /// The most nodes that are killed or paused at once.
     pub down_max: u32,
-    /// The most cuts and splits at once; each counts as one, however many links it has.
+    /// The maximum number of network faults active at once. A split counts as one fault, however
+    /// many links it cuts.
     pub cuts_max: usize,
     /// The largest clock skew in either direction, in milliseconds.
     pub clock_step_ms_max: u32,

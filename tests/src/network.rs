@@ -131,8 +131,9 @@ fn address(slot: u32, number: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(FIRST + slot * 16 + number)
 }
 
-/// Connects the bridge to the tests' own namespace through a veth with an unused name. Returns the
-/// subnet's slot.
+/// Connects the bridge to the test process's network namespace through a new veth pair. Tries
+/// numbered interface names until one is free, and returns that number, which also selects the
+/// subnet.
 fn claim(switch: &Namespace) -> Result<u32, String> {
     let pid = switch.pid();
     let begin = std::process::id();

@@ -147,8 +147,8 @@ impl Starter {
         node
     }
 
-    /// Starts the node and waits only until it listens; see [`Node::await_banner`]. Its ports must
-    /// be the harness's or be given as flags.
+    /// Starts the node, and waits only until it accepts connections; see [`Node::await_banner`].
+    /// The ports must be known in advance: either chosen by the harness or given as flags.
     pub fn spawn(self) -> Node {
         let mut node = self.launch();
         eventually("the node to listen", || {
@@ -188,7 +188,8 @@ impl Starter {
             .expect("the program starts");
         let child = Process(child);
         let [resp, http, peer] = addresses_in(&command);
-        // The command holds our end of the pipe, which would never close.
+        // `command` still holds the write end of the output pipe. Drop it, or the reader would
+        // never see EOF.
         drop(command);
         let log = Arc::default();
         let (banner_lines, rest) = read_output(output, Arc::clone(&log));

@@ -50,7 +50,8 @@ pub struct Plan {
     /// The share of turns that are reads. A causal client also reads whenever it has no context to
     /// write with.
     pub reads_percent: u8,
-    /// Share of deletions among the causal writes that have read something.
+    /// The percentage of causal writes that are deletions, among the writes whose client has read a
+    /// version.
     pub deletes_percent: u8,
 }
 

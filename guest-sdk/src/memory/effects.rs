@@ -73,7 +73,8 @@ impl Owner {
         }
     }
 
-    /// Validates a call to this guest that will get `more` extra arguments, and returns its tag.
+    /// Validates a `call` to one of this guest's commands, and returns the hash of its tag. `more`
+    /// is the number of arguments that the host will append.
     fn tag_of(&self, call: &Call, more: usize) -> Result<u64> {
         let mut commands = self.commands.iter();
         let spec = commands.find(|spec| spec.name.eq_ignore_ascii_case(&call.command));

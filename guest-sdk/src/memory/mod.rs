@@ -38,7 +38,8 @@ pub(crate) struct Memory {
     access: Access,
     /// The current time, against which deadlines are checked.
     pub(crate) now_ms: u64,
-    /// The running command, if it may have effects. Its effects so far are in `effects`.
+    /// The properties of the running command, against which its effects are validated. `None` if it
+    /// may not have effects.
     pub(crate) owner: Option<Owner>,
     pub(crate) effects: Vec<Effect>,
     /// The previous state of each row that the running command wrote, for rollback.
@@ -210,7 +211,8 @@ impl Memory {
         })
     }
 
-    /// `None` if the key has no value, and otherwise its optional deadline.
+    /// Returns `None` if the key has no value, `Some(None)` if its value never expires, and
+    /// otherwise its deadline.
     fn life(&self, place: &Place) -> Option<Option<u64>> {
         let merges = matches!(self.merge, Merge::Custom(_));
         self.rows.get(place)?.life(self.now_ms, merges)
@@ -353,7 +355,7 @@ mod tests {
         assert_eq!(values(memory), ["more", "bread"]);
         put(memory, "most", &more);
         assert_eq!(values(memory), ["most", "bread"]);
-        // A concurrent tombstone is not a sibling that needs to be kept.
+        // A tombstone that is concurrent with a write must not show up as a sibling.
         within(memory, || delete(b"k")).unwrap();
         let first = put(memory, "first", b"");
         put(memory, "second", &first);

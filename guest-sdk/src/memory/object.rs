@@ -12,8 +12,9 @@ type Clock = BTreeMap<u64, u64>;
 
 /// First byte of every non-empty context, so that arbitrary bytes are rejected.
 const CONTEXT_MARK: u8 = 0xc1;
-/// First byte of a context that ends with the dot of the caller's last write. The dot is separate
-/// from the clock because that write may have siblings that the caller has not seen.
+/// The first byte of a causal context that consists of a clock and one extra dot. The dot
+/// identifies the caller's last write. It is kept out of the clock because the clock would then
+/// also cover siblings that the caller has not seen.
 const CONTEXT_MARK_OWN: u8 = 0xc2;
 
 #[derive(Clone, Debug, Default)]
@@ -48,8 +49,9 @@ impl Object {
         unexpired.filter_map(|version| version.value.as_ref())
     }
 
-    /// `None` if the key has no value, and otherwise its optional deadline. If siblings are merged,
-    /// the longest deadline applies; otherwise that of the latest value.
+    /// Returns `None` if the key has no value, `Some(None)` if its value never expires, and
+    /// otherwise its deadline. If `merges` is set, the latest deadline among the siblings applies.
+    /// Otherwise the deadline of the newest sibling applies.
     pub(super) fn life(&self, now_ms: u64, merges: bool) -> Option<Option<u64>> {
         let mut written = self.versions.iter().filter(|one| one.value.is_some());
         let decisive = match merges {

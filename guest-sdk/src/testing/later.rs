@@ -151,8 +151,9 @@ impl<T: Vnode> TestVnode<T> {
         mem::take(&mut self.later.requests)
     }
 
-    /// Runs the request's `on_response` command with this status and body. A status that a host
-    /// would retry is an error here, because the command would never see it.
+    /// Simulates an HTTP response by running the request's `on_response` command with this status
+    /// and body. Fails for 408, 429 and 5xx, because a real host retries those instead of running
+    /// the command.
     pub fn respond(
         &mut self,
         request: &Http,
@@ -176,8 +177,8 @@ impl<T: Vnode> TestVnode<T> {
         &self.later.dead
     }
 
-    /// The timeout that the last command passed to `wait`, if it called it. In the test kit, a wait
-    /// times out immediately.
+    /// The timeout that the last command passed to `effects::wait`, or `None` if the command did
+    /// not wait. In the test kit, a wait times out immediately.
     pub fn waited(&self) -> Option<Duration> {
         self.later.waited
     }

@@ -3,8 +3,9 @@
 use crate::spec::{Aggregate, CommandSpec};
 use crate::{Error, Reply, Result};
 
-/// The arguments of each call: one key with its own arguments, between the shared ones. `None` if
-/// the last key is missing arguments.
+/// Splits a multi-key command into one argument list per key. Each list has the shared leading
+/// arguments, one key with its own arguments, and the shared trailing arguments. Returns `None` if
+/// the last key lacks some of its arguments.
 pub(super) fn calls(spec: &CommandSpec, words: &[Vec<u8>]) -> Option<Vec<Vec<Vec<u8>>>> {
     let keys = spec.key_positions(words.len());
     let ends = keys.clone().next().zip(keys.clone().last());

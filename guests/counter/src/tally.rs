@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 
 use guest_sdk::prelude::*;
 
-/// The last byte of an encoding with 16-byte totals. Totals usually take 8 bytes, which is the only
-/// format that older versions of this guest read.
+/// The marker byte at the end of the wide encoding, in which each total takes 16 bytes. The usual
+/// narrow encoding has 8-byte totals, and is the only one that older versions of this guest can
+/// read.
 const WIDE: u8 = b'w';
 
 /// A counter's stored value: each actor's total increments and total decrements.
@@ -102,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_laws_hold() {
+    fn merge_is_commutative_associative_and_idempotent() {
         let join = |values: &[&Vec<u8>]| {
             merge(
                 b"k",

@@ -1,11 +1,12 @@
-//! The commands that give keys a time to live. Each `unit` is in milliseconds.
+//! The commands that give keys a time to live. A `unit` parameter is the length of the command's
+//! time unit in milliseconds: 1000 for seconds, or 1 for milliseconds.
 
 use guest_sdk::prelude::*;
 use guest_sdk::store::Lifetime;
 
 pub(crate) const SECOND: i64 = 1000;
 
-/// SET with an option.
+/// Runs a SET command that has an expiry option.
 pub(crate) fn set(command: &Command) -> Result<Reply> {
     let lifetime = match command.words() {
         4 if command.is(3, "KEEPTTL") => Lifetime::Unchanged,
@@ -34,7 +35,8 @@ pub(crate) fn persist(key: &[u8]) -> Result<Reply> {
     }
 }
 
-/// The time to live, rounded; -1 without a deadline, and -2 without a value.
+/// Replies with the key's remaining time to live, rounded to `unit`. Replies -1 if the key does not
+/// expire, and -2 if it does not exist.
 pub(crate) fn time_left(command: &Command, unit: i64) -> Result<Reply> {
     let key = command.bytes(1)?;
     Ok(Reply::int(match store::deadline(key)? {

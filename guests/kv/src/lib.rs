@@ -49,7 +49,8 @@ impl Vnode for Kv {
         write("MSET").arity(-3).keys(1, -1, 2).blind().all_ok().syntax(MSET_SYNTAX).summary("Set"),
         write("UNLINK").arity(-2).keys(1, -1, 1).sum().syntax(SOME_KEYS).summary("Delete keys"),
     ];
-    // The kv of host 0.1.0 does not have these, so another service may rely on their names.
+    // These commands were added after host 0.1.0, so an existing service may already use their
+    // names. That service keeps the unqualified names.
     const YIELDS: &'static [&'static str] = &[
         "SETEX", "EXPIRE", "PEXPIRE", "TTL", "PTTL", "PERSIST", "MSET", "UNLINK",
     ];

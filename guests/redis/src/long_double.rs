@@ -9,7 +9,8 @@ use rustc_apfloat::{Float, Round, Status};
 
 use crate::number;
 
-/// Enough for every number that [`LongDouble::add`] prints.
+/// The maximum length of a number's text. It is long enough for every number that
+/// [`LongDouble::add`] prints.
 const TEXT_BYTES_MAX: usize = 5119;
 const PLACES: usize = 17;
 const SCALE: u128 = 100_000_000_000_000_000;
@@ -21,7 +22,7 @@ impl LongDouble {
     pub(crate) const ZERO: Self = Self(X87DoubleExtended::ZERO);
 
     pub(crate) fn parse(word: &[u8]) -> Option<Self> {
-        // The syntax is that of `f64`.
+        // Parse as `f64` first, to validate the syntax.
         let rough: f64 = number::parse(word).filter(|_| word.len() <= TEXT_BYTES_MAX)?;
         if !word.iter().any(u8::is_ascii_digit) {
             // The sign does not matter, because every sum with an infinity is rejected.
@@ -79,7 +80,8 @@ fn whole(significand: u128, mut shift: u32) -> String {
 
 /// `significand / 2^shift` in decimal, rounded half to even.
 fn fractional(significand: u128, shift: u32) -> String {
-    // The product has at most 121 bits, so every longer shift gives 0 too.
+    // `significand * SCALE` has at most 121 bits, so any shift of 127 or more gives 0. Capping the
+    // shift avoids an overflow.
     let (exact, shift) = (significand * SCALE, shift.min(127));
     let is_odd = (exact >> shift) & 1;
     let scaled = (exact + (1 << (shift - 1)) - 1 + is_odd) >> shift;

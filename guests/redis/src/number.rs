@@ -51,7 +51,8 @@ pub(crate) fn float(word: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_lost).then_some(number)
 }
 
-/// A float where Redis is less strict: it may be empty, out of range or preceded by spaces.
+/// Parses a float for the commands in which Redis is lenient: the text may be empty, out of range
+/// or preceded by spaces.
 pub(crate) fn lenient_float(word: &[u8]) -> Option<f64> {
     match word {
         [] => Some(0.0),

@@ -69,13 +69,15 @@ impl Definition {
         self.keys(1, -1, step)
     }
 
-    /// The argument at `position` counts the keys after it, and there are no other keys.
+    /// Declares that the argument at `position` gives the number of keys that follow it, as in
+    /// ZUNION. The command has no other keys.
     pub(crate) const fn counted_keys(mut self, position: u32) -> Self {
         self.spec = self.spec.key(position + 1);
         self.counted_sources(position)
     }
 
-    /// The argument at `position` counts the keys after it, and the first argument is a key too.
+    /// Declares that the argument at `position` gives the number of source keys that follow it, as
+    /// in ZUNIONSTORE. The command's first argument is also a key.
     pub(crate) const fn counted_sources(mut self, position: u32) -> Self {
         self.details = self.details.key_count(position);
         self
@@ -87,7 +89,7 @@ impl Definition {
         self
     }
 
-    /// RESP2 clients get nil as the null array.
+    /// Sends a nil reply to RESP2 clients as the null array instead of the null bulk string.
     pub(crate) const fn null_array(self) -> Self {
         self.null_array_from(1)
     }

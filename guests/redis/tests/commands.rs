@@ -44,7 +44,7 @@ fn check(cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn deadlines_survive_updates_and_keys_then_expire() {
+fn a_key_keeps_its_ttl_when_updated_and_expires_on_time() {
     let mut redis = TestVnode::<Redis>::new().single();
     run(
         &mut redis,
@@ -63,7 +63,7 @@ fn deadlines_survive_updates_and_keys_then_expire() {
 }
 
 #[test]
-fn small_collections_have_the_order_of_redis() {
+fn small_collections_return_members_in_the_same_order_as_redis() {
     check(&[
         ("HSET h z 1 a 2 m 3; HSET h z 4; HKEYS h", "z a m"),
         (
@@ -119,7 +119,7 @@ fn blocking_commands_wait_only_if_there_is_nothing_to_pop() {
 }
 
 #[test]
-fn random_picks_reach_all_members_and_no_others() {
+fn random_member_commands_can_return_every_member_and_return_nothing_else() {
     let mut redis = TestVnode::<Redis>::new();
     let members: BTreeSet<_> = (0..600).map(|n| format!("member:{n}")).collect();
     for member in &members {
@@ -139,7 +139,7 @@ fn random_picks_reach_all_members_and_no_others() {
 }
 
 #[test]
-fn sizes_from_clients_are_bounded() {
+fn huge_counts_and_offsets_from_clients_cause_no_huge_allocation() {
     check(&[
         ("SADD s a; SRANDMEMBER s -9223372036854775807", "TOOBIG"),
         ("SADD s a; SRANDMEMBER s 9223372036854775807", "a"),

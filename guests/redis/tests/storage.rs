@@ -16,7 +16,8 @@ use redis_guest::Redis;
 type Vnode = TestVnode<Redis>;
 
 const HOUR: Duration = Duration::from_secs(3600);
-/// Each type's commands to add and to count. Their arguments are pairs of numbers.
+/// For each collection type, the command that adds entries and the command that counts them. Every
+/// add command accepts pairs of numbers as its arguments.
 const TYPES: [(&str, &str); 4] = [
     ("HSET", "HLEN"),
     ("RPUSH", "LLEN"),
@@ -109,8 +110,9 @@ fn reclaim_timers_do_not_touch_live_collections() {
 fn reclaim_is_harmless_with_any_arguments() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"k", 500);
-    // Forge an owner row from a string's type byte and content, plus a key that looks like its
-    // page. The forged key has the length of a real prefix, which is the shortest private key.
+    // Act as a client that forges a collection's bookkeeping. Store a string whose bytes decode as
+    // an owner row, and a second key that looks like one of its pages. The forged key has the
+    // length of a real page prefix, which is the length of the shortest private key.
     let length = redis.rows().keys().map(Vec::len).filter(|length| *length > 1).min().unwrap();
     let forged = format!("{:-<length$}", "{k}forged");
     redis.call([b"SET", forged.as_bytes(), b"\x01k\x04gone\x00"]).unwrap();

@@ -263,7 +263,7 @@ mod tests {
     proptest! {
         /// A store that keeps every acknowledged element passes, and fails once it drops one.
         #[test]
-        fn a_lossy_set_is_caught(
+        fn a_set_that_drops_an_acknowledged_element_fails_the_check(
             fates in prop::collection::vec((0..4_u8, any::<bool>()), 1..60),
             dropped in any::<prop::sample::Index>(),
         ) {

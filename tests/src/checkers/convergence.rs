@@ -25,7 +25,7 @@ pub struct NodeState {
 /// One owner's copy of one range of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// The range: the number of the first partition that owns its keys.
+    /// The key range, identified by the first partition in its preference list.
     pub range: u32,
     /// The partition whose vnode holds the copy.
     pub partition: u32,
@@ -40,7 +40,7 @@ pub struct Expected {
     pub nodes: usize,
     /// The ring size. Ranges are numbered from 0.
     pub ranges: u32,
-    /// Copies of each range.
+    /// The expected number of copies of each range.
     pub copies: usize,
 }
 
@@ -59,7 +59,7 @@ pub struct Convergence {
     pub unequal: BTreeMap<u32, Vec<String>>,
     /// The ranges with a wrong number of copies, with each copy's node and partition.
     pub miscounted: BTreeMap<u32, Vec<String>>,
-    /// Bytes on fallbacks, by node; only nodes that hold some.
+    /// The number of bytes that each node stores as a fallback. Nodes that store none are omitted.
     pub fallback_bytes: BTreeMap<String, u64>,
     /// The distinct cluster maps, with the nodes that have each. Empty if all nodes agree.
     pub rings: BTreeMap<String, Vec<String>>,

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn later_unknown_increment_does_not_hide_an_observed_duplicate() {
+    fn a_double_count_is_reported_even_if_a_later_increment_has_an_unknown_outcome() {
         let history = history([
             count(1, ONE, 2, 0..2),
             count(2, Action::Read, 2, 1..4),
@@ -242,7 +242,8 @@ mod tests {
         ]);
         let verdict = Counter::check(&history, &end(2));
         assert_eq!(verdict.judgement(), Judgement::Violated);
-        // The read may have seen the increment of unknown outcome; the first reply cannot have.
+        // Only the first increment's reply is a violation, because it returned 2 before the second
+        // increment was invoked. The read overlaps the second increment, so it may return 2.
         assert_eq!(
             verdict.explanation(),
             "above the total attempted by then: 1\n  client 1: \"k\" increment by 1 -> 2  [0..2] \

@@ -32,11 +32,11 @@ pub struct Ledger {
     pub vnodes: usize,
     /// The number of distinct commands.
     pub commands: usize,
-    /// Runs of all commands on all vnodes.
+    /// The total number of command executions on all vnodes.
     pub runs: u64,
     /// Commands that a vnode ran more than once.
     pub twice: Vec<Twice>,
-    /// Ids under which different commands ran.
+    /// The request ids that were used for more than one distinct command.
     pub shared_ids: Vec<u128>,
 }
 

@@ -18,15 +18,16 @@ use super::{Judgement, Lines, Verdict};
 pub struct Lineage {
     /// The number of keys checked.
     pub keys: usize,
-    /// Acknowledged writes and deletions.
+    /// The number of acknowledged writes and deletions.
     pub acked: usize,
-    /// Writes and deletions of unknown outcome.
+    /// The number of writes and deletions with an unknown outcome.
     pub unknown: usize,
-    /// Writes and deletions that were rejected.
+    /// The number of writes and deletions that were rejected.
     pub failed: usize,
-    /// Acknowledged writes that are absent because they were superseded.
+    /// The number of acknowledged writes that are absent from the final state because a later write
+    /// superseded them.
     pub superseded: usize,
-    /// The most siblings that a key had at the end.
+    /// The largest number of siblings that any key had in the final state.
     pub siblings_max: usize,
     /// Acknowledged writes that are absent although no surviving version or deletion descends from
     /// them.
@@ -133,8 +134,8 @@ impl Lineage {
     }
 }
 
-/// The write of each id. Of several attempts, prefers an acknowledged one, then one that was not
-/// rejected.
+/// Maps each version id to the operation that wrote it. If there were several attempts, prefers an
+/// acknowledged attempt, and then one that was not rejected.
 fn writes<'a>(operations: &[&'a Operation]) -> BTreeMap<u64, &'a Operation> {
     let mut writes: BTreeMap<u64, &Operation> = BTreeMap::new();
     for operation in operations {
@@ -148,7 +149,7 @@ fn writes<'a>(operations: &[&'a Operation]) -> BTreeMap<u64, &'a Operation> {
     writes
 }
 
-/// The ids that an operation's client saw.
+/// The version ids that an operation's client had read.
 fn shown(operation: &Operation) -> &[u64] {
     match (&operation.action, operation.answer()) {
         (Action::Read, Some(Answer::Values(values))) => values,

@@ -24,14 +24,14 @@ pub const STEPS_MAX: usize = 2_000_000;
 pub struct Linearizable {
     /// The number of keys checked.
     pub keys: usize,
-    /// Acknowledged operations, all of which must be linearized.
+    /// The number of acknowledged operations. All of them must be linearized.
     pub acked: usize,
-    /// Writes of unknown outcome, each of which may have taken effect at any time after its
-    /// invocation.
+    /// The number of writes with an unknown outcome. Each may have taken effect at any time after
+    /// its invocation.
     pub unknown: usize,
-    /// Refused writes, which must not have been seen.
+    /// The number of refused writes. No read may return their values.
     pub failed: usize,
-    /// Steps that the searches took.
+    /// The total number of search steps, over all keys.
     pub steps: usize,
     /// The first violation on each key that has one.
     pub violations: Vec<Violation>,
@@ -47,8 +47,9 @@ pub struct Violation {
     /// The number of acknowledged operations in the shortest non-linearizable prefix of the
     /// history.
     pub prefix: usize,
-    /// The shortest suffix of that prefix that is non-linearizable from any earlier state. The
-    /// operation that completes the violation is last.
+    /// A minimal run of operations that shows the violation: it is not linearizable from any state
+    /// that the earlier operations could have left. Its last operation is the one that completes
+    /// the violation.
     pub window: Vec<Operation>,
 }
 
@@ -118,8 +119,8 @@ struct Register<'a> {
 /// The time window of a register's history that a search examines.
 #[derive(Clone, Copy)]
 struct Part {
-    /// Operations that completed earlier are omitted. Any value that they wrote is a possible
-    /// initial value.
+    /// The start of the window. Operations that completed before it are omitted, and any value that
+    /// they wrote is a possible initial value.
     from: u64,
     /// The end of the window. Operations that complete after it are treated as having an unknown
     /// outcome.
@@ -185,8 +186,8 @@ impl Register<'_> {
         end
     }
 
-    /// Returns the operations in the window, their form for the search, and the possible initial
-    /// values.
+    /// Prepares one time window for the search. Returns its operations, the same operations as
+    /// [`Call`]s, and the register's possible initial values.
     ///
     /// An operation that completed before the window and before every invocation in it precedes all
     /// of them, so only its written value matters. A write that completed earlier but overlaps an

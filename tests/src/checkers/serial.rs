@@ -1,8 +1,8 @@
-//! C8: vaults that behave as if each had one copy and ran one command at a time.
+//! C8: checks that each vault, a multi-row object of the `vault` test guest, behaves as if it had
+//! one copy and ran one command at a time.
 //!
-//! Every reply of the `vault` guest names its version, which gives the only order that could
-//! explain the history. Checking that order against real time and against the replies needs no
-//! search.
+//! Every reply includes the vault's version number, so only one order of the commands can explain
+//! the history. Checking that order against real time and against the replies needs no search.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -27,11 +27,11 @@ pub struct VaultState {
 pub enum VaultCommand {
     /// Reads the vault's state.
     Peek,
-    /// Writes the id.
+    /// Records this id as the vault's last write.
     Store(i64),
-    /// Writes the first id if the last write had the second.
+    /// A compare-and-swap: records the first id only if the vault's last write had the second id.
     Swap(i64, i64),
-    /// Writes the id and moves money.
+    /// Records this id as the vault's last write, and moves money between the vault's two accounts.
     Move(i64),
 }
 

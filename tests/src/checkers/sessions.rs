@@ -19,7 +19,7 @@ use super::{Judgement, Lines, Verdict};
 pub struct Sessions {
     /// The number of sessions, each a pair of a client and a key.
     pub sessions: usize,
-    /// Answered reads.
+    /// The number of reads that got a reply.
     pub reads: usize,
     /// The number of reads that followed a write by the same client.
     pub reads_after_write: usize,
@@ -29,9 +29,9 @@ pub struct Sessions {
     pub reads_after_read: usize,
     /// Reads that returned older data than the same client's previous read.
     pub went_back: Vec<Regression>,
-    /// The staleness of each read of values, sorted, in the history's time unit. It is the time
-    /// from the acknowledgement of the oldest write that the read missed to the start of the read,
-    /// or 0 if it missed none.
+    /// The staleness of each read that returned values, sorted, in the history's time unit. A
+    /// read's staleness is how long before its start the oldest write that it missed was
+    /// acknowledged. It is 0 if the read missed no write.
     pub staleness: Vec<u64>,
 }
 
@@ -111,8 +111,8 @@ impl Sessions {
         }
     }
 
-    /// The staleness that this share of the reads does not exceed, `0.99` for the 99th percentile;
-    /// 0 without reads.
+    /// The staleness percentile for `share`, such as `0.99` for the 99th percentile. Returns 0 if
+    /// there were no reads.
     pub fn staleness_at(&self, share: f64) -> u64 {
         let last = self.staleness.len().saturating_sub(1);
         #[allow(
@@ -125,12 +125,14 @@ impl Sessions {
         self.staleness.get(at).copied().unwrap_or(0)
     }
 
-    /// The share of reads after a write by the same client that missed that write.
+    /// The rate of read-your-writes violations, among the reads that followed a write by the same
+    /// client.
     pub fn own_write_missing_rate(&self) -> f64 {
         rate(self.own_write_missing.len(), self.reads_after_write)
     }
 
-    /// The share of reads after a read by the same client that returned older data.
+    /// The rate of monotonic-read violations, among the reads that followed a read by the same
+    /// client.
     pub fn went_back_rate(&self) -> f64 {
         rate(self.went_back.len(), self.reads_after_read)
     }
@@ -226,7 +228,8 @@ impl<'a> Read<'a> {
             Answer::Count(count) => Some(*count),
             Answer::Done | Answer::Values(_) => None,
         };
-        // Deletions are invisible to reads, so any ancestor of an invoked deletion may be absent.
+        // A read cannot return a deletion. So count every deletion that was invoked before the read
+        // completed as seen, which allows the versions that it deleted to be absent.
         let begun = |(invoked, _): &&(u64, u64)| Some(*invoked) <= operation.completed;
         let deletions = key.deletions.iter().filter(begun).map(|(_, id)| *id);
         let past = key.ancestry.past(values.iter().copied().chain(deletions));

@@ -38,15 +38,16 @@ struct Planning<'a> {
     steps: Vec<Step>,
     /// For each node that was taken down, when it comes back.
     down: BTreeMap<u32, u64>,
-    /// When each clock skew ends. `links` and `cuts` hold the end times of cut links and of whole
-    /// cuts.
+    /// The time at which each node's clock skew ends. Likewise, `links` has the time at which each
+    /// cut link heals, and `cuts` the time at which each network fault ends.
     clocks: BTreeMap<u32, u64>,
     links: BTreeMap<(u32, u32), u64>,
     cuts: Vec<u64>,
 }
 
 impl Planning<'_> {
-    /// Adds one fault, trying the kinds from a random one on until one fits the limits.
+    /// Adds one fault. Starts at a random fault kind, and tries each kind in turn until one fits
+    /// the limits.
     fn trouble(&mut self) {
         let kinds = self.limits.troubles.len();
         let first = self.dice.index(kinds);
@@ -135,7 +136,7 @@ impl Planning<'_> {
             let with = |other: &u32| (*one.min(other), *one.max(other));
             pairs.extend(majority.iter().map(with));
         }
-        // Links that another cut has already broken heal with that cut.
+        // Skip the links that an earlier fault has already cut. They heal when that fault ends.
         pairs.retain(|pair| self.is_whole(*pair));
         if pairs.is_empty() {
             return None;

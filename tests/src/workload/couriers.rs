@@ -15,8 +15,9 @@ pub fn command(dice: &mut Dice) -> Vec<String> {
     }
 }
 
-/// Whether all timers have fired and all messages have arrived, by the `STATE` of every key, read
-/// after the clients have stopped. `acknowledged` commands have succeeded.
+/// Whether all timers have fired and all messages have arrived. `states` has the `STATE` reply of
+/// every key, read after the clients have stopped. `acknowledged` is the number of commands that
+/// succeeded.
 ///
 /// # Panics
 /// If a message was lost, doubled or reordered, or a timer has fired twice.

@@ -13,7 +13,7 @@ use crate::resp::Reply;
 /// How many vaults the clients share.
 pub const VAULTS: usize = 8;
 
-/// Attempts that a client makes with one idempotency token.
+/// The maximum number of attempts that a client makes with one idempotency token.
 const ATTEMPTS: usize = 4;
 
 /// The calls of all clients, on one logical clock.
@@ -70,7 +70,7 @@ pub struct VaultClient {
     dice: Dice,
     /// Whether the client sends writes with an idempotency token and retries them.
     retries: bool,
-    /// The last writer that the client saw in each vault.
+    /// For each vault, the id of the latest write that this client has seen.
     seen: [i64; VAULTS],
 }
 

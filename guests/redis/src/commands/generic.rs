@@ -51,7 +51,7 @@ pub(super) const COMMANDS: &[Definition] = &[
 ];
 
 const KEYS_PER_PAGE: u32 = 1000;
-/// RANDOMKEY chooses among this many keys of a range.
+/// The number of keys that RANDOMKEY reads from a ring range before it picks one of them.
 const RANDOM_CANDIDATES: u32 = 100;
 
 fn del(command: &Command) -> Result<Reply> {
@@ -182,22 +182,23 @@ fn dbsize(_: &Command, _: Option<&[u8]>) -> Result<Page> {
     ]))
 }
 
-/// Each range that has keys returns one at random, and the host replies with the first of them.
+/// Runs RANDOMKEY on one range of the ring. Each non-empty range returns one random key, and the
+/// host replies with the first key returned.
 fn randomkey(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     let scan = store::scan(cursor, RANDOM_CANDIDATES, Projection::Keys)?;
     let chosen = Random::new(command).below(scan.rows.len());
     let key = scan.rows.into_iter().nth(chosen).map(|row| row.key);
     let next = scan.next.filter(|_| key.is_none());
-    // Partition 0 has the highest hashes and comes last, so its nil is used only if no range has a
-    // key.
+    // Only the range that the host visits last returns nil, so the client gets nil only if no range
+    // has a key. That range is on partition 0, which has the highest hashes.
     if key.is_none() && next.is_none() && command.context().partition == 0 {
         return Ok(Page::last([Reply::Nil]));
     }
     Ok(Page::new(key, next))
 }
 
-/// Deletes only the head rows. Each collection's timer later finds its pages unused and deletes
-/// them.
+/// Deletes each key's own row, but not the extra pages of large collections. Each collection's
+/// reclaim timer later finds that its pages are unused and deletes them.
 fn flush(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     let mut options = Options::new(command, 1);
     options.choice(&[("ASYNC", ()), ("SYNC", ())]);

@@ -69,8 +69,9 @@ fn common_runs(a: &[u8], b: &[u8]) -> Result<Vec<Run>> {
         let why = format!("the product of the lengths of the strings must be at most {CELLS_MAX}");
         return Err(Error::new("TOOBIG", why));
     }
-    // For each pair of prefixes: whether dropping the last byte of `a` leaves a longer subsequence
-    // than dropping that of `b`.
+    // The table for backtracking, with one entry per pair of prefixes of `a` and `b`. An entry is
+    // true if dropping the last byte of `a` leaves a longer common subsequence than dropping the
+    // last byte of `b`.
     let mut drops_a = Vec::with_capacity(a.len() * b.len());
     let mut lengths = vec![0_u32; b.len()];
     for x in a {

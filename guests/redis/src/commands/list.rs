@@ -1,4 +1,5 @@
-//! Lists. The left end is where `Forward` starts, and the right end is where `Backward` starts.
+//! The list commands. The direction `Forward` starts at a list's left end, and `Backward` at its
+//! right end.
 
 use std::ops::ControlFlow;
 
@@ -114,7 +115,8 @@ fn take(list: &mut Collection, end: Direction, count: usize) -> Result<Vec<Vec<u
     Ok(values)
 }
 
-/// The indexes of the first `count` occurrences of `value` among `depth` elements from one end.
+/// Searches at most `depth` elements of the list, starting at `end`. Returns the indexes of the
+/// first `count` elements that equal `value`.
 fn search(
     list: &mut Collection,
     value: &[u8],

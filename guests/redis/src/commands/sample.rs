@@ -8,11 +8,13 @@ use crate::options::Options;
 use crate::random::Random;
 use crate::storage::{Collection, Entry, Type};
 
-/// Bounds for a negative count, whose reply can be far larger than the collection.
+/// The maximum number of members picked for a negative count. A negative count allows repeats, so
+/// the reply can be far larger than the collection.
 const PICKS_MAX: usize = 100_000;
 const PICKED_BYTES_MAX: usize = 8 << 20;
 
-/// The option that requests values, and the function that turns a value into a reply.
+/// The name of the option that adds values to the reply (WITHVALUES or WITHSCORES), and the
+/// function that formats each value.
 pub(super) type WithValues = (&'static str, fn(&[u8]) -> Reply);
 
 /// `key [count [option]]`. A negative count allows a member to be picked more than once.

@@ -206,7 +206,8 @@ fn difference(sets: Vec<Collection>) -> Result<Members> {
     filter_first(sets, false)
 }
 
-/// The members of the first set that are in all of the others, or in none of them.
+/// Returns the intersection of `sets` if `is_in_others` is true. Otherwise returns the members of
+/// the first set that are in no other set.
 fn filter_first(sets: Vec<Collection>, is_in_others: bool) -> Result<Members> {
     let mut sets = sets.into_iter();
     let mut members = sets.next().map_or(Ok(Vec::new()), |mut first| all(&mut first))?;

@@ -88,7 +88,7 @@ fn get(command: &Command) -> Result<Reply> {
 #[derive(Clone, Copy)]
 enum Expiry<'a> {
     Default,
-    /// KEEPTTL or PERSIST, whichever the command has.
+    /// The option without an argument: KEEPTTL for SET, or PERSIST for GETEX.
     Keyword,
     At(Time, &'a [u8]),
 }
@@ -223,7 +223,8 @@ fn getrange(command: &Command) -> Result<Reply> {
     let (first, last) = (command.int(2)?, command.int(3)?);
     let string = load(command.bytes(1)?)?;
     let value = bytes(&string);
-    // Unlike in LRANGE, an end before the first byte means the first byte.
+    // In GETRANGE, a negative end index that points before the start of the string is clamped to
+    // the first byte. LRANGE would return nothing instead.
     let is_clamped =
         last < 0 && number::magnitude(last) > value.len() && !(last + 1..0).contains(&first);
     let range = number::positions(first, if is_clamped { 0 } else { last }, value.len());

@@ -1,8 +1,11 @@
 //! A tree used as a map from members to values: a hash, a set, or the scores of a sorted set.
 //!
-//! An entry's key is a hash of the member followed by the member. The hash keeps separators short,
-//! and is a cursor that stays valid whatever changes. An inline dictionary is in insertion order
-//! instead, and the tree sorts it when it gets pages.
+//! An entry's key is a hash of the member, followed by the member itself. The hash keeps the tree's
+//! separator keys short. It also serves as a scan cursor that stays valid when members are added or
+//! removed.
+//!
+//! A dictionary that is small enough to be stored inline keeps its entries in insertion order. The
+//! tree sorts them when it outgrows the head row.
 
 use std::ops::ControlFlow;
 
@@ -85,7 +88,8 @@ impl<'a> Dict<'a> {
         tree.walk(start..tree.len(), Direction::Forward, |entry| {
             let hash = entry.key.iter().take(HASH_BYTES);
             let hash = hash.fold(0, |hash, byte| hash << 8 | u64::from(*byte));
-            // A cursor cannot point between members with the same hash.
+            // Stop only where the hash changes. The cursor is a hash, so it cannot point between
+            // members with the same hash.
             if seen >= count && hash != previous {
                 next = hash;
                 return ControlFlow::Break(());

@@ -1,6 +1,8 @@
-//! The row under a key: a type byte, the deadline if there is one, and a body.
+//! The *head* row, which is stored under each Redis key. It has a type byte, an optional deadline
+//! and a body.
 //!
-//! The body of a string is its bytes. That of a collection starts with the prefix of its pages.
+//! A string's body is its bytes. A collection's body starts with the key prefix of the rows that
+//! store its pages.
 
 use guest_sdk::prelude::*;
 use guest_sdk::store::Lifetime;

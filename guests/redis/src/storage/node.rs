@@ -11,7 +11,8 @@ use super::codec::{Reader, put_bytes, put_number};
 
 /// The size above which a node is split, if it has enough entries.
 pub(super) const PAGE_BYTES: usize = 1536;
-/// The count and the height, which follow the entries in the stored form.
+/// The size of the trailer that ends a stored node. The trailer holds the node's entry count and
+/// height.
 const TRAILER_BYTES: usize = 5;
 
 #[derive(Clone, Copy)]
@@ -44,7 +45,7 @@ pub(super) struct Place<'a> {
 pub(super) struct Link {
     pub(super) span: Range<usize>,
     pub(super) page: u64,
-    /// The ranks of the child's entries within the branch.
+    /// The positions of the child's entries among all entries below the parent branch.
     pub(super) ranks: Range<usize>,
 }
 
@@ -60,7 +61,7 @@ impl Link {
 
 #[derive(Clone, Default)]
 pub(super) struct Node {
-    /// 0 for a leaf.
+    /// The node's height in the tree; 0 for a leaf.
     pub(super) height: u8,
     /// The number of entries in all leaves at or below this node.
     pub(super) count: usize,
@@ -192,7 +193,8 @@ impl Node {
         self.spans_in(link.span.clone()).next().map_or(&[], |(_, entry)| entry.key)
     }
 
-    /// How much an entry of this node adds to its count.
+    /// The number of leaf entries that `entry` accounts for: 1 in a leaf, and the size of the
+    /// child's subtree in a branch.
     fn weight(&self, entry: Entry) -> usize {
         if self.is_leaf() {
             1
@@ -241,8 +243,8 @@ impl Node {
         *self = Self::leaf(entries);
     }
 
-    /// The minimum number of entries in each half of a split. If a branch could have only one link,
-    /// long separators could make the tree's height linear in its size.
+    /// The minimum number of entries in each half of a split. A branch needs two: if it could have
+    /// a single child, long separator keys could make the tree's height linear in its size.
     fn entries_min(&self) -> usize {
         if self.is_leaf() { 1 } else { 2 }
     }
@@ -285,7 +287,8 @@ impl Node {
         Some((separator, right))
     }
 
-    /// Appends the entries of the next node, which had `separator` in their parent.
+    /// Appends the entries of the right sibling `next`. `separator` is the key that separated the
+    /// two nodes in their parent.
     pub(super) fn merge(&mut self, separator: &[u8], next: &Self) {
         for (span, mut entry) in next.spans() {
             if span.start == 0 && !self.is_leaf() {

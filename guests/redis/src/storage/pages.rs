@@ -15,7 +15,8 @@ pub(super) struct Pages {
     pub(super) prefix: Vec<u8>,
     /// The number of the next new page. Numbers are not reused.
     pub(super) next: u64,
-    /// `next` when the command began. Later pages are only in the cache.
+    /// The value of `next` when the command began. Pages with this or a higher number exist only in
+    /// the cache so far.
     stored: u64,
     cache: BTreeMap<u64, Node>,
     freed: Vec<u64>,

@@ -48,7 +48,8 @@ impl Owner {
         store::put(prefix, row)
     }
 
-    /// Whether `prefix` has the form that [`register`] returns. If so, no client wrote this row.
+    /// Whether `prefix` has the form of the private prefixes that [`register`] allocates. Clients
+    /// cannot write such keys, so the owner row was not forged.
     fn is_genuine(&self, prefix: &[u8]) -> Result<bool> {
         let id = prefix.strip_prefix(store::private_prefix(&self.origin)?.as_slice());
         Ok(id.is_some_and(|id| id.len() == size_of::<u64>()))
@@ -93,7 +94,8 @@ pub(super) fn transfer(prefix: &[u8], key: &[u8]) -> Result<()> {
     .put(prefix)
 }
 
-/// Sets the time of the next check. A timer belongs to the tag of the command's first key.
+/// Sets the reclaim timer of the pages under `prefix`. The timer's command uses the running
+/// command's first key, because a timer must have the same tag as the command that sets it.
 pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<()> {
     let key = command.keys().next().unwrap_or_default();
     effects::set_timer(prefix, due_ms, Call::new("RECLAIM").arg(key).arg(prefix))
@@ -102,8 +104,8 @@ pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<
 /// `RECLAIM key prefix`, the timer's command. Replies with the number of pages that it deleted.
 pub(crate) fn run(command: &Command) -> Result<Reply> {
     let (prefix, now_ms) = (command.bytes(2)?, command.context().now_ms);
-    // A client can pass any bytes as the prefix, and an ordinary key would usually be in another
-    // range.
+    // A client can call RECLAIM with any bytes as the prefix. Ignore a prefix of the wrong length
+    // without reading it, because it would usually hash to a range that this command cannot access.
     if prefix.len() != store::private_prefix(command.bytes(1)?)?.len() + size_of::<u64>() {
         return Ok(Reply::int(0));
     }

@@ -102,7 +102,8 @@ enum Step {
     RemoveRange,
 }
 
-/// Generates steps, each with two numbers from which ranks are derived.
+/// Generates a sequence of tree operations. Each comes with two random numbers, from which the test
+/// derives positions in the tree.
 fn steps() -> impl Strategy<Value = Vec<(Step, usize, usize)>> {
     let numbers = || vec(0..3000_u32, 1..400);
     let step = prop_oneof![
@@ -207,7 +208,8 @@ fn sparse_pages_are_merged() {
     );
 }
 
-/// The pages that a command reads, writes or deletes on average, on a collection of `size`.
+/// The average number of pages that each of four commands reads, writes or deletes, on a collection
+/// with `size` entries.
 fn page_accesses(size: usize) -> [usize; 4] {
     let mut redis = TestVnode::<Redis>::new().through(Door::Typed);
     let score = |n: usize| n * 7919 % 100_003;

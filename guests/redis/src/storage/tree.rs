@@ -24,7 +24,8 @@ pub(crate) enum Direction {
 }
 
 impl Direction {
-    /// Converts `positions`, counted in this direction within `ranks`, to absolute ranks.
+    /// Converts `positions` to absolute ranks. `positions` are offsets into `ranks`, counted from
+    /// its start for `Forward` and from its end for `Backward`.
     pub(crate) fn select(self, ranks: Range<usize>, positions: Range<usize>) -> Range<usize> {
         match self {
             Self::Forward => ranks.start + positions.start..ranks.start + positions.end,
@@ -165,7 +166,8 @@ impl<'a> Tree<'a> {
         Ok(result)
     }
 
-    /// Adds levels while the root is too large for the head, and removes those with a single link.
+    /// Adjusts the tree's height after an edit. Adds a level while the root is too large for the
+    /// head row, and removes a level while the root has a single child.
     fn settle_root(&mut self) -> Result<()> {
         if self.root.is_leaf() && self.root.size() > INLINE_BYTES {
             self.root.sort();
@@ -246,7 +248,8 @@ fn walk(
     Ok(ControlFlow::Continue(()))
 }
 
-/// The part of a branch's `ranks` that lies below `link`, as ranks in the child.
+/// Intersects a branch's `ranks` with the subtree under `link`. Returns the result as ranks within
+/// that subtree.
 fn within(link: &Link, ranks: &Range<usize>) -> Range<usize> {
     let inside = |rank: usize| rank.clamp(link.ranks.start, link.ranks.end) - link.ranks.start;
     inside(ranks.start)..inside(ranks.end)
@@ -337,7 +340,8 @@ fn merge(pages: &mut Pages, parent: &mut Node, page: u64) -> Result<()> {
     let links: Vec<_> = parent.links().map(|(_, link)| link).collect();
     let pairs = links.iter().zip(links.iter().skip(1));
     for (left, right) in pairs.filter(|(left, right)| left.page == page || right.page == page) {
-        // Between branches the separator moves down, so its link counts too.
+        // When two branches merge, their separator key moves down from the parent. So include the
+        // size of the right node's link, which holds that key.
         let size = pages.get(left.page)?.size() + right.span.len() + pages.get(right.page)?.size();
         if size <= PAGE_BYTES {
             let mut merged = pages.take(left.page)?;

@@ -1,4 +1,5 @@
-//! Every kind of command, each answering with the name of its caller.
+//! A test guest with one command of each kind. Every command replies with the name of the user who
+//! sent it.
 
 use std::time::Duration;
 

@@ -19,8 +19,8 @@ const MARK: &str = "n=";
 #[cfg(not(feature = "migrates"))]
 const MARK: &str = "";
 
-/// The suffix that `migrates-wrong` appends. It multiplies a balance by ten, yet converts back
-/// without loss.
+/// The suffix that a migration appends to each value. The `migrates-wrong` variant appends a zero,
+/// which multiplies the balance by ten but can still be converted back without loss.
 #[cfg(feature = "migrates")]
 const SUFFIX: &[u8] = if cfg!(feature = "migrates-wrong") {
     b"0"
@@ -82,7 +82,8 @@ impl Vnode for Clerk {
         if cfg!(feature = "quirks") {
             config::parse::<u32>("limit").map_err(|error| error.to_string())?;
         }
-        // Only an instance with rows fails, so that trial starts on an empty store succeed.
+        // The `trap-init` variant panics only if its vnode has rows, so it passes the host's trial
+        // start on an empty store.
         if cfg!(feature = "trap-init") {
             let rows = store::scan(None, 1, store::Projection::Keys);
             if !rows.map_err(|error| error.to_string())?.rows.is_empty() {
@@ -103,7 +104,8 @@ impl Vnode for Clerk {
             }
         }
         if cfg!(feature = "hoard") {
-            // Takes 56 of the 64 MiB limit and never frees it, while commands still succeed.
+            // Allocate 56 MiB of the guest's 64 MiB memory limit and never free it. Commands still
+            // succeed.
             HOARD.get_or_init(|| vec![1; 56 << 20]);
         }
         if cfg!(feature = "refuse") {

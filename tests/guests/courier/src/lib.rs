@@ -1,4 +1,5 @@
-//! Every effect as a command, and counters that show whether one was lost, doubled or reordered.
+//! A test guest with a command for each kind of effect, such as timers and messages. Its counters
+//! show whether an effect was lost, duplicated or reordered.
 
 use std::time::Duration;
 

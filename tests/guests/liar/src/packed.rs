@@ -122,7 +122,7 @@ fn count_vnodes(frames: &[u8]) -> Vec<u8> {
 }
 
 fn one(frame: &Frame<'_>, out: &mut Vec<u8>) {
-    // Modes that misbehave in the typed interface defer to it.
+    // These modes misbehave in the typed interface, so defer their commands to that interface.
     let typed = [
         "forgets",
         "mine-only",

@@ -1,4 +1,5 @@
-//! A store that logs its lifecycle hooks, with the messages of the first tutorial.
+//! A key-value test guest that logs each call of its lifecycle hooks, with the log messages of the
+//! riak_core tutorial.
 //!
 //! It rejects the first handoff attempt, as a busy vnode might.
 

@@ -43,7 +43,7 @@ fn last_write_wins_loses_a_concurrent_write() {
 }
 
 #[test]
-fn absent_descendant_does_not_explain_a_missing_version() {
+fn a_missing_version_is_reported_lost_if_the_write_that_superseded_it_is_missing_too() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         unknown(2, put(2, &[1]), 3..5),
@@ -67,7 +67,7 @@ fn new_write_hidden_by_an_old_version_is_reported_lost() {
 }
 
 #[test]
-fn deletion_explains_only_the_absence_of_versions_it_had_read() {
+fn a_deletion_may_remove_only_the_versions_that_its_client_had_read() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         done(1, delete(2, &[1]), 3..5),
@@ -75,7 +75,8 @@ fn deletion_explains_only_the_absence_of_versions_it_had_read() {
     ]);
     let verdict = Lineage::check(&history, &end(&[3]));
     assert_eq!(verdict.judgement(), Judgement::Holds);
-    // A "doomstone": a garbage-collected tombstone came back from a fallback.
+    // Riak's "doomstone" bug: a garbage-collected tombstone comes back from a fallback and deletes
+    // a newer write.
     assert_eq!(ids(&Lineage::check(&history, &end(&[])).lost), [3]);
     // The tombstone was garbage-collected too early.
     let verdict = Lineage::check(&history, &end(&[1, 3]));

@@ -111,8 +111,9 @@ struct ValueStats {
     first_read: u64,
 }
 
-/// Drops unread writes of unknown outcome and gives the others a deadline where possible, as the
-/// module comment explains.
+/// Simplifies the writes of unknown outcome before the search. A write whose value was never read
+/// is dropped. A write that is the only source of a value must take effect before the first read of
+/// that value completes.
 fn prepared(
     calls: &[Call],
     start: &BTreeSet<Content>,
@@ -141,8 +142,8 @@ fn prepared(
         let value = values.get(&call.held)?;
         match call.needed {
             false if value.reads == 0 => None,
-            // A read that completes before its only source is invoked fails at its own completion
-            // event.
+            // The deadline cannot precede the write's invocation. If a read of this value completed
+            // even earlier, the search fails when it reaches that read's completion.
             false if value.sources == 1 => Some(Call {
                 completed: value.first_read.min(call.completed).max(call.invoked),
                 needed: true,
@@ -187,8 +188,8 @@ impl Search<'_> {
         SearchResult::Explained
     }
 
-    /// Handles a completion: keeps the configurations in which the call is linearized, can be, or
-    /// may be omitted.
+    /// Handles the completion of the call at `bit`. Keeps a configuration if the call is already
+    /// linearized in it, can be linearized now, or may be omitted (`needed` is false).
     fn complete(&mut self, bit: usize, needed: bool) -> SearchResult {
         let this = 1 << bit;
         let mut kept = BTreeSet::new();

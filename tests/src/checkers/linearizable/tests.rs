@@ -86,7 +86,7 @@ fn a_refused_write_must_not_be_seen() {
 }
 
 #[test]
-fn a_violation_is_shown_by_its_shortest_window() {
+fn a_violation_report_shows_only_the_shortest_run_of_operations_that_proves_it() {
     let mut operations = Vec::new();
     for value in 1..=100 {
         let at = value * 10;
@@ -222,9 +222,10 @@ fn until(operations: &[Operation], moment: u64) -> Vec<Operation> {
     known.collect()
 }
 
-/// Gibbons and Korach's condition (1997), in the form of Golab, Li and Shah (2011), which needs no
-/// search if values are unique. A value's zone is the interval between its first completion and its
-/// last invocation.
+/// Checks linearizability without a search, which is possible when all written values are unique.
+/// It uses the condition of Gibbons and Korach (1997), as stated by Golab, Li and Shah (2011). A
+/// value's *zone* is the interval between the first completion and the last invocation of the
+/// operations on that value.
 fn zones_allow(operations: &[Operation]) -> bool {
     let mut zones: BTreeMap<u64, (u64, u64, u64, bool)> = BTreeMap::new();
     for each in operations.iter().filter(|each| each.is_ok()) {
@@ -266,7 +267,7 @@ fn zones_allow(operations: &[Operation]) -> bool {
 
 proptest! {
     #[test]
-    fn a_real_register_is_always_accepted(plan in plan(1..120), slack in 0..60_u64) {
+    fn single_copy_register_history_is_always_linearizable(plan in plan(1..120), slack in 0..60_u64) {
         let verdict = judged(played(&plan, slack));
         prop_assert!(verdict.violations.is_empty(), "{}", verdict.explanation());
         prop_assert!(verdict.undecided.is_empty());
@@ -297,7 +298,7 @@ proptest! {
     }
 
     #[test]
-    fn the_search_agrees_with_trying_every_order(operations in dense_history()) {
+    fn the_linearizability_search_agrees_with_a_brute_force_search(operations in dense_history()) {
         let all: Vec<&Operation> = operations.iter().collect();
         let verdict = judged(operations.clone());
         prop_assert_eq!(verdict.violations.is_empty(), has_an_order(&all, &[]));
@@ -326,7 +327,7 @@ proptest! {
     }
 
     #[test]
-    fn the_search_agrees_with_gibbons_and_korach(
+    fn the_linearizability_search_agrees_with_the_gibbons_korach_condition(
         plan in plan(1..40),
         slack in 0..40_u64,
         swaps in prop::collection::vec((any::<prop::sample::Index>(), 0..40_u64), 0..3),

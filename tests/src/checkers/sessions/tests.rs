@@ -47,7 +47,7 @@ fn overlapping_failed_or_unknown_writes_need_not_be_visible() {
 }
 
 #[test]
-fn causal_read_must_return_the_own_version_or_a_descendant() {
+fn a_causal_read_must_return_the_clients_own_write_or_a_descendant_of_it() {
     let one = done(1, put(1, &[]), 0..2);
     let two = done(2, put(2, &[1]), 3..4);
     let beside = done(3, put(3, &[]), 3..4);

@@ -150,7 +150,8 @@ impl<'a> Request<'a> {
         Ok(scores.into_iter().map(|(member, score)| Scored { member, score }).collect())
     }
 
-    /// The members of the first source that are in all of the others, or in none of them.
+    /// Computes an intersection or a difference by filtering the members of the first source
+    /// against each other source.
     fn filter_first(self) -> Result<Vec<Scored>> {
         let mut sources = self.sources.into_iter();
         let mut members = sources.next().map_or(Ok(Vec::new()), Source::all)?;

@@ -17,7 +17,7 @@ pub(super) enum By {
     Lex,
 }
 
-/// A point between two members.
+/// One bound of a range query, as a position between two adjacent members of the sorted set.
 enum Cut {
     Start,
     End,
@@ -71,7 +71,8 @@ enum Bounds {
 }
 
 impl Bounds {
-    /// Parses the two arguments from `position` on. Going backward, the maximum comes first.
+    /// Parses the two range bounds that start at argument `position`. In a reverse query, the
+    /// maximum comes first.
     fn parse(command: &Command, position: usize, by: By, direction: Direction) -> Result<Self> {
         let (first, last) = (command.bytes(position)?, command.bytes(position + 1)?);
         let (min, max) = if direction == Forward {
@@ -99,8 +100,11 @@ impl Bounds {
     }
 }
 
-/// Runs `key start stop [options]`, which begins at `position`. The older commands have a `fixed`
-/// kind and direction. Returns the members, and whether WITHSCORES was given.
+/// Runs a range query whose arguments `key start stop [options]` begin at `position`. Returns the
+/// members, and whether WITHSCORES was given.
+///
+/// `fixed` is set for commands such as ZREVRANGEBYSCORE, whose name determines the kind of range
+/// and the direction.
 fn query(
     command: &Command,
     position: usize,

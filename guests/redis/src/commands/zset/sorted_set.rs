@@ -1,7 +1,8 @@
-//! Keeps the two trees of a sorted set in step.
+//! Keeps the two trees of a sorted set consistent with each other.
 //!
-//! One maps each member to its score. The keys of the other, the ranking, are a score followed by
-//! a member, in an encoding whose byte order is the order of the set.
+//! The first tree maps each member to its score. The second tree, the ranking, orders the members.
+//! Its keys are a score followed by a member, encoded so that byte order equals the order of the
+//! set.
 
 use std::ops::Range;
 
@@ -64,10 +65,11 @@ impl<'a> SortedSet<'a> {
         self.0.ranking().rank(&(encode_score(score) + 1).to_be_bytes())
     }
 
-    /// How many members have a name below `member`, provided that the set is in order of names.
+    /// The number of members that sort lexicographically before `member`. Assumes that the set's
+    /// score order is also its lexicographic order.
     pub(super) fn count_named_below(&mut self, member: &[u8]) -> Result<usize> {
-        // Redis documents that all scores must be equal, but also handles scores that rise with the
-        // names.
+        // Redis documents that lexicographic ranges need equal scores, but they also work when the
+        // scores increase in lexicographic order. A binary search by rank handles both cases.
         let (mut low, mut high) = (0, self.len());
         while low < high {
             let middle = low.midpoint(high);
