@@ -14,9 +14,11 @@ use super::{Commit, Durable};
 #[derive(Clone, Debug)]
 pub struct Acknowledge {
     progress: Option<watch::Receiver<Durable>>,
-    /// Progress for acknowledgements that wait for the disk under any durability; `None` in memory.
+    /// The journal's sync progress, for acknowledgements that must wait for the disk under any
+    /// durability setting. `None` for the memory backend.
     disk: Option<watch::Receiver<Durable>>,
-    /// The store whose journal `hurry` syncs; dangling if there is no journal.
+    /// The store whose journal [`hurry`](Self::hurry) syncs. The reference is dangling if there is
+    /// no journal.
     store: Weak<Shared>,
 }
 
@@ -32,8 +34,8 @@ pub enum Verdict {
 }
 
 impl Acknowledge {
-    /// Ordinary acknowledgements wait for `progress`, and those that require the disk for `disk`.
-    /// `None` means no waiting.
+    /// Creates the handle. Ordinary acknowledgements wait for `progress`. Acknowledgements that
+    /// must be on disk under any durability setting wait for `disk`. `None` means no waiting.
     pub(super) fn new(
         progress: Option<watch::Receiver<Durable>>,
         disk: Option<watch::Receiver<Durable>>,
@@ -46,7 +48,7 @@ impl Acknowledge {
         }
     }
 
-    /// Syncs all commits so far now, without waiting for the sync interval.
+    /// Starts an immediate sync of all commits so far, instead of waiting for the sync interval.
     pub fn hurry(&self) {
         if let Some(store) = self.store.upgrade() {
             store.journal.hurry();
@@ -81,7 +83,8 @@ impl Acknowledge {
         }
     }
 
-    /// Waits until a verdict may have changed. Never returns if verdicts cannot change.
+    /// Waits until a commit may have become acknowledgeable, or the disk has failed. Never returns
+    /// if acknowledgements never wait.
     pub async fn changed(&mut self) {
         let gone = match &mut self.progress {
             Some(progress) => progress.changed().await.is_err(),

@@ -40,7 +40,7 @@ pub struct Change<'a> {
     pub row: RowKey<'a>,
     /// The row's new object; `None` removes the row without a tombstone.
     pub object: Option<&'a [u8]>,
-    /// For counting live rows.
+    /// Whether the row is live before and after the change, for counting live rows.
     pub live: Liveness,
 }
 
@@ -89,8 +89,8 @@ impl Batch {
         self.len = self.len.min(mark.len);
     }
 
-    /// Removes the change to `row` that precedes `mark`, if there is one, and returns the adjusted
-    /// mark.
+    /// Removes the change to `row` that was added before the position `mark`, if there is one.
+    /// Returns `mark` adjusted for the removal.
     pub fn forget(&mut self, row: RowKey<'_>, mark: Mark) -> Mark {
         let (mut start, mut changes) = (0, self.changes());
         let found = loop {
@@ -145,8 +145,8 @@ impl Batch {
         self.push(row, live, 0, encode)
     }
 
-    /// Adds an object to be sent to another store, which determines liveness itself. The object
-    /// comes from a store, so it cannot be too large.
+    /// Adds an object to a batch that is sent to another store. The receiving store determines
+    /// whether the row is live. The object comes from a store, so it cannot be too large.
     pub fn pass_on(&mut self, row: RowKey<'_>, object: &[u8]) {
         let unknown = Liveness {
             before: false,
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn forget_removes_only_changes_before_the_mark() {
+    fn forgetting_a_row_removes_only_its_change_before_the_given_position() {
         let mut batch = Batch::new();
         let [a, b, c] = [b"a", b"b", b"c"].map(|key| RowKey { hash: 7, key });
         for (row, object) in [(a, "a1"), (b, "b1"), (c, "c1")] {
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_past_the_limit_is_refused() {
+    fn key_over_the_size_limit_is_refused() {
         let key = vec![0; KEY_BYTES_MAX + 1];
         let refused = Batch::new().put(RowKey { hash: 0, key: &key }, b"", ADDED);
         assert!(matches!(

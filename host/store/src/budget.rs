@@ -1,14 +1,14 @@
-//! The limit on the rows of the `memory` backend, shared by all partitions of a node.
+//! The memory limit for the rows of the `memory` backend, shared by all partitions of a node.
 //!
 //! Commands are refused at the limit, before anything is written. Rows from other replicas have a
-//! higher limit, so that a write that one node has accepted still reaches its quorum on nodes that
-//! filled up at the same moment.
+//! higher limit. A write that one node has accepted therefore still reaches its quorum, even if the
+//! other nodes filled up at the same moment.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StoreError;
 
-/// Bytes of rows at which the store stops growing.
+/// The total row sizes, in bytes, at which the `memory` backend refuses to grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
     /// The limit for writes by commands.
@@ -47,7 +47,7 @@ impl MemoryBudget {
         self.max().is_some_and(|max| self.used() >= max)
     }
 
-    /// Whether rows from other replicas are refused too.
+    /// Whether the higher limit is reached, so that even rows from other replicas are refused.
     pub fn is_exhausted(&self) -> bool {
         self.limits
             .is_some_and(|limits| self.used() >= limits.replicas)

@@ -83,7 +83,8 @@ impl RowCache {
         Some(row.key.len() + entry.object_of(row)??.len())
     }
 
-    /// Changes the budget when stores were opened or closed.
+    /// Sets the cache's size limit. All open stores share one budget, so the limit changes when a
+    /// store is opened or closed.
     pub(super) fn set_budget(&mut self, budget: u64) {
         if self.budget != budget {
             self.budget = budget;

@@ -1,15 +1,15 @@
 //! The catalog: the services and partitions that a node stores, and the ids reserved for their
 //! writes.
 //!
-//! It is one checksummed text file. Rows carry their service's two-byte number instead of its name.
-//! Each partition has an actor, random for each incarnation, and a lease. Every sequence number
-//! below the lease may have been used, so a reopened partition continues at the lease. A lease is
-//! durable before its first number is used.
+//! The catalog is one checksummed text file. Rows carry their service's two-byte number instead of
+//! its name. Each partition has a random actor id, and a *lease*: a reserved block of sequence
+//! numbers. A lease is durable before its first number is used. Any number in the lease may have
+//! been used, so a reopened partition continues after the lease's end.
 //!
-//! Every start begins new incarnations. The directory may have lost its last writes in a crash, or
-//! be an older copy, while other nodes and clients remember those writes. Their causal contexts
-//! cover all of an actor's writes up to a sequence number, and would cover the new ones (riak_kv
-//! 679).
+//! Every start of the node gives each partition a new actor id. The directory may have lost its
+//! last writes in a crash, or be an older copy, while other nodes and clients remember those
+//! writes. Their causal contexts cover all of an actor's writes up to a sequence number, so they
+//! would wrongly cover new writes under the old actor id (riak_kv 679).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Dot, StoreError, random, sealed};
 
-/// Numbers reserved at a time. A renewal syncs a file on the writer's thread, so it must be rare.
+/// The number of sequence numbers that are reserved at a time. Reserving more syncs a file on the
+/// writer's thread, so it must be rare.
 const LEASE: u64 = if cfg!(test) { 1_000_000 } else { 1 << 32 };
 const FORMAT: u32 = 1;
 
@@ -80,7 +81,7 @@ impl Incarnation {
 #[serde(deny_unknown_fields)]
 struct File {
     format: u32,
-    /// True would let release 0.1.0 reuse the actors, so this is always written as false.
+    /// Always written as false. If it were true, release 0.1.0 would reuse the stored actor ids.
     #[serde(default)]
     closed: bool,
     services: Vec<String>,
@@ -127,7 +128,7 @@ impl Catalog {
         self.write()
     }
 
-    /// Every partition that was opened and not forgotten.
+    /// Every partition that has been opened and has not been removed from the catalog since.
     pub(super) fn partitions(&self) -> impl Iterator<Item = (&str, u16)> {
         self.partitions
             .keys()
@@ -148,13 +149,14 @@ impl Catalog {
         Some(PartitionKey { service, partition })
     }
 
-    /// Whether a partition was opened and not forgotten.
+    /// Whether a partition has been opened and has not been removed from the catalog since.
     pub(super) fn has(&self, service: &str, partition: u16) -> bool {
         let place = self.find(service, partition);
         place.is_some_and(|place| self.partitions.contains_key(&place))
     }
 
-    /// Ids and leases for all of `wanted`, with one write to disk.
+    /// Returns the key and a new block of sequence numbers for each of these partitions, with a
+    /// single write to disk.
     pub(super) fn lease(
         &mut self,
         wanted: &[(&str, u16)],
@@ -170,7 +172,7 @@ impl Catalog {
         leased
     }
 
-    /// The next lease of an open partition.
+    /// Reserves the next block of sequence numbers for an open partition.
     pub(super) fn renew(&mut self, place: PartitionKey) -> Result<Lease, StoreError> {
         let Some(name) = self.name(place).map(str::to_owned) else {
             return Err(StoreError::Closed);
@@ -182,7 +184,7 @@ impl Catalog {
         }
     }
 
-    /// A lease under a new actor for an open partition.
+    /// Gives an open partition a new actor id, and reserves sequence numbers for that actor.
     pub(super) fn change_actor(&mut self, place: PartitionKey) -> Result<Lease, StoreError> {
         let Some(old) = self.partitions.remove(&place) else {
             return Err(StoreError::Closed);
@@ -192,7 +194,8 @@ impl Catalog {
         })
     }
 
-    /// Ends these incarnations with one write. A partition that is opened again gets a new actor.
+    /// Removes these partitions from the catalog with one write. A partition that is opened again
+    /// gets a new actor id.
     pub(super) fn forget(&mut self, places: &[PartitionKey]) -> Result<(), StoreError> {
         let removed = places
             .iter()
@@ -236,7 +239,8 @@ impl Catalog {
 
     fn add(&mut self, service: &str, partition: u16) -> Result<PartitionKey, StoreError> {
         match u16::try_from(self.services.len()) {
-            // The last number stays unused, so that there is always an upper bound after every row.
+            // The highest service number is never assigned, so that every partition's key range has
+            // an exclusive upper bound.
             Ok(number) if number < u16::MAX => {
                 self.services.push(service.to_owned());
                 Ok(PartitionKey {
@@ -297,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_never_handed_out_twice() {
+    fn sequence_numbers_of_an_actor_are_never_reserved_twice() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("catalog.toml");
         let mut catalog = Catalog::open(path).unwrap();
@@ -316,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn every_start_writes_under_new_actors() {
+    fn every_start_gives_partitions_new_actor_ids() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("catalog.toml");
         let mut actors = std::collections::BTreeSet::new();

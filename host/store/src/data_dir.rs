@@ -21,15 +21,16 @@ use vnode_cluster::{Cluster, FeatureLevel, features};
 
 use crate::{StoreError, sealed};
 
-/// The newest format that this host opens. A directory's format is the highest feature level that
-/// its node has prepared.
+/// The newest directory format that this host can open. A directory's format number is the highest
+/// feature level that its node has prepared for.
 const FORMAT: u32 = FeatureLevel::LATEST.get() as u32;
 const IDENTITY: &str = "node.toml";
-/// Left behind by a crash while `node.toml` was written.
+/// The temporary file that a crash leaves behind while `node.toml` is being written.
 const TEMPORARY: &str = "node.tmp";
 /// A new file system has this directory, which holds no user data.
 const LOST_AND_FOUND: &str = "lost+found";
-/// The cache may be supplied in advance, so that a new node starts without compiling.
+/// The directory of compiled guests. It may be supplied before the first start, so that a new node
+/// starts without compiling.
 const CACHE: &str = "cache";
 const NAME_BYTES_MAX: usize = 255;
 
@@ -43,14 +44,14 @@ pub struct Identity {
     pub name: String,
     /// 128 random bits in hexadecimal, which distinguish two directories with the same node name.
     pub node_id: String,
-    /// Partitions of the ring.
+    /// The number of partitions in the ring.
     pub ring_size: Option<u16>,
     /// The number of ring resizes so far, modulo 16.
     #[serde(default)]
     pub ring_generation: u8,
     /// How keys are hashed.
     pub hash: Option<String>,
-    /// Services that ever had rows here.
+    /// The names of all services that have ever stored rows on this node.
     #[serde(default)]
     pub services: Vec<String>,
 }
@@ -88,8 +89,8 @@ pub enum DataDirError {
     },
     /// The directory contains unrelated files.
     #[error(
-        "{path} is not a data directory: it has no node.toml, but {found:?}; give an empty or a \
-         new directory",
+        "{path} is not a data directory: it has no node.toml, but contains {found:?}; give an \
+         empty or a new directory",
         path = path.display()
     )]
     Foreign {
@@ -137,8 +138,8 @@ pub enum DataDirError {
 pub struct DataDir {
     path: PathBuf,
     identity: Identity,
-    /// The lock is on the directory itself, because a lock file would be left behind in directories
-    /// that are refused.
+    /// The locked handle of the directory itself. A separate lock file is not used, because it
+    /// would be left behind in a directory that turns out not to be a data directory.
     _lock: File,
 }
 
@@ -249,7 +250,7 @@ impl DataDir {
     }
 }
 
-/// The task that follows the cluster's feature level and raises the directory's format ahead of it.
+/// Returns a task that raises the directory's format before the cluster's feature level rises.
 pub fn track_feature_level(
     data_dir: &Arc<Mutex<DataDir>>,
     cluster: &Arc<Cluster>,
@@ -428,13 +429,13 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_directory_is_left_alone() {
+    fn directory_with_unrelated_files_is_refused_and_left_unchanged() {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join("thesis.txt"), "x").unwrap();
         let refused = DataDir::open(parent.path(), "a").unwrap_err();
         assert!(matches!(&refused, DataDirError::Foreign { found, .. } if found == "thesis.txt"));
         assert_eq!(names_in(parent.path()), ["thesis.txt"]);
-        // The cache of an unrelated directory is not used either.
+        // A `cache` folder is ignored if its parent directory contains unrelated files.
         fs::create_dir(parent.path().join(CACHE)).unwrap();
         assert_eq!(DataDir::brought_cache(parent.path()), None);
         let file = parent.path().join("thesis.txt");
@@ -449,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_and_damage_are_refused() {
+    fn directory_with_a_newer_format_or_a_damaged_identity_file_is_refused() {
         let parent = tempfile::tempdir().unwrap();
         drop(DataDir::open(parent.path(), "a").unwrap());
         let file = parent.path().join(IDENTITY);
@@ -480,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn temporary_file_lost_and_found_and_cache_do_not_block_a_first_start() {
+    fn first_start_tolerates_a_leftover_temp_file_and_known_subdirectories() {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join(TEMPORARY), "format = ").unwrap();
         fs::create_dir(parent.path().join(LOST_AND_FOUND)).unwrap();

@@ -33,8 +33,8 @@ use super::{
 
 /// The number of rows that are loaded for a scan that missed the cache.
 const LOAD_ROWS: usize = 1024;
-/// A row may grow by this much without counting as new data. It covers a tombstone, or a deadline
-/// and one more actor in the causal context.
+/// On a full disk, a row may grow by this many bytes without counting as new data. That is enough
+/// for a tombstone, or for a deadline and one more actor in the causal context.
 const METADATA_BYTES: usize = 128;
 
 /// State shared by the stores, the sync thread and the flush thread of one engine.
@@ -47,7 +47,7 @@ pub(super) struct Shared {
     pub(super) slots: Mutex<Slots>,
     pub(super) flush: Flush,
     pub(super) space: Space,
-    /// The memory used by the active rows of all partitions.
+    /// The memory used by the rows of all partitions that no flush has picked up yet, in bytes.
     pub(super) dirty: AtomicU64,
     /// The number of open stores, which share the cache's budget.
     pub(super) open: AtomicUsize,
@@ -128,7 +128,8 @@ impl Shared {
     }
 }
 
-/// A partition's overlay, which the engine keeps even while its store is closed.
+/// Holds a partition's recent rows (its overlay). The engine keeps the slot even while the
+/// partition's store is closed.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     overlay: Mutex<Overlay>,
@@ -207,7 +208,8 @@ impl DiskStore {
         Ok(len(object.as_deref()))
     }
 
-    /// Admits a batch to a full store, where that depends on how much data it adds.
+    /// Decides whether a write batch is accepted while the disk is full, based on how much data the
+    /// batch adds.
     #[cold]
     fn admit_when_full(&self, batch: &Batch) -> Result<(), StoreError> {
         let mut growth = 0_i64;
@@ -259,7 +261,8 @@ impl DiskStore {
         }
     }
 
-    /// Records the miss of a scan. Its load reads the first rows of a hash.
+    /// If a scan failed because it would wait for the disk, registers a background load of the
+    /// first rows with this hash. Returns the error for the caller.
     fn note_scan_error(&mut self, error: StoreError, hash: u64) -> StoreError {
         if !matches!(error, StoreError::WouldBlock) {
             return error;
@@ -348,8 +351,8 @@ impl Store for DiskStore {
         }
         overlay.totals.commit = commit.0;
         let after = overlay.active.footprint() as u64;
-        // Updated under the lock, so that a freeze subtracts exactly what was added. The addition
-        // wraps if the rows shrank.
+        // The counter is updated under the overlay's lock, so that a flush subtracts exactly what
+        // was added. If the rows shrank, the wrapping addition subtracts the difference.
         self.shared
             .dirty
             .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);

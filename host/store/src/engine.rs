@@ -29,13 +29,14 @@ use crate::vital::Vital;
 /// When commits are synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// Immediately, with many commits per sync. Acknowledgements wait for the sync.
+    /// Commits are synced immediately, and concurrent commits share a sync. Acknowledgements wait
+    /// for the sync.
     Always,
-    /// Within this time. A crash of the process or the machine loses at most what was acknowledged
-    /// in the last interval.
+    /// Commits are synced within this interval. A crash of the process or the machine loses at most
+    /// the writes acknowledged in the last interval.
     Interval(Duration),
-    /// Whenever the operating system writes them back. A process crash loses at most 100 ms of
-    /// writes; a machine crash may lose more.
+    /// Commits reach the disk whenever the operating system writes them back. A process crash loses
+    /// at most 100 ms of writes; a machine crash may lose more.
     Never,
 }
 
@@ -55,8 +56,8 @@ pub struct DiskSettings {
     /// The journal size that triggers a flush, and so roughly the most that crash recovery reads;
     /// 256 MiB by default.
     pub journal_bytes: u64,
-    /// The target size of compacted tables; 64 MiB by default. The first level holds eight, and the
-    /// second eighty.
+    /// The target size of compacted tables; 64 MiB by default. The first level of the LSM tree
+    /// holds eight tables, and the second level eighty.
     pub table_bytes: u64,
 }
 
@@ -205,7 +206,8 @@ impl Engine {
         }
     }
 
-    /// The partitions that were ever opened here and not forgotten. Empty for the memory backend.
+    /// The partitions that have been opened on this node and not [removed](Self::forget) since.
+    /// Empty for the memory backend.
     pub fn partitions(&self) -> Vec<(String, u16)> {
         match &self.backend {
             Backend::Memory(_) => Vec::new(),
@@ -220,8 +222,8 @@ impl Engine {
         }
     }
 
-    /// Ends the incarnation of a partition whose rows were dropped and whose store is closed. If it
-    /// is opened again, its writes get a new actor.
+    /// Removes a partition from the catalog. Its rows must have been dropped, and its store closed.
+    /// If the partition is opened again, its writes get a new actor id.
     pub fn forget(&self, service: &str, partition: u16) -> Result<(), StoreError> {
         self.forget_all(service, &[partition])
     }
@@ -284,7 +286,7 @@ impl Engine {
         }
     }
 
-    /// Whether even deletes are refused.
+    /// Whether the disk has failed, so that all writes are refused, including deletes.
     #[doc(hidden)]
     pub fn has_failed(&self) -> bool {
         matches!(&self.backend, Backend::Disk(disk) if disk.failure() != Health::Good)
@@ -469,8 +471,8 @@ impl Disk {
                 });
             }
             if !known {
-                // The partition's rows were removed before it was forgotten, but a crash may have
-                // restored its old totals.
+                // A partition that is not in the catalog has no rows, but a crash may have left its
+                // old row count and size in the tables.
                 slot.lock().found_empty();
             }
             stores.push(Box::new(DiskStore::new(

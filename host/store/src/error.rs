@@ -61,7 +61,8 @@ pub enum StoreError {
         /// How long the call waited.
         waited: Duration,
     },
-    /// A read needs the disk while [misses](crate::Misses) are deferred.
+    /// A read needs the disk, but the caller has asked the store not to block; see
+    /// [`Misses`](crate::Misses).
     #[error("the row is not in memory yet; try again")]
     WouldBlock,
     /// The `memory` backend has reached its limit. Reads and deletes still work.
@@ -72,7 +73,8 @@ pub enum StoreError {
         /// The limit in bytes.
         max: u64,
     },
-    /// The `disk` backend has only its headroom left. Reads and deletes still work.
+    /// The disk has no free space except the headroom that is kept for deletes. Reads and deletes
+    /// still work.
     #[error(
         "No space left on the disk for new data: {free} bytes are free, and {headroom} are kept \
          for deletes; delete keys or enlarge the disk"

@@ -43,7 +43,7 @@ struct FlushState {
     /// How many flushes have begun, and how many have ended.
     begun: u64,
     ended: u64,
-    /// A writer waits for the merge thread to reclaim space.
+    /// Whether a writer is waiting for the merge thread to reclaim disk space.
     is_urged: bool,
     failure: Option<String>,
     /// The error of the last merge, if it failed.
@@ -60,7 +60,7 @@ impl Flush {
         }
     }
 
-    /// Flushes the rows that were written so far, and waits until that has ended.
+    /// Requests a flush of the rows written so far, and waits until that flush has finished.
     pub(super) fn run_once(&self) {
         let mut state = self.lock();
         let awaited = state.begun + 1;
@@ -88,8 +88,8 @@ impl Flush {
         self.lock().failure.clone()
     }
 
-    /// Throttles a write of `bytes` until a flush has freed memory, or for a bounded time if the
-    /// write still fits.
+    /// Blocks a write of `bytes` until a flush has freed memory. If the write still fits into the
+    /// remaining buffer, it waits only for a limited time.
     pub(super) fn wait_for_room(&self, shared: &Shared, bytes: usize) -> Result<(), StoreError> {
         let start = Instant::now();
         let mut state = self.lock();
@@ -174,10 +174,12 @@ fn wait(flush: &Flush, retry: bool) -> bool {
     state.stop
 }
 
-/// Runs one flush. `owed` is the last segment that an earlier, failed flush should have deleted.
+/// Runs one flush. If an earlier flush failed, `owed` is the last journal segment that it should
+/// have deleted.
 fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     shared.measure_space();
-    // A full store takes no new data, and its deletes must reach the tables.
+    // Waits for compaction to catch up, except on a full disk: no new data arrives then, and
+    // deletes must reach the tables to free space.
     while shared.tables.is_behind() && !shared.space.is_full() {
         let state = shared.flush.lock();
         if state.stop {
@@ -191,7 +193,8 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
         std::thread::sleep(MERGE_POLL);
     }
     if owed.is_none() && shared.space.is_full() && !make_room(shared) {
-        // Rows that are not frozen can still be deleted, which makes the flush smaller.
+        // The flush does not fit on the disk, so it is skipped. The rows stay unfrozen, so that
+        // deletes can still shrink them until the flush fits.
         return Ok(());
     }
     let sealed = match *owed {
@@ -207,9 +210,9 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
         })
         .collect();
     if let Some(last) = frozen.iter().map(|(_, _, totals, _)| totals.commit).max() {
-        // The frozen rows may include commits from after the seal, so those are synced first.
-        // Otherwise a crash could make the journal reuse commit numbers that the tables have, and
-        // recovery would skip the new commits.
+        // The frozen rows may include commits made after the segment was sealed, so the journal is
+        // synced first. Otherwise a crash could make the journal reuse commit numbers that the
+        // tables already have, and recovery would skip the new commits.
         shared.journal.sync_and_wait(last)?;
         let ingested = shared.tables.ingest(
             frozen
@@ -230,7 +233,8 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether the rows in memory fit on the disk, if necessary with the reserve.
+/// Whether the unflushed rows fit on the disk. Releases the reserve file if that is needed to make
+/// them fit.
 fn make_room(shared: &Shared) -> bool {
     let slots = shared.slots();
     let sizes = slots.iter().map(|(_, slot)| slot.lock().active.bytes());
@@ -257,7 +261,7 @@ pub(super) fn merge(shared: &Shared) {
         let idle = match merged {
             Ok(true) => Duration::ZERO,
             Ok(false) => relief.unwrap_or_else(|| reclaimer.poll(shared, runs)),
-            // Reclaiming may work on a disk where a merge does not.
+            // Still tries to reclaim space, which may succeed on a disk where a merge fails.
             Err(_) => {
                 reclaimer.poll(shared, runs);
                 MERGE_RETRY

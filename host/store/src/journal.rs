@@ -46,9 +46,9 @@ pub(super) const MARKER_KEY: PartitionKey = PartitionKey {
     partition: u16::MAX,
 };
 
-/// How long a write of `bytes` is throttled while the disk is behind. The smaller its share of the
-/// remaining `room`, the shorter the wait: writers are executors, whose other clients should not
-/// wait for the disk.
+/// How long a write of `bytes` is throttled while the disk is behind. The wait is proportional to
+/// the write's share of the remaining `room`. Small writes wait briefly, because a blocked executor
+/// also delays its other clients.
 pub(super) fn patience(bytes: usize, room: u64) -> Duration {
     let writers = room / (bytes as u64).max(1);
     STALL_MAX / u32::try_from(writers).unwrap_or(u32::MAX).max(1)
@@ -77,11 +77,11 @@ pub(super) struct Journal {
 pub(super) struct State {
     /// Records that are not in the file yet.
     pub(super) buffer: Vec<u8>,
-    /// Last commit handed out.
+    /// The number of the last commit that was appended.
     pub(super) last: u64,
     /// Last commit on disk.
     pub(super) durable: u64,
-    /// The sync thread waits for a first record.
+    /// Whether the sync thread is idle and must be woken by the next append.
     pub(super) asleep: bool,
     /// Segments up to this one are fully synced and get no more records.
     pub(super) sealed: u64,
@@ -184,7 +184,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Seals the current segment, waits for that, and returns the segment's number.
+    /// Closes the current segment to further records, waits until it is synced, and returns its
+    /// number.
     pub(super) fn seal(&self) -> Result<u64, StoreError> {
         let mut state = self.lock();
         let before = state.sealed;

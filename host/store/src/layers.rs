@@ -27,7 +27,8 @@ pub(super) fn visit<'a>(
             .as_ref()
             .and_then(|(key, object)| Some((tables::decode_key(key)?, Some(&**object))));
         let heads = [active.peek().copied(), frozen.peek().copied(), stored];
-        // The first of equal rows is the newest: `min_by` keeps it.
+        // If several layers have the same row, `min_by` returns the first, which is from the newest
+        // layer.
         let newest = heads.into_iter().flatten().min_by(|a, b| order(a.0, b.0));
         let Some((row, object)) = newest else {
             return Ok(None);

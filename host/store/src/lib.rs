@@ -9,7 +9,7 @@
 //! never returns bytes other than those written.
 #![allow(
     clippy::disallowed_methods,
-    reason = "the simulator brings its own stores"
+    reason = "the simulator replaces these stores, so they may use real clocks and threads"
 )]
 
 mod ack;
@@ -82,14 +82,16 @@ pub struct RowKey<'a> {
 pub struct Commit(pub u64);
 
 impl Commit {
-    /// Nothing to wait for.
+    /// The commit before all others, which is always durable. Means that there is nothing to wait
+    /// for.
     pub const NONE: Self = Self(0);
 }
 
 /// A globally unique id for one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// A random id for this incarnation of this partition on this node.
+    /// The writer's actor id. It is random, and belongs to one partition during one run of one
+    /// node.
     pub actor: u64,
     /// Increases with each write. There are gaps after a restart.
     pub seq: u64,
@@ -100,9 +102,11 @@ pub struct Dot {
 pub struct Stats {
     /// The number of live rows, as declared by the write batches.
     pub live: u64,
-    /// Bytes of keys and objects, including tombstones. On disk this is a close estimate, since
-    /// overwriting an uncached row does not read the old one. It is 0 only if there are no rows;
-    /// the next full scan resets a nonzero estimate for an empty store.
+    /// The total size of keys and objects in bytes, including tombstones.
+    ///
+    /// On disk this is a close estimate, because overwriting an uncached row does not read the old
+    /// row's size. The value is 0 only if there are no rows. An empty store may report more than 0
+    /// until the next full scan.
     pub bytes: u64,
 }
 
@@ -173,7 +177,8 @@ impl Page {
     }
 }
 
-/// The stage of a prefetch, by how soon the row is needed.
+/// The stage of a two-stage CPU prefetch of a row. `Far` is issued well before the row is needed,
+/// and `Near` shortly before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ahead {
     /// The first stage: prefetches the index entry that locates the row.
@@ -220,12 +225,12 @@ pub trait Store: Send {
     /// [`Engine::durable`] has reached the commit.
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError>;
 
-    /// Visits one page of a range in order. Rows written between two pages appear if they come
-    /// after the position.
+    /// Visits one page of a range in order. A row written between two pages appears if it sorts
+    /// after the point where the scan resumes.
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError>;
 
-    /// Visits the rows that have the hash of `before` and a lower key, highest first, until the
-    /// visitor stops. The default reads them all first.
+    /// Visits the rows that have the same hash as `before` and a lower key, in descending order,
+    /// until the visitor stops. The default implementation reads all these rows first.
     fn scan_back(&mut self, before: RowKey<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
         let (hash, mut rows) = (before.hash, Vec::new());
         let scan = Scan {

@@ -39,7 +39,8 @@ fn check_current(directory: &Path) -> Result<(), StoreError> {
     let path = directory.join("current");
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
-        // A missing `current` is normal without tables; with tables it was lost.
+        // The file `current` is normally absent while there are no tables. If tables exist, it has
+        // been lost.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let tables = list(&directory.join("tables"))?;
             return Intact(tables.is_empty()).or_damaged(&path);
@@ -63,8 +64,9 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
     (kind == [0]).then(|| (u64::from_le_bytes(*id), u128::from_le_bytes(*sum)))
 }
 
-/// Whether the number of entries fits into the file. Files without a readable trailer are left to
-/// fjall, which refuses them if it needs them, and deletes what a crash left unfinished.
+/// Checks that the entry count in a file's table of contents is possible for the file's size. A
+/// file without a readable trailer passes: fjall refuses such a file if it needs it, and deletes it
+/// if a crash left it unfinished.
 fn check_contents(path: &Path) -> io::Result<Intact> {
     let file = File::open(path)?;
     let len = file.metadata()?.len();
@@ -100,7 +102,7 @@ impl Intact {
         }
         Err(StoreError::Corrupt {
             path: path.to_path_buf(),
-            what: "it is missing, or not what was written".into(),
+            what: "the file is missing, or its contents are corrupt".into(),
         })
     }
 }

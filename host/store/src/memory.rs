@@ -38,7 +38,8 @@ impl MemoryStore {
         self.rows.get(row).flatten().map_or(0, <[u8]>::len)
     }
 
-    /// Whether a batch stores more than it replaces. Tombstones are free: a delete always works.
+    /// Whether a write batch adds more bytes than it replaces. Tombstones are not counted, so that
+    /// a delete always succeeds.
     fn grows_by(&self, batch: &Batch) -> bool {
         let live = batch.changes().filter(|change| change.live.after);
         let added: usize = live

@@ -5,20 +5,21 @@ use crate::StoreError;
 /// Loads the data that a read needs into memory. It blocks, and needs no access to the store.
 pub type Load = Box<dyn FnOnce() + Send>;
 
-/// Decides whether a store's reads may wait for the disk, and collects those that may not.
+/// Controls whether a store's reads may wait for the disk. While they may not, collects the disk
+/// loads that the failed reads need.
 #[derive(Default)]
 pub struct Misses {
     deferred: Option<Vec<Load>>,
 }
 
 impl Misses {
-    /// Until [`take`](Self::take), a read that needs the disk fails with
-    /// [`StoreError::WouldBlock`]. Do not commit meanwhile.
+    /// Makes every read that needs the disk fail with [`StoreError::WouldBlock`], until
+    /// [`take`](Self::take) is called. Do not commit meanwhile.
     pub fn defer(&mut self) {
         self.deferred = Some(Vec::new());
     }
 
-    /// Whether reads must not wait.
+    /// Whether reads that need the disk currently fail instead of waiting.
     pub fn are_deferred(&self) -> bool {
         self.deferred.is_some()
     }
@@ -36,7 +37,8 @@ impl Misses {
         self.deferred.as_ref().map_or(0, Vec::len)
     }
 
-    /// Lets reads wait again, and returns the loads for those that failed.
+    /// Lets reads wait for the disk again, and returns the disk loads for the reads that failed
+    /// meanwhile.
     pub fn take(&mut self) -> Vec<Load> {
         self.deferred.take().unwrap_or_default()
     }

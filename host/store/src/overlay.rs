@@ -12,12 +12,13 @@ use super::batch::Change;
 use super::rows::Rows;
 use super::tables::Totals;
 
-/// The recent rows of one partition: the active ones, then the older frozen ones.
+/// The recent rows of one partition, in two layers: the *active* rows that take new writes, and the
+/// older *frozen* rows of the last flush.
 #[derive(Debug, Default)]
 pub(super) struct Overlay {
     pub(super) active: Rows,
     frozen: Option<Frozen>,
-    /// The totals of the whole partition, including the tables.
+    /// The row count and size of the whole partition, including its rows in the tables.
     pub(super) totals: Totals,
     /// Whether the tables may have rows of this partition.
     pub(super) in_tables: bool,
@@ -47,8 +48,9 @@ impl Overlay {
             .or_else(|| self.frozen.as_ref()?.rows.get(row))
     }
 
-    /// Applies a change. `elsewhere` returns the old size of key and object if it is known outside
-    /// the overlay.
+    /// Applies a change and updates the partition's totals. If the overlay does not have the row,
+    /// `elsewhere` is called for the old size of its key and object, and returns `None` if that is
+    /// unknown.
     pub(super) fn apply(&mut self, change: &Change<'_>, elsewhere: impl FnOnce() -> Option<usize>) {
         let after = change
             .object
@@ -81,13 +83,14 @@ impl Overlay {
         };
     }
 
-    /// Returns the rows to flush: those of a failed flush, or else the active rows, which become
-    /// frozen.
+    /// Returns the rows to flush. After a failed flush these are the same frozen rows again.
+    /// Otherwise the active rows are frozen and returned.
     pub(super) fn freeze(&mut self) -> Option<(Totals, Arc<Rows>)> {
         match &self.frozen {
             Some(frozen) if !frozen.flushed => Some((frozen.totals, Arc::clone(&frozen.rows))),
             _ if self.active.len() == 0 => {
-                // Nothing was written since the last flush, so the memory is better used elsewhere.
+                // Nothing was written since the last flush, so the already flushed rows are dropped
+                // to free their memory.
                 self.frozen = None;
                 None
             }

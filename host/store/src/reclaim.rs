@@ -14,35 +14,41 @@ use super::disk::Shared;
 use super::space::Level;
 use super::tables::{Sample, Walk};
 
-/// Time between two estimates. Unit tests run with reclamation always at work.
+/// The time between two garbage estimates. It is short in unit tests, so that reclamation runs
+/// during every test.
 const INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 3000 });
-/// Pause after a failure, which may have cost a whole compaction.
+/// The pause after reclamation fails. It is long because each failed attempt may cost a whole
+/// compaction.
 const RETRY: Duration = Duration::from_secs(300);
-/// While space is short: the pause after finding no garbage, and the time limit of a thinning pass.
+/// While disk space is short, this is both the time limit of one round of table rewriting
+/// (thinning) and the pause after a round that freed nothing.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
-/// The time limit of a thinning pass otherwise. Each pass ends by reopening the tables, which
-/// blocks reads.
+/// The time limit of one round of table rewriting (thinning) while disk space is not short. Each
+/// round ends by reopening the tables, which blocks reads.
 const PASS_MAX: Duration = Duration::from_secs(30);
-/// The share of garbage at which space is reclaimed. Freeing a byte then rewrites at most three.
+/// The percentage of garbage at which space is reclaimed. At this level, a compaction rewrites at
+/// most three live bytes for each byte that it frees.
 const GARBAGE_PERCENT: u64 = 25;
 /// The share of garbage at which space is reclaimed under heavy writes, when leveled compaction
 /// removes garbage anyway.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
-/// Writes count as heavy for this many estimates after they filled the write buffer or the journal.
+/// After writes have filled the write buffer or the journal, the write load counts as heavy for
+/// this many garbage estimates.
 const BUSY_ESTIMATES: u32 = 3;
 
 /// A breakdown of disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
     tables: u64,
-    /// Rows in the tables that a compaction would drop.
+    /// The size of the rows in the tables that a compaction would drop.
     garbage: u64,
-    /// Rows in the tables that the next flush turns into garbage.
+    /// The size of the rows in the tables that become garbage with the next flush, because newer
+    /// writes replace them.
     superseded: u64,
     journal: u64,
     /// The part of the journal that the next flush writes to the tables.
     unflushed: u64,
-    /// Free space beyond the headroom.
+    /// The free disk space, excluding the headroom that is kept for deletes.
     free: u64,
 }
 
@@ -51,7 +57,8 @@ enum Step {
     Wait,
     Flush,
     Compact,
-    /// There is garbage, but rewriting all the rest at once could fill the disk.
+    /// Rewrite the tables one at a time without their garbage, because a full compaction could fill
+    /// the disk.
     Thin,
 }
 
@@ -80,7 +87,8 @@ impl Usage {
         let in_journal = self.journal.saturating_sub(self.unflushed);
         let is_worthwhile = threshold.is_met(in_tables, self.tables)
             || threshold.is_met(in_journal, self.tables + self.journal);
-        // Recent deletes are flushed first, but a steady stream of them must not starve compaction.
+        // Recent deletes are flushed before compacting, but never twice in a row, so that a steady
+        // stream of deletes cannot starve compaction.
         let is_flushed = self.superseded == 0 || last == Step::Flush;
         if !is_worthwhile {
             Step::Wait
@@ -94,15 +102,16 @@ impl Usage {
     }
 }
 
-/// The merge thread's state between two estimates.
+/// The state that the merge thread keeps between two garbage estimates.
 pub(super) struct Reclaimer {
     sample: Sample,
     walk: Walk,
     last: Step,
     due: Instant,
-    /// The number of flushes so far, if writers have caused none since the last estimate.
+    /// The flush count that the next estimate expects. A higher count means that writers have
+    /// triggered a flush since the last estimate.
     flushes: u64,
-    /// The number of further estimates for which writes count as heavy.
+    /// The number of further garbage estimates during which the write load counts as heavy.
     busy_for: u32,
 }
 
@@ -118,8 +127,9 @@ impl Reclaimer {
         }
     }
 
-    /// Frees space without delay while the disk is nearly full, and finishes a walk of the tables.
-    /// Returns how long to wait before the next call, or `None` if [`poll`](Self::poll) may run.
+    /// Rewrites tables one at a time without their garbage, if the disk is nearly full or an
+    /// earlier call left tables to examine. Returns how long to wait before the next call, or
+    /// `None` if [`poll`](Self::poll) may run.
     pub(super) fn relieve(&mut self, shared: &Shared) -> Option<Duration> {
         let space = &shared.space;
         if space.level() == Level::Roomy && !self.walk.is_under_way() {
@@ -140,7 +150,8 @@ impl Reclaimer {
         }
     }
 
-    /// Runs one pass of thinning. Returns whether it freed any space.
+    /// Runs one time-limited round of rewriting tables without their garbage. Returns whether it
+    /// freed any space.
     fn thin(&mut self, shared: &Shared) -> Result<bool, StoreError> {
         let (space, tables, start) = (&shared.space, &shared.tables, Instant::now());
         let should_stop = || match space.is_full() {
@@ -158,8 +169,8 @@ impl Reclaimer {
         Ok(has_freed)
     }
 
-    /// Takes a step if one is due, given the number of flushes so far. Returns how long to wait
-    /// before the next call.
+    /// Estimates the garbage if an estimate is due, and flushes or compacts if that is worthwhile.
+    /// `flushes` is the number of flushes so far. Returns how long to wait before the next call.
     pub(super) fn poll(&mut self, shared: &Shared, flushes: u64) -> Duration {
         if self.due <= Instant::now() {
             let pause = match self.step(shared, flushes) {

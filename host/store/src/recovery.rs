@@ -102,8 +102,9 @@ pub(super) fn delete(
         if number <= sealed {
             let freed = fs::metadata(&path).map_or(0, |about| about.len());
             fs::remove_file(&path).map_err(io_error("delete", &path))?;
-            // Subtracts now, because a retry after a later failure would not find this file.
-            // Saturates, because a file left by a crash may be longer than what was counted.
+            // The size is subtracted file by file, because a retry after a later failure would no
+            // longer find this file. The subtraction saturates, because a file left by a crash may
+            // be longer than its counted size.
             let left = |bytes: u64| Some(bytes.saturating_sub(freed));
             let _ = file_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
         }
@@ -191,7 +192,7 @@ impl Segment<'_> {
             return Err(damaged(
                 self.path,
                 format!(
-                    "commit {next} at byte {at} cannot be read, though it was safe on disk once"
+                    "commit {next} at byte {at} cannot be read, although it had been synced to disk"
                 ),
             ));
         }
@@ -257,7 +258,7 @@ fn list(directory: &Path) -> Result<Vec<(u64, PathBuf)>, StoreError> {
             .and_then(|name| name.to_str()?.strip_suffix(".log")?.parse().ok());
         match number {
             Some(number) => segments.push((number, path)),
-            None => return Err(damaged(&path, "no file of this name belongs here")),
+            None => return Err(damaged(&path, "its name is not that of a journal segment")),
         }
     }
     segments.sort_unstable();
@@ -277,7 +278,7 @@ mod tests {
     use crate::sealed::checksum;
 
     #[test]
-    fn commit_numbers_that_would_overflow_are_damage() {
+    fn commit_number_that_would_overflow_is_reported_as_corruption() {
         let marker = Head {
             len: 0,
             commit: u64::MAX,

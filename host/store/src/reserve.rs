@@ -12,12 +12,14 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::space::free_bytes;
 
 const FILE: &str = "reserve";
-/// The smallest reserve.
+/// The minimum size of the reserve file.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
-/// A start with less free disk space than this releases the whole reserve.
+/// If the disk has less free space than this when the node starts, the whole reserve file is
+/// deleted.
 const START_BYTES: u64 = 4 << 20;
 
-/// Deletes the reserve of the store in `directory` if a start would lack room otherwise.
+/// Deletes the reserve file of the store in `directory` if the disk has too little free space for
+/// the node to start.
 pub(super) fn release_for_start(directory: &Path) {
     if free_bytes(directory) < START_BYTES {
         // If there is no reserve, the start fails later with its own write error.
@@ -25,7 +27,8 @@ pub(super) fn release_for_start(directory: &Path) {
     }
 }
 
-/// The reserve of a running store. The store works without one, so errors are only logged.
+/// The file with which a running store reserves disk space. The store also works without it, so
+/// errors are only logged.
 #[derive(Debug)]
 pub(super) struct Reserve {
     path: PathBuf,
@@ -55,7 +58,8 @@ impl Reserve {
         });
     }
 
-    /// Frees all but the quarter that is kept for a start. Returns false if that was done before.
+    /// Frees three quarters of the reserve file; the rest is kept for the next start of the node.
+    /// Returns false if the reserve was already released.
     pub(super) fn release(&mut self) -> bool {
         let Some(bytes) = self.bytes.take().filter(|bytes| *bytes > 0) else {
             return false;

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::prefetch::prefetch;
 use super::{Ahead, RowKey};
 
-/// A chunk is split when it exceeds this many rows. Larger chunks cost moves, smaller ones memory.
+/// A chunk is split when it exceeds this many rows. Larger chunks make inserts move more rows, and
+/// smaller chunks use more memory.
 const CHUNK_ROWS: usize = 128;
 /// The number of rows prefetched on each side of a row's estimated position.
 const AROUND: usize = 3;
@@ -20,8 +21,8 @@ const AROUND: usize = 3;
 const RECENT_ROWS: usize = 64;
 /// The size of a CPU cache line, in bytes.
 const CACHE_LINE: usize = 64;
-/// The number of cache lines prefetched of a large row, which cover the part that is read before it
-/// is copied.
+/// The maximum number of cache lines that are prefetched for one row. They cover the start of a
+/// large row, which is parsed before the rest is copied.
 const LINES_MAX: usize = 4;
 /// A flag in the key length: the row was removed, so it must hide the same row in older layers.
 const REMOVED: u16 = 1 << 15;
@@ -29,7 +30,8 @@ const REMOVED: u16 = 1 << 15;
 #[derive(Debug)]
 struct Row {
     hash: u64,
-    /// Length of the key as u16 with the `REMOVED` bit, key, object.
+    /// The encoded row: the key's length (a u16 that includes the `REMOVED` bit), then the key,
+    /// then the object.
     bytes: Box<[u8]>,
 }
 
@@ -111,7 +113,8 @@ fn place(rows: &[Row], bounds: (u64, u64), row: RowKey<'_>) -> Result<usize, usi
     let Some(probe) = rows.get(at).filter(|probe| probe.hash == row.hash) else {
         return Err(at);
     };
-    // The rows of a tag share a hash, so interpolation says nothing about their order.
+    // All rows of a tag have the same hash, so interpolation cannot locate a key among them. Their
+    // keys are compared instead.
     let (from, to) = match probe.parts().0.cmp(row.key) {
         cmp::Ordering::Equal => return Ok(at),
         cmp::Ordering::Greater => (0, at),
@@ -146,16 +149,17 @@ fn walk_to_hash(rows: &[Row], mut at: usize, hash: u64) -> usize {
     at
 }
 
-/// Keys are at most `KEY_BYTES_MAX` long, which leaves the highest bit free.
+/// Encodes a key's length with the `REMOVED` flag. Keys are at most `KEY_BYTES_MAX` long, which
+/// leaves the highest bit free.
 #[expect(clippy::cast_possible_truncation, reason = "Batch refuses longer keys")]
 fn head(key: &[u8], object: Option<&[u8]>) -> u16 {
     let len = key.len() as u16 & !REMOVED;
     if object.is_some() { len } else { len | REMOVED }
 }
 
-/// Caches the positions of recent lookups, indexed by the hash's lowest bits. A write follows a
-/// read of the same row, and the hash tree reads it again. Rows move, so a cached position must be
-/// verified.
+/// Caches the positions of recently looked-up rows, indexed by the lowest bits of the hash. This
+/// helps because one command looks up the same row for its read, its write and the hash tree
+/// update. Rows move, so a cached position must be verified.
 #[derive(Debug)]
 struct Recent([AtomicU64; RECENT_ROWS]);
 
@@ -200,7 +204,7 @@ pub(super) struct Rows {
     /// The hash of each chunk's first row, stored separately so that a search touches few cache
     /// lines.
     firsts: Vec<u64>,
-    /// No chunk is empty.
+    /// The rows in order, split into chunks. No chunk is empty.
     chunks: Vec<Vec<Row>>,
     len: usize,
     bytes: usize,
@@ -261,7 +265,7 @@ impl Rows {
         Some(size)
     }
 
-    /// Rows from `from` on.
+    /// Iterates over the rows in order, starting at the bound `from`.
     pub(super) fn range(&self, from: Bound<RowKey<'_>>) -> Range<'_> {
         let (chunk, at) = match from {
             Bound::Unbounded => (0, 0),
@@ -280,7 +284,7 @@ impl Rows {
         }
     }
 
-    /// The rows that have the hash of `before` and a lower key, highest first.
+    /// The rows that have the same hash as `before` and a lower key, in descending order.
     pub(super) fn range_back(
         &self,
         before: RowKey<'_>,
@@ -298,8 +302,8 @@ impl Rows {
     /// A chunk's first hash, and an upper bound for its hashes.
     fn bounds(&self, chunk: usize) -> (u64, u64) {
         let from = self.firsts.get(chunk).copied().unwrap_or(0);
-        // Reads the chunk's last row only if there is no next chunk, because that costs a cache
-        // line.
+        // Prefers the next chunk's first hash as the bound, because reading this chunk's last row
+        // would touch another cache line.
         let to = self.firsts.get(chunk + 1).copied().or_else(|| {
             let last = self.chunks.get(chunk)?.last()?;
             Some(last.hash.saturating_add(1))
@@ -482,8 +486,8 @@ mod tests {
             }
         }
 
-        /// Few hashes with many keys cover the hard case of chunks that start with the same hash.
-        /// The other hashes are uniformly random.
+        /// Some rows share a few hashes, to cover the hard case of several chunks that start with
+        /// the same hash. The other hashes are uniformly random.
         #[test]
         fn rows_behave_as_an_ordered_map(
             steps in prop::collection::vec((hashes(), 0_u16..400, 0_u8..7), 1..1500),

@@ -11,9 +11,9 @@ use super::{Durable, Store};
 pub struct Simulated {
     /// Opens the store of a service's partition.
     pub open: Box<dyn Fn(&str, u16) -> Box<dyn Store> + Send + Sync>,
-    /// Lists the partitions that were ever opened and not forgotten.
+    /// Lists the partitions that have been opened and not removed since.
     pub partitions: Box<dyn Fn() -> Vec<(String, u16)> + Send + Sync>,
-    /// Forgets a partition whose rows were dropped.
+    /// Removes a partition whose rows were dropped from the list of partitions.
     pub forget: Box<dyn Fn(&str, u16) + Send + Sync>,
     /// The last commit that is durable on the simulated disk.
     pub durable: watch::Receiver<Durable>,

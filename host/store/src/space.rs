@@ -21,21 +21,24 @@ use parking_lot::{Condvar, Mutex};
 use super::reserve::{self, Reserve};
 use super::{DiskSettings, StoreError};
 
-/// Tables and write buffers are scaled so that the disk holds at least this many, but not below
-/// [`TABLE_BYTES_MIN`].
+/// The table and write buffer sizes are reduced until the disk can hold at least this many tables.
+/// They never go below [`TABLE_BYTES_MIN`].
 const TABLES_PER_DISK: u64 = 256;
 const TABLE_BYTES_MIN: u64 = 256 << 10;
-/// The headroom, as a number of tables. An ordinary merge writes about sixteen.
+/// The free space that is kept for deletes (the headroom), as a number of tables. An ordinary merge
+/// writes about sixteen tables.
 const HEADROOM_TABLES: u64 = 24;
-/// A small store's headroom is capped at its own size plus this.
+/// The free space that a small store keeps for deletes is capped at the store's size plus this many
+/// bytes.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
-/// The largest reserve, as a number of tables.
+/// The maximum size of the reserve file, as a number of tables.
 const RESERVE_TABLES: u64 = 4;
-/// With less free space the next write may fail, so the reserve is released.
+/// Below this much free space the next write may fail, so the reserve file is released.
 const LAST_BYTES: u64 = 512 << 10;
-/// The smallest allowance.
+/// The minimum number of bytes that writers may append to a full store between two rounds of
+/// reclamation.
 const ALLOWANCE_MIN: u64 = 64 << 10;
-/// How long a writer waits for an allowance.
+/// How long a write to a full store waits for the reclaimer to allow more bytes.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The size and the free bytes of the file system of `path`, if it reports them.
@@ -73,7 +76,8 @@ pub(super) enum Level {
 }
 
 impl Level {
-    /// The level that follows this one. A full store needs a margin before it grows again.
+    /// The new fullness level for this much free `room`. A full store needs an extra margin of free
+    /// space before it accepts new data again.
     fn next(self, room: u64, headroom: u64) -> Level {
         let margin = if self >= Level::Full { headroom / 8 } else { 0 };
         match room {
@@ -104,9 +108,10 @@ struct State {
     reserve: Reserve,
     /// Bytes written to the journal since the last measurement.
     unmeasured: u64,
-    /// During a compaction, the space that will be free again when it ends.
+    /// The free space when the running compaction began, which is available again once it ends. 0
+    /// if no compaction is running.
     lent: u64,
-    /// Tables pile up because a merge does not fit.
+    /// Whether unmerged tables are piling up because the disk has no room for a merge.
     is_starved: bool,
     /// Bytes that writers may still append while the store is full.
     allowance: u64,
@@ -153,7 +158,7 @@ impl Space {
         self.state.lock().level
     }
 
-    /// Free bytes beyond the headroom.
+    /// The free disk space in bytes, excluding the headroom that is kept for deletes.
     pub(super) fn spare(&self) -> u64 {
         let state = self.state.lock();
         state.free.max(state.lent).saturating_sub(state.headroom)
@@ -176,7 +181,8 @@ impl Space {
         state.unmeasured >= state.headroom / 256
     }
 
-    /// Updates the level of a store that takes `stored` bytes.
+    /// Measures the free disk space and updates the fullness [`Level`]. `stored` is the store's
+    /// size in bytes.
     pub(super) fn measure(&self, stored: u64) {
         let mut state = self.state.lock();
         state.unmeasured = 0;
@@ -191,7 +197,8 @@ impl Space {
             level => level,
         };
         let is_full = state.level >= Level::Full;
-        // An object is in the journal and in a table at once.
+        // An object may use only a quarter of the free space, because it is stored in both the
+        // journal and a table for a while.
         let object_bytes_max = if is_full { 0 } else { (room / 4).max(1) };
         self.object_bytes_max
             .store(object_bytes_max, Ordering::Relaxed);
@@ -203,7 +210,7 @@ impl Space {
                 free_bytes = state.free,
                 "the disk is full; refusing new data"
             );
-            // Deletes that came earlier were not counted.
+            // Forces a flush, because deletes from before the disk became full were not counted.
             state.deleted = u64::MAX;
         } else {
             tracing::info!(free_bytes = state.free, "the disk has room again");
@@ -226,8 +233,8 @@ impl Space {
         self.state.lock().reserve.release()
     }
 
-    /// Runs a compaction. Its output does not count as used space, because it replaces at least as
-    /// much.
+    /// Runs a compaction without counting its output as used disk space, because the compaction
+    /// frees at least as much when it ends.
     pub(super) fn lend<T>(&self, compact: impl FnOnce() -> T) -> T {
         self.state.lock().lent = free_bytes(&self.path);
         let result = compact();
@@ -240,8 +247,9 @@ impl Space {
         self.state.lock().is_starved = is_starved;
     }
 
-    /// Admits a batch of `bytes` to a full store, whose rows it changes by `growth` bytes. If the
-    /// allowance is used up, it calls `wake_reclaimer` and waits for the next one.
+    /// Decides whether a full store accepts a write batch of `bytes` that changes the size of its
+    /// rows by `growth` bytes. If writers have used up their allowance of bytes, calls
+    /// `wake_reclaimer` and waits for a new allowance.
     pub(super) fn admit(
         &self,
         (bytes, growth): (u64, i64),
@@ -273,7 +281,8 @@ impl Space {
         Ok(())
     }
 
-    /// Whether a full store should flush now. If so, the caller must flush.
+    /// Whether a full store should flush now. A true result resets the count of deleted bytes, so
+    /// the caller must then flush.
     pub(super) fn take_flush(&self) -> bool {
         let mut state = self.state.lock();
         let is_due = state.is_awaited || state.deleted > state.headroom / 256;
@@ -283,7 +292,8 @@ impl Space {
         is_due
     }
 
-    /// Gives writers a new allowance. It leaves room to flush their rows and to rewrite a table.
+    /// Sets a new allowance: the number of bytes that writers may append to a full store. The
+    /// allowance leaves enough free space to flush their rows and to rewrite a table.
     pub(super) fn grant(&self) {
         let mut state = self.state.lock();
         let usable = state.free.saturating_sub(2 * self.table_bytes);
@@ -297,7 +307,7 @@ mod tests {
     use super::Level::{Exhausted, Full, Roomy, Tight};
 
     #[test]
-    fn a_full_store_needs_a_margin_before_it_grows_again() {
+    fn full_store_accepts_new_data_again_only_after_extra_space_is_free() {
         for (last, room, next) in [
             (Roomy, 160, Roomy),
             (Roomy, 159, Tight),

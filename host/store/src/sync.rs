@@ -24,7 +24,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// With durability `never`, records are passed to the operating system after this time, without a
 /// sync.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
-/// After this idle time, the journal appends a marker that its last records are durable.
+/// After the journal has been idle for this long, it appends a marker record that states that all
+/// earlier records are durable.
 const QUIET: Duration = Duration::from_millis(100);
 /// A segment is extended by this many zeros at a time, which later records overwrite. Syncing a
 /// file whose size is unchanged is much faster.
@@ -48,7 +49,7 @@ pub(super) struct Writer {
     unsynced: bool,
     /// When the pending and unsynced bytes must be on disk.
     deadline: Option<Instant>,
-    /// No marker records yet that the last record is durable.
+    /// Whether the last record is not yet followed by a marker record that confirms its durability.
     unmarked: bool,
 }
 
@@ -66,7 +67,8 @@ impl Writer {
     pub(super) fn start(journal: &Journal, segment: u64, last: u64) -> Result<Self, StoreError> {
         let path = segment_path(&journal.directory, segment);
         let file = Self::create(journal, &path, segment, last).inspect_err(|_| {
-            // Writes continue in the previous segment, which must therefore remain the last one.
+            // Removes the new file after a failure. Writes continue in the previous segment, so
+            // that segment must remain the last one.
             drop(std::fs::remove_file(&path));
         })?;
         journal
@@ -86,7 +88,8 @@ impl Writer {
     }
 
     fn create(journal: &Journal, path: &Path, segment: u64, last: u64) -> Result<File, StoreError> {
-        // A crash at this point may have left an empty file with this name.
+        // Overwrites an existing file, because a crash during an earlier attempt may have left an
+        // empty segment with this name.
         let file = File::create(path).map_err(io_error("create the journal", path))?;
         file.write_all_at(&segment_head(segment, last + 1, journal.salt), 0)
             .map_err(io_error("write the journal", path))?;

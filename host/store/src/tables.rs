@@ -39,8 +39,9 @@ pub(super) use self::keys::{Totals, decode_key};
 pub(super) use self::sample::Sample;
 pub(super) use self::thin::Walk;
 
-/// Flushed tables that are merged at once. Every merge rewrites the next level, so fjall's default
-/// of 4 writes about a third more, for one table less in each read.
+/// The number of flushed tables that are merged at once. Every merge rewrites the next level.
+/// fjall's default of 4 would write about a third more data, and save only one table lookup per
+/// read.
 const RUNS_PER_MERGE: u8 = 8;
 /// The maximum number of unmerged runs. Beyond it, flushes wait for compaction.
 const RUNS_MAX: usize = 24;
@@ -49,9 +50,12 @@ const RUNS_MAX: usize = 24;
 const RUNS_MAX_UNMERGED: usize = 128;
 /// How long a compaction waits for reads to finish with the tables that it has replaced.
 const READS_WITHIN: Duration = Duration::from_millis(200);
-/// Lets a compaction drop every replaced row and delete its input files at once. No read asks for
-/// an old version: each sees the newest tables and keeps their files alive while it runs. fjall's
-/// own watermark advances only with later writes, so an idle node would keep the old files.
+/// A garbage collection watermark that lets a compaction drop every replaced row and delete its
+/// input files at once.
+///
+/// This is safe because no read asks for an old version: a read uses the newest tables and keeps
+/// their files alive while it runs. fjall's own watermark advances only with later writes, so an
+/// idle node would keep the old files.
 const GC_WATERMARK: SeqNo = SeqNo::MAX;
 
 /// The tables of a node.
@@ -64,7 +68,8 @@ pub(super) struct Tables {
     has_partial_files: AtomicBool,
     /// The free space needed to retry a merge that failed on a full disk; otherwise 0.
     retry_room: AtomicU64,
-    /// A full compaction is running, or tables are being thinned.
+    /// Whether a full compaction is running, or tables are being rewritten one by one to remove
+    /// garbage.
     compacting: AtomicBool,
     /// The next merge may not fit on the disk.
     lacks_merge_room: AtomicBool,
@@ -75,8 +80,8 @@ pub(super) struct Tables {
 
 struct Open {
     snapshot: RwLock<Arc<Snapshot>>,
-    /// Older snapshots that are still being read. Dropping the last reference to a table deletes
-    /// its file, which is too slow to leave to a reader.
+    /// Older snapshots that are still being read. They are kept here because dropping the last
+    /// reference to a table deletes its file, which is too slow for a reader's thread.
     retired: Mutex<Vec<Arc<Snapshot>>>,
     /// Holds the lock on the directory.
     _database: Database,
@@ -96,13 +101,13 @@ impl Open {
                 .cache_size(settings.block_cache_bytes)
                 .max_cached_files(Some(open_files_max()))
                 .manual_journal_persist(true)
-                // fjall's own threads would retry a merge on a full disk endlessly; `merge` checks
-                // for space.
+                // Disables fjall's worker threads, which would retry a merge on a full disk
+                // endlessly. `merge` runs compactions instead, after checking for space.
                 .worker_threads_unchecked(0)
                 .with_compaction_filter_factories(Arc::new(move |_| Some(filter.clone())))
                 .open()?;
-            // Partitioned indexes and filters, so that a cache miss reads one partition and not the
-            // whole table's.
+            // Indexes and filters are split into blocks, so that a cache miss reads one block
+            // instead of a table's whole index or filter.
             let rows = database.keyspace("rows", || {
                 KeyspaceCreateOptions::default()
                     .manual_journal_persist(true)
@@ -125,7 +130,8 @@ impl Open {
 
     /// Lets reads see the current tables.
     fn publish(&self) {
-        // Held throughout, so that an older snapshot cannot replace a newer one.
+        // The lock is held for the whole function, so that an older snapshot cannot replace a newer
+        // one.
         let mut retired = self.retired.lock();
         let current = Arc::new(Snapshot::of(&self.rows.tree));
         let replaced = std::mem::replace(&mut *self.snapshot.write(), current);
@@ -142,8 +148,8 @@ impl Open {
         retired.is_empty()
     }
 
-    /// The size of the tables that a merge writes. fjall merges at most 50 times as much at once,
-    /// which must cover tables that were written under a larger setting.
+    /// The target size of the tables that a merge writes. fjall merges at most 50 times this size
+    /// at once, so the size is raised if much larger tables remain from an earlier setting.
     fn table_bytes(&self, settings: &DiskSettings) -> u64 {
         let version = self.rows.tree.current_version();
         let largest = version
@@ -153,8 +159,9 @@ impl Open {
         settings.table_bytes.max(largest.unwrap_or(0) / 16)
     }
 
-    /// An estimate of the most that the next merge writes: the flushed tables and the level below
-    /// them, or a table and the ten or so that it overlaps.
+    /// An estimated upper bound on the bytes that the next merge writes. A merge rewrites either
+    /// the flushed tables and the level below them, or one table and the roughly ten tables that it
+    /// overlaps.
     fn merge_bytes(&self, table_bytes: u64) -> u64 {
         let version = self.rows.tree.current_version();
         let mut sizes = version.iter_levels().map(|level| level.size());
@@ -164,7 +171,7 @@ impl Open {
         estimate.min(self.snapshot().disk_bytes())
     }
 
-    /// Changes whenever the set of tables does.
+    /// A number that changes whenever a table is added or removed.
     fn version(&self) -> u64 {
         self.rows.tree.current_version().id()
     }
@@ -253,7 +260,7 @@ impl Tables {
         })
     }
 
-    /// A partition's totals as of its last flush.
+    /// A partition's row count and size as of its last flush.
     pub(super) fn totals(&self, place: PartitionKey) -> Result<Totals, StoreError> {
         let read = |open: &Open| Ok(open.snapshot().get(&prefix(place), Io::Blocking)?);
         let Some(bytes) = self.call("read a partition from", read)? else {
@@ -279,7 +286,8 @@ impl Tables {
         self.cursor(&keys::span(place, from, to_hash), io)
     }
 
-    /// The rows of a partition that have the hash of `before` and a lower key, highest first.
+    /// The rows of a partition that have the same hash as `before` and a lower key, in descending
+    /// order.
     pub(super) fn range_back(&self, place: PartitionKey, before: RowKey<'_>, io: Io) -> Cursor<'_> {
         Cursor {
             is_reversed: true,
@@ -370,8 +378,8 @@ impl Tables {
         if lacks_room {
             return Ok(false);
         }
-        // The keyspace's own strategy has the table size from when it was created, so it is not
-        // used.
+        // Builds a new compaction strategy, because the one stored with the keyspace still has the
+        // table size from when the keyspace was created.
         let strategy = Arc::new(strategy(table_bytes));
         let merged = self.compact(|rows| rows.tree.compact(strategy, GC_WATERMARK));
         let retry_room = match &merged {
@@ -412,7 +420,8 @@ impl Tables {
         }
         if changed.is_err() {
             self.has_partial_files.store(true, Ordering::Relaxed);
-            // Cleans up immediately, because the journal needs the space too.
+            // Removes the failed compaction's partial files immediately, because the journal needs
+            // the disk space too.
             self.remove_partial_files()?;
         }
         changed
@@ -450,7 +459,7 @@ impl Tables {
         *open = None;
         let changed = change();
         let opened = Open::new(&self.path, &self.settings, &self.cancellation);
-        // After a failure the next merge tries again.
+        // If reopening failed, the flag makes the next merge try to reopen the tables again.
         self.has_partial_files
             .store(opened.is_err(), Ordering::Relaxed);
         self.publish(open.insert(opened?));
@@ -469,7 +478,8 @@ fn strategy(table_bytes: u64) -> Leveled {
         .with_l0_threshold(RUNS_PER_MERGE)
 }
 
-/// Table files to keep open: a quarter of the process's limit, up to fjall's default.
+/// The maximum number of table files to keep open: a quarter of the process's file limit, capped at
+/// fjall's default.
 fn open_files_max() -> usize {
     let limit = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
     (limit / 4).clamp(16, 900) as usize
@@ -527,7 +537,7 @@ fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> Stor
         fjall::Error::Locked => {
             return StoreError::Failed {
                 path: path.to_path_buf(),
-                why: "another process holds it; stop that one first".into(),
+                why: "another process has locked it; stop that process first".into(),
             };
         }
         other => {
@@ -591,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_compaction_removes_the_sampled_garbage_under_a_running_scan() {
+    fn full_compaction_removes_the_estimated_garbage_while_a_scan_is_running() {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
         assert!((48..=52).contains(&garbage_percent(&tables)));
@@ -607,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn thinning_removes_garbage_with_free_space_for_only_one_table() {
+    fn rewriting_tables_one_by_one_removes_garbage_with_room_for_only_one_table() {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
         let before = tables.disk_bytes();
@@ -620,7 +630,8 @@ mod tests {
         let all = || tables.range(PLACE, (Bound::Unbounded, u64::MAX), Io::Blocking);
         assert_eq!(count(all()), ROWS / 2);
 
-        // Rewritten rows hide the tombstones, and are newer than the thinned table.
+        // Writes every row again. The new table supersedes both the tombstones and the table that
+        // was just rewritten.
         let mut rows = Rows::default();
         for hash in 0..ROWS {
             rows.put(RowKey { hash, key: b"k" }, Some(b"new"));

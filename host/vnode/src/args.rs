@@ -11,8 +11,8 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandArgs {
     buffer: Bytes,
-    /// Four inline ranges cover most commands. With three, a request would be exactly the block
-    /// size of a size class for which mimalloc 3 always takes its slow path.
+    /// Four inline ranges cover most commands. Do not reduce this to three: a request would then
+    /// exactly fill a block of a size class that mimalloc 3 always allocates on its slow path.
     ranges: SmallVec<[Range<u32>; 4]>,
     caller: Option<Arc<str>>,
 }

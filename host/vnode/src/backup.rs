@@ -1,7 +1,7 @@
 //! Serves backups, restores and imports. No guest code runs.
 //!
-//! A [`Work::Backup`] takes its turn among the commands of a range, and is replicated like one. A
-//! [`Work::Rows`] reads one particular replica of a causal service.
+//! A [`Work::Backup`] request is queued with the commands of a range, and its writes are replicated
+//! like a command's. A [`Work::Rows`] request reads one particular replica of a causal service.
 
 use bincode::{Decode, Encode};
 use vnode_protocol::descriptor::MergePolicy;
@@ -22,9 +22,9 @@ use crate::strong::ReplyDeadline;
 pub enum BackupRequest {
     /// Reads a page of rows.
     Read(Read),
-    /// Ends the watch of the reader with this id.
+    /// Stops tracking row changes for the backup reader with this id.
     Unwatch(u64),
-    /// Applies a step to the hold with this id.
+    /// Begins, renews or ends the *hold* with this id, which pauses message delivery for a backup.
     Hold(u64, HoldStep),
     /// Stores these rows from a backup. No row occurs twice.
     Restore(Vec<u8>),
@@ -37,9 +37,9 @@ pub enum BackupRequest {
 pub enum BackupAnswer {
     /// The request succeeded.
     Done,
-    /// The vnode does not have the requested watch or hold.
+    /// The request refers to a backup reader or a message hold that the vnode does not know.
     Lost,
-    /// A page, and whether the replica is complete.
+    /// A page of rows, and whether the replica that it was read from is complete.
     Page(RowPage, bool),
 }
 

@@ -29,14 +29,17 @@ use super::{Guest, Ran, Vnode, fail, finish, seeds};
 
 /// The maximum number of commands in one call through the batch interface.
 pub(super) const BATCH_COMMANDS_MAX: usize = 128;
-/// The size limit of one call through the batch interface, counting arguments and values. A command
-/// is added only below the limit, but may exceed it by its arguments or by one value.
+/// The size limit of one call through the batch interface, counting arguments and values. Commands
+/// are added while the call is below the limit, so the last command's arguments or one of its
+/// values may exceed it.
 pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 impl Vnode {
-    /// Moves commands from the mailbox into `call`, after those of other vnodes, and writes their
-    /// frames. Stops at a command that needs the typed interface, at one whose keys conflict with
-    /// an earlier write of this vnode, and at the size limits. Returns whether it moved any.
+    /// Moves commands from the mailbox into `call`, after the commands of other vnodes, and writes
+    /// their frames. Returns whether any command was moved.
+    ///
+    /// Stops at the size limits, at a command that needs the typed interface, and at a command
+    /// whose keys conflict with an earlier write of this vnode.
     pub(super) fn fill(
         &mut self,
         call: &mut Call,
@@ -124,8 +127,8 @@ impl Vnode {
         write_frame(instance.state(), None, (spec, command), frames, request)
     }
 
-    /// Handles a failed guest call: drops the instance and returns this vnode's commands, none of
-    /// which was applied, for a retry.
+    /// Handles a failed guest call: drops the instance and returns this vnode's commands for a
+    /// retry. None of these commands was applied.
     pub(super) fn abort_call(
         &mut self,
         call: &mut Call,
@@ -137,8 +140,8 @@ impl Vnode {
         self.retry_one_by_one(call, error)
     }
 
-    /// Stops the instance and returns this vnode's commands of the call, to be run one by one on a
-    /// new instance.
+    /// Stops the instance, and returns the commands that this vnode has in the call. They must be
+    /// run one by one on a new instance.
     pub(super) fn retry_one_by_one(&mut self, call: &mut Call, error: &GuestError) -> Ran {
         self.stop_instance();
         let requests = std::mem::take(&mut call.requests);
@@ -176,7 +179,8 @@ impl Vnode {
             .state()
             .commit()
             .map_err(|error| Failure::of_store(&error, self.partition));
-        // Writes that a command has read must also be durable before it replies.
+        // A command may have read earlier writes, so its reply also waits until the last commit is
+        // durable.
         let seen = instance.state().replica().last_commit();
         let rest = call.requests.split_off(answered);
         let last = call.requests.last().filter(|_| self.strong.is_some());
@@ -249,8 +253,9 @@ impl Vnode {
         Ran::All
     }
 
-    /// Stages the effects of the answers before the first deferred one, except those that are
-    /// refused. Returns the number of answered commands.
+    /// Stages the effects of the guest's answers, skipping answers that the host refuses. Stops at
+    /// the first command that the guest deferred to the typed interface. Returns the number of
+    /// commands before that point.
     fn stage(
         &mut self,
         call: &mut Call,
@@ -263,7 +268,8 @@ impl Vnode {
         };
         let reply_limits = self.guest_version.guest.reply_limits();
         let state = instance.state();
-        // The guest call may have used up the budget, and a shadow also takes time.
+        // Grants a fresh time budget for converting values, because the guest call and the shadow
+        // run may have used up the original budget.
         state.allow_values(budget);
         call.refused.clear();
         for ((nth, request), answer) in call.requests.iter().enumerate().zip(answers) {
@@ -299,9 +305,9 @@ impl Vnode {
         Ok(call.requests.len())
     }
 
-    /// Puts commands back at the front of the mailbox; the first of them requested the typed
-    /// interface. Stops the instance, which may have run the later commands and cached their
-    /// unapplied effects.
+    /// Puts commands back at the front of the mailbox, after the guest has deferred the first of
+    /// them to the typed interface. Also stops the instance, which may have run the later commands
+    /// and cached their unapplied effects.
     fn defer(
         &mut self,
         mut rest: Vec<Box<Request>>,
@@ -313,7 +319,8 @@ impl Vnode {
         };
         first.alone = true;
         if self.has_read_quorum(first) {
-            // The command's quorum read covered only its keys.
+            // The quorum read is repeated: it covered only the command's keys, but a typed command
+            // may read any row of its tag.
             first.work = Work::Look;
         }
         if !unread {
@@ -386,8 +393,10 @@ pub(super) fn write_frame(
 }
 
 /// Validates and stages the effects of one answer; the last effect on each key wins. On a failure,
-/// none is staged. If the answer `replaces` writes of an earlier command in the call, those are
-/// unstaged, because a write batch may not contain a row twice.
+/// no effect is staged.
+///
+/// If `replaces` is set, earlier commands in the call may have staged writes to the same rows.
+/// Those writes are unstaged, because a write batch may not contain a row twice.
 ///
 /// # Errors
 /// If converting the values to their schema runs out of time.
@@ -433,7 +442,8 @@ fn stage_effects(
             state.unstage(before);
             return match refusal {
                 _ if refusal.is_overrun() => Err(GuestError::Deadline),
-                // As after a failed commit, another replica can then run the command.
+                // Reported as a store failure, like a failed commit, so that the command is retried
+                // on another replica.
                 Refusal::Store(error) => Ok(Some(Failure::of_store(&error, partition))),
                 refusal => Ok(Some(refusal.into())),
             };

@@ -17,7 +17,8 @@ use super::shared_instances::{SharedInstances, is};
 use super::touched::Touched;
 use super::{Guest, Ran, Vnode};
 
-/// After a shared guest call times out, its version's vnodes make separate calls for this long.
+/// After a shared guest call times out, the vnodes that run the same guest version stop sharing
+/// calls for this long.
 const UNSHARED_FOR: Duration = Duration::from_secs(1);
 
 /// The commands of the guest call in progress, and reusable buffers. Each thread that runs vnodes
@@ -25,7 +26,7 @@ const UNSHARED_FOR: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Call {
     pub(super) frames: FrameWriter,
-    /// The same commands for the new version of a guarded rollout.
+    /// The commands of this call, encoded again for the new guest version during a guarded rollout.
     pub(super) mirror: Mirror,
     /// The commands encoded in `frames`.
     pub(super) staged: VecDeque<Box<Request>>,
@@ -33,7 +34,8 @@ pub struct Call {
     pub(super) parts: VecDeque<Part>,
     pub(super) touched: Touched,
     pub(super) shared_instances: SharedInstances,
-    /// Guest versions whose vnodes share no calls, each until the given time.
+    /// Guest versions whose vnodes must not share guest calls, each with the time at which that ban
+    /// ends.
     unshared: Vec<(Weak<GuestVersion>, Instant)>,
     /// The commands of the vnode that is currently applying its answers.
     pub(super) requests: Vec<Box<Request>>,
@@ -46,9 +48,9 @@ pub struct Call {
 pub(super) struct Mirror {
     pub(super) frames: FrameWriter,
     pub(super) commands: usize,
-    /// See [`Part::unread`].
+    /// Whether a value could not be included in these frames; see [`Part::unread`].
     pub(super) unread: bool,
-    /// Reused for the numbers of the commands on which the versions agree.
+    /// A reusable buffer for the command numbers on which the old and the new version agree.
     pub(super) agreed: Vec<u16>,
 }
 
@@ -56,9 +58,10 @@ pub(super) struct Mirror {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Part {
     pub(super) commands: usize,
-    /// A command overwrites a key that an earlier command wrote.
+    /// Whether a command overwrites a key that an earlier command in the call wrote.
     pub(super) replaces: bool,
-    /// A value could not be sent, so a deferral does not prove that the command needs the typed
+    /// Whether a key's value could not be included in a frame. The guest may then defer a command
+    /// only because the value is missing, so the command is not remembered as needing the typed
     /// interface.
     pub(super) unread: bool,
 }
@@ -69,7 +72,8 @@ impl Call {
         self.staged.len() >= BATCH_COMMANDS_MAX || self.frames.bytes().len() > BATCH_BYTES_MAX
     }
 
-    /// Resets the buffers for a new guest call, unless one is being assembled.
+    /// Clears the buffers for a new guest call, unless another vnode has already added commands to
+    /// the call.
     pub(super) fn open(&mut self) {
         if self.parts.is_empty() {
             self.frames.clear();
@@ -199,7 +203,8 @@ pub struct BatchMember {
     pub ran: Ran,
 }
 
-/// Runs a guest call that these vnodes have joined, and has each apply its own answers.
+/// Runs a guest call that these vnodes have joined. Each vnode then applies the answers to its own
+/// commands.
 ///
 /// Returns false if a call with commands of several vnodes failed. The commands are then back in
 /// their mailboxes to be run separately, so that no vnode is blamed for another's commands.

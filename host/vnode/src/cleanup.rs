@@ -1,4 +1,5 @@
-//! Removal of rows that a vnode should not hold, without the guest and without tombstones.
+//! Removes rows that a vnode should not store. The guest is not called, and no tombstones are
+//! written.
 
 use std::sync::Arc;
 
@@ -52,7 +53,8 @@ impl Vnode {
         self.replica().is_some_and(|replica| replica.has_surplus())
     }
 
-    /// Rechecks for surplus rows after a trim, or after the service's aliases have changed.
+    /// Checks again whether the vnode has rows of ranges that it does not replicate. Call it after
+    /// removing such rows, or after the service's aliases have changed.
     pub fn check_surplus(&mut self) {
         let (service, partition) = (Arc::clone(&self.service), self.partition);
         if let Some(replica) = self.replica() {
@@ -61,7 +63,8 @@ impl Vnode {
         }
     }
 
-    /// The positions of the idle aliases that the last check found.
+    /// A bit mask of the preference list positions at which this vnode is an alias that stores no
+    /// rows, as of the last [`check_surplus`](Self::check_surplus).
     pub fn idle_positions(&mut self) -> u8 {
         self.replica().map_or(0, |replica| replica.idle_positions())
     }

@@ -27,21 +27,23 @@ use crate::request::{Request, Work};
 use crate::strong::memo_of;
 use crate::{Vnode, tag};
 
-/// An interruption costs a new instance, so a vnode has at most one in this time.
+/// How long a vnode runs its typed commands on a disk thread after one was interrupted by a cold
+/// row. This limits interruptions, each of which costs a new instance.
 const TYPED_ON_DISK_FOR: Duration = Duration::from_secs(1);
 
 type IsDone = Arc<AtomicBool>;
 
-/// A vnode's pending loads and recent interruptions for cold rows.
+/// A vnode's state for cold rows, which are only on disk: its pending disk reads, and whether a
+/// typed command was interrupted recently.
 #[derive(Default)]
 pub(crate) struct Cold {
-    /// The loads that waiting requests depend on, by [`Need::id`]. A request runs once its loads
-    /// are done, even if they have failed or their rows are cold again.
+    /// The disk loads that waiting requests depend on, by [`Need::id`]. A request runs once its
+    /// loads are done, even if they failed or the loaded rows have been evicted again.
     loads: BTreeMap<u64, IsDone>,
     typed_on_disk_until: Option<Instant>,
 }
 
-/// Reads that bring cold rows into memory.
+/// Disk reads that bring uncached rows into memory.
 pub struct Load {
     reads: Vec<vnode_store::Load>,
     is_done: IsDone,
@@ -55,12 +57,13 @@ impl Load {
     }
 }
 
-/// The requests that were taken out of a mailbox to wait for cold rows.
+/// The requests that were taken out of a mailbox to wait until their rows are loaded from disk.
 #[derive(Default)]
 pub struct Waiting {
-    /// The requests, in their original order. They go after the rest of the mailbox.
+    /// The waiting requests, in their original order. They must be queued behind the requests that
+    /// remain in the mailbox.
     pub requests: VecDeque<Box<Request>>,
-    /// The reads that they need and that no earlier load covers.
+    /// The disk reads that the requests need, except those that an earlier load already performs.
     pub load: Option<Load>,
 }
 
@@ -137,15 +140,16 @@ fn visit_needs(
     }
 }
 
-/// Decides which requests may overtake those that wait for cold rows.
+/// Decides which requests may overtake the requests that wait for rows to be loaded from disk.
 #[derive(Default)]
 struct Order {
     /// The [atomic groups](Placement::atomic_group) of the waiting requests.
     groups: BTreeSet<u64>,
-    /// A waiting request names no rows, so it may conflict with any later request.
+    /// Whether all later requests must wait. Set when a waiting request does not name its rows, and
+    /// so may conflict with any request.
     is_closed: bool,
-    /// A request from a strong range's primary is waiting. Such requests are ordered only among
-    /// themselves.
+    /// Whether a replication request from a strong range's primary is waiting. Replication requests
+    /// are ordered only among themselves.
     has_replication: bool,
 }
 
@@ -154,7 +158,8 @@ impl Order {
         self.groups.is_empty() && !self.has_replication
     }
 
-    /// Whether a request must wait, because it `is_cold` itself or must follow an earlier one.
+    /// Whether a request must wait, either because it needs rows from disk (`is_cold`) or because
+    /// it must not overtake a waiting request.
     fn holds(&mut self, work: Work, groups: &[u64], is_cold: bool) -> bool {
         if work.is_protocol() {
             self.has_replication |= is_cold;
@@ -170,8 +175,8 @@ impl Order {
 }
 
 impl Vnode {
-    /// Removes from a mailbox the requests that would wait for the disk, and those that must not
-    /// overtake them. The first `checked` requests are known to be ready.
+    /// Removes from a mailbox the requests that need rows from disk, and the later requests that
+    /// must not overtake them. The first `checked` requests are known to be ready.
     pub fn set_aside_cold(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,
@@ -198,8 +203,8 @@ impl Vnode {
         waiting
     }
 
-    /// Whether a request must wait. Its cold rows join the `next` load, unless an `earlier` load
-    /// covers them.
+    /// Whether a request must wait for the disk or for an earlier request. The uncached rows that
+    /// it needs are added to the `next` load, unless an `earlier` load already reads them.
     fn must_wait(
         &mut self,
         request: &Request,
@@ -239,7 +244,7 @@ impl Vnode {
         waits
     }
 
-    /// Whether a request belongs on a disk thread.
+    /// Whether a request must run on a disk thread instead of an executor.
     pub fn needs_disk_thread(&mut self, request: &Request) -> bool {
         if request.work.scans() {
             return self.replica().is_some_and(Replica::has_cold_rows);
@@ -249,8 +254,8 @@ impl Vnode {
         until.is_some() && request.work.runs() && self.runs_typed(request)
     }
 
-    /// Stops the guest after a typed command needed a cold row, so that the command can run again
-    /// on a clean instance.
+    /// Stops the guest after a typed command needed a row that is only on disk, so that the command
+    /// can run again on a clean instance.
     pub(crate) fn interrupt_for_disk(&mut self) {
         self.cold.typed_on_disk_until = Some(Instant::now() + TYPED_ON_DISK_FOR);
         self.rest();
@@ -265,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_passes_only_waiting_requests_for_other_tags() {
+    fn request_overtakes_a_waiting_request_only_if_their_tags_differ() {
         let mut order = Order::default();
         let requests: [(Work, &[u64], bool, bool); 12] = [
             (Work::Leaves, &[], false, false),

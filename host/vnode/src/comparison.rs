@@ -35,13 +35,14 @@ pub struct Comparison {
 pub struct Seen {
     /// The results by command name.
     pub commands: BTreeMap<String, Command>,
-    /// Failures in guest calls with several commands, which cannot be attributed to one of them.
+    /// Counts the shadow's failures in guest calls that had several different commands. Such a
+    /// failure cannot be attributed to one command.
     pub together: Tally,
     /// The peak memory of one instance of the serving version, in bytes.
     pub running_memory_bytes: usize,
     /// The peak memory of one shadow instance, in bytes.
     pub shadow_memory_bytes: usize,
-    /// The shadow's state on each vnode that has or had it.
+    /// The state of the shadow instance on each vnode that runs it or has run it.
     pub vnodes: BTreeMap<PartitionId, Standing>,
 }
 
@@ -50,7 +51,8 @@ pub struct Seen {
 pub enum Standing {
     /// The shadow is running.
     Runs,
-    /// The shadow must be restarted. Holds the reason if it failed.
+    /// The shadow has stopped and must be restarted. Contains the error message if it stopped
+    /// because of a failure.
     Ended(Option<String>),
     /// The shadow has failed too often and is not restarted.
     GivenUp(String),

@@ -120,7 +120,7 @@ pub enum Failure {
         /// The partition.
         partition: PartitionId,
     },
-    /// Too few replicas answered.
+    /// Too few replicas replied to reach the quorum.
     #[error("{0}")]
     NoReplicas(String),
     /// A coverage command cannot reach part of the ring.
@@ -245,7 +245,7 @@ impl Failure {
         self.is_transient()
     }
 
-    /// The outcome under which the failure is counted.
+    /// The outcome category under which the metrics count this failure.
     pub fn ended(&self) -> Ended {
         match self {
             Failure::Trap { .. } => Ended::Trap,
@@ -269,7 +269,8 @@ impl Failure {
         match self {
             Failure::Refused { code, .. } | Failure::Elsewhere { code, .. } => code,
             Failure::Trap { .. } => "GUESTTRAP",
-            // Not `TRYAGAIN`: client libraries retry that automatically, which is unsafe here.
+            // These failures do not use the code `TRYAGAIN`, because client libraries retry that
+            // code automatically, and a retry is unsafe here.
             Failure::Deadline { .. }
             | Failure::Timeout { .. }
             | Failure::Resized

@@ -23,24 +23,25 @@ pub struct Figures {
     pub memory_bytes: usize,
     /// The size of the vnode's store.
     pub store: vnode_store::Stats,
-    /// How often the guest trapped, timed out or broke the contract.
+    /// Number of times that the guest trapped, timed out or broke the contract.
     pub traps: u64,
-    /// How often the instance was restarted.
+    /// Number of instance restarts.
     pub restarts: u64,
-    /// How often a guest call was interrupted on an executor and retried on the blocking pool.
+    /// Number of guest calls that were interrupted on an executor and retried on the blocking pool.
     pub overruns: u64,
 }
 
 impl Figures {
-    /// Whether the vnode runs exactly this version, with its settings. Every [`GuestVersion`] has
-    /// its own copy of the digest.
+    /// Whether the vnode runs exactly this guest version, including its settings. The digests are
+    /// compared by address, because every [`GuestVersion`] allocates its own copy.
     pub fn runs(&self, version: &GuestVersion) -> bool {
         Arc::ptr_eq(&self.digest, version.digest()) && !self.withheld
     }
 }
 
 impl Vnode {
-    /// The counter of a range's keys, after one more step of its scan. `None` if that fails.
+    /// Advances the scan that counts a range's keys by one step, and returns the counter. Returns
+    /// `None` if the step fails.
     pub fn count_keys(&mut self, range: PartitionId) -> Option<Arc<KeyCounter>> {
         let counter = self.replica()?.count_keys(range);
         let service = self.service.name();
@@ -69,7 +70,8 @@ impl Vnode {
                 (Some(why.as_str().into()), 0, store.unwrap_or_default())
             }
         };
-        // A guarded vnode reports on its new version.
+        // During a guarded rollout, the status and memory of the new version's instance are
+        // reported.
         let candidate = self.candidate.as_mut().and_then(|one| one.running());
         let (down, memory_bytes) =
             candidate.map_or((down, memory_bytes), |one| (None, one.memory_bytes()));

@@ -1,5 +1,5 @@
-//! Golden bytes of what replicas exchange and clients hold. Private formats have a `golden` module
-//! beside their code.
+//! Golden tests for the bytes that replicas exchange and that clients keep. Each private format is
+//! tested in a `golden` module beside its code.
 
 #[path = "../../../tests/golden/vectors.rs"]
 mod vectors;
@@ -40,7 +40,7 @@ fn object(versions: &[(u32, Option<&str>)]) -> Vec<u8> {
 }
 
 #[test]
-fn objects_and_their_digests() {
+fn objects_and_their_digests_match_golden_bytes() {
     for (kind, bytes) in [
         ("value", object(&[(1, Some("one"))])),
         ("tombstone", object(&[(1, None)])),
@@ -56,7 +56,7 @@ fn objects_and_their_digests() {
 }
 
 #[test]
-fn context_tokens() {
+fn context_tokens_match_golden_bytes() {
     for (kind, own) in [("token", None), ("token-own", Some(dot(3)))] {
         let context = [dot(1), dot(300)].into_iter().collect();
         let context = ClientContext { context, own };
@@ -67,14 +67,14 @@ fn context_tokens() {
 }
 
 #[test]
-fn key_hashes() {
+fn key_hashes_match_golden_bytes() {
     assert_bytes("hash-v1", &HashId::V1.hash(b"kv", b"key").0);
     assert_bytes("hash-v1-tagged", &HashId::V1.hash(b"kv", b"a{tag}b").0);
     assert_bytes("hash-etf-sha1", &HashId::EtfSha1.hash(b"kv", b"key").0);
 }
 
 #[test]
-fn hash_trees() {
+fn hash_tree_root_and_leaves_match_golden_bytes() {
     let size = RingSize::new(8).unwrap();
     let mut tree = Tree::new(size, size.at(3));
     for (leaf, value) in [(0, Some("one")), (0, Some("two")), (700, None)] {
@@ -93,7 +93,7 @@ fn hash_trees() {
 }
 
 #[test]
-fn replica_requests_and_answers() {
+fn replica_requests_and_replies_match_golden_bytes() {
     assert_bytes("held", &Held { hash: 1, digest: 2 }.to_bytes());
     assert_bytes(
         "page-checksum",
@@ -115,7 +115,7 @@ fn replica_requests_and_answers() {
 }
 
 #[test]
-fn messages_of_strong_services() {
+fn strong_replication_messages_match_golden_bytes() {
     use vnode_ring::strong::{Answer, Batch, Body, Page, Position, Report, Request, Span, encode};
 
     let at = |number| Position { term: 5, number };

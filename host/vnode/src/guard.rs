@@ -1,11 +1,11 @@
-//! Guarded rollouts: both versions run a command before anything is committed or answered.
+//! Guarded rollouts: both guest versions run a command before anything is committed or answered.
 //!
-//! If the versions agree it does not matter whose result counts, and if they do not, the old one's
-//! must. So on a guarded vnode the **old version serves**, and the new one is a *candidate* that
-//! dry-runs every command: see `batch` and `typed`. The candidate serves only the commands that
-//! cannot be compared or are declared to differ, and [`undo`] records what those write.
+//! If the versions disagree, the old version's result must be used. So on a guarded vnode the **old
+//! version serves**, and the new version is a *candidate* that dry-runs every command: see `batch`
+//! and `typed`. The candidate serves only the commands that cannot be compared or are declared to
+//! differ, and [`undo`] records the writes of those commands.
 //!
-//! This file is the state that the vnodes of a node share for one rollout.
+//! This file has the state that the vnodes of a node share for one rollout.
 
 mod batch;
 mod candidate;
@@ -31,13 +31,16 @@ use crate::guest_version::GuestVersion;
 pub struct Assignment {
     /// The guest version assigned to the partition.
     pub version: Arc<GuestVersion>,
-    /// The guard of the unfinished rollout that has moved the partition, if it has one.
+    /// The guard of the unfinished rollout that switched this partition to `version`, if that
+    /// rollout is guarded.
     pub guard: Option<Arc<Guard>>,
-    /// The old version, until the guard is lifted.
+    /// The old guest version, which serves commands while the guard compares the versions. `None`
+    /// once the comparison has ended.
     pub reference: Option<Arc<GuestVersion>>,
 }
 
-/// The id of the rollout that guards a vnode, and whether the old version still serves there.
+/// The id of the rollout that guards a vnode, and whether the old version still serves that vnode's
+/// commands.
 pub type GuardState = Option<(u64, bool)>;
 
 impl Assignment {
@@ -50,34 +53,37 @@ impl Assignment {
         }
     }
 
-    /// The state of a vnode that has this assignment.
+    /// The guard state that a vnode reports once it has adopted this assignment.
     pub fn guard_state(&self) -> GuardState {
         let guard = self.guard.as_ref()?;
         Some((guard.rollout, self.reference.is_some()))
     }
 }
 
-/// Which version serves a command. A transaction has the greatest role among its commands.
+/// Which guest version serves a command under a guard. A transaction takes the greatest role of its
+/// commands, in variant order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
-    /// The old version serves, and the new one must agree.
+    /// The old version serves the command, and the new version must produce the same result.
     Compared,
-    /// The new version serves, since the command is declared to differ. The old one takes over if
-    /// it fails.
+    /// The new version serves the command, because the rollout declares that its result may differ.
+    /// If the new version fails, the old version runs the command.
     Declared,
-    /// The new version serves: the old one lacks the command, or describes it differently.
+    /// The new version serves the command, because the old version lacks it or declares it
+    /// differently.
     New,
 }
 
-/// The findings of this node's vnodes for one guarded rollout.
+/// The results of comparing the old and the new guest version on this node's vnodes, for one
+/// guarded rollout.
 pub struct Guard {
     rollout: u64,
     /// The role of each command, by command number.
     roles: Vec<Role>,
-    /// The names of the compared commands that write.
+    /// The names of the write commands whose results are compared between the versions.
     writes: BTreeSet<String>,
-    /// The new version has timed out. It is not run again where the old one can serve, since
-    /// clients would have to wait for it.
+    /// Whether the new version has timed out. If so, it no longer runs commands that the old
+    /// version can serve, because clients would have to wait for it.
     overran: AtomicBool,
     seen: Mutex<Seen>,
     undo: Mutex<UndoLog>,
@@ -93,7 +99,8 @@ struct Seen {
 struct CommandRecord {
     name: String,
     compared: Compared,
-    /// The largest difference observed between two runs of the old version.
+    /// The largest difference observed between two runs of this command on the old version, which
+    /// measures its nondeterminism.
     noise: Distance,
 }
 
@@ -136,7 +143,7 @@ impl Guard {
         self.rollout
     }
 
-    /// The names of the compared commands that write single keys.
+    /// The names of the single-key write commands whose results are compared between the versions.
     pub fn compared_writes(&self) -> &BTreeSet<String> {
         &self.writes
     }
@@ -160,7 +167,8 @@ impl Guard {
         findings
     }
 
-    /// The writes of the new version that the old one has not confirmed.
+    /// The log of writes that the new version committed without a comparison against the old
+    /// version.
     pub fn undo(&self) -> MutexGuard<'_, UndoLog> {
         self.undo.lock()
     }
@@ -211,7 +219,7 @@ impl Guard {
         });
     }
 
-    /// Counts a trap or an overrun of the new version.
+    /// Counts a trap or a timeout of the new version.
     fn failed(&self, command: u16, error: &GuestError) {
         let overran = *error == GuestError::Deadline;
         self.overran.fetch_or(overran, Ordering::Relaxed);
@@ -238,8 +246,8 @@ impl Guard {
         self.with_record(command, |record| record.noise = record.noise.max(noise));
     }
 
-    /// Returns a command's known nondeterminism, and whether the versions are known to differ on
-    /// it.
+    /// Returns how nondeterministic a command is known to be, and whether the two versions are
+    /// known to differ on that command.
     fn known(&self, command: u16) -> (Distance, bool) {
         let known = |record: &mut CommandRecord| (record.noise, record.compared.tally.differ > 0);
         self.with_record(command, known).unwrap_or_default()

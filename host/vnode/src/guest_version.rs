@@ -1,5 +1,5 @@
-//! One version of a service's guest on this node: its commands by the service's command numbers,
-//! their quorums, and their counters.
+//! One version of a service's guest on this node: its commands, their quorums and their counters.
+//! Commands are indexed by the service's command numbers.
 //!
 //! Only the counters and the record of which commands need the typed interface ever change. An
 //! upgrade or a change of settings gives the vnode another [`GuestVersion`].
@@ -29,7 +29,8 @@ pub struct GuestVersion {
 
 /// A guest version's command counters. They outlive the version, so that metrics never decrease.
 pub struct Counters {
-    /// Indexed by executor, with a last entry for coverage commands; then by command number.
+    /// The counters, indexed first by executor and then by command number. An extra entry after the
+    /// last executor counts coverage commands.
     stats: Vec<Arc<Vec<CommandStats>>>,
 }
 
@@ -79,7 +80,7 @@ impl GuestVersion {
         }
     }
 
-    /// This version under other settings, with the same counters.
+    /// Returns a copy of this version that uses other settings and shares the same counters.
     pub(super) fn reconfigured(
         &self,
         guest: Arc<Guest>,
@@ -100,7 +101,8 @@ impl GuestVersion {
         GuestVersion {
             commands: self.commands.iter().map(own).collect(),
             version: Arc::clone(&self.version),
-            // A copy: see `Figures::runs`.
+            // Allocates a new copy of the digest, because `Figures::runs` tells versions apart by
+            // its address.
             digest: guest.digest().into(),
             counters: Arc::clone(&self.counters),
             guest,
@@ -153,7 +155,7 @@ impl GuestVersion {
         }
     }
 
-    /// Whether a command may wait for its tag to change.
+    /// Whether a command may block until a row of its tag changes.
     #[inline]
     pub fn may_wait(&self, command: u16) -> bool {
         self.own(command).is_some_and(|own| own.may_wait)
@@ -203,7 +205,8 @@ impl Counters {
         self.stats.iter().filter_map(move |all| all.get(command))
     }
 
-    /// The totals over all commands, except coverage commands and those rejected before they ran.
+    /// The sum of the counters of all commands. Coverage commands, and commands that were rejected
+    /// before they ran, are left out.
     pub fn sample(&self) -> Sample {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut sample = Sample::default();
@@ -223,7 +226,8 @@ impl Counters {
 
 pub(crate) fn consistency(service: Replication, command: Quorum, within: Duration) -> Consistency {
     let requested = service.narrowed(command);
-    // Replica placement is per service, so a command cannot raise `n`.
+    // Replicas are placed for the whole service, so a command cannot use a larger `n` than the
+    // service.
     let n = requested.n.min(service.n);
     let few = |count: u32| u8::try_from(count.min(n)).unwrap_or(u8::MAX);
     Consistency {

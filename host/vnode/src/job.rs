@@ -27,7 +27,8 @@ pub(crate) struct Job<'a> {
     pub(crate) memo: Option<Memo>,
     /// The command's origin, cause and first key's hash; `None` for an ordinary command.
     pub(crate) origin: Option<(Origin, Option<Cause>, u64)>,
-    /// For a transaction: the commands to run instead of `command`, which is only its lead.
+    /// For a transaction: the commands to run. The `command` field is then not run; it is only the
+    /// command by which the transaction was routed.
     pub(crate) steps: Option<&'a [Step]>,
 }
 
@@ -141,14 +142,16 @@ impl Vnode {
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
         let is_timed = self.sampler.is_due();
-        // A guard or a shadow would mistake the interruption for a failure of its guest.
+        // A command is not interrupted for a disk read under a guard or a shadow, which would
+        // mistake the interruption for a guest failure.
         let is_watched = self.guard.is_some() || self.shadow.is_some();
         let is_inline = budget < self.budget() && job.page.is_none() && !is_watched;
         let instance = self.instance()?;
         let defers = is_inline && instance.state().replica_mut().defer_misses();
         let begun = is_timed.then(tokio::time::Instant::now);
         let prepared = job.prepare(instance, budget);
-        // A read missed the cache, so the command's result is invalid however it handled the error.
+        // If a read missed the cache, the guest saw an error instead of the row. The command's
+        // result is then invalid, regardless of how the guest handled that error.
         if defers && !instance.state().replica_mut().take_misses().is_empty() {
             self.interrupt_for_disk();
             return Err(Stopped::Cold);
@@ -162,8 +165,8 @@ impl Vnode {
         Ok(done?)
     }
 
-    /// Whether a call was stopped short of the command's own budget, so that a thread of the
-    /// blocking pool has to run it again.
+    /// Whether a call timed out with less than the command's full time budget. If so, it must run
+    /// again on the blocking pool.
     pub(crate) fn needs_more_time(&self, error: &GuestError, budget: Duration) -> bool {
         *error == GuestError::Deadline && budget < self.budget()
     }

@@ -129,11 +129,13 @@ pub struct Vnode {
     shadow: Option<Box<Shadow>>,
     /// The guard of the rollout that deployed this guest version, until the rollout finishes.
     guard: Option<Arc<Guard>>,
-    /// While this is set, `guest` is an instance of the old version.
+    /// The new version's instance during a guarded rollout. While this is set, `guest` is an
+    /// instance of the old version.
     candidate: Option<Box<Candidate>>,
     /// Set while the vnode takes part in the protocol of a strong service.
     strong: Option<Box<Strong>>,
-    /// The replica is in strong mode, which may outlast `strong`.
+    /// Whether the replica has been switched to strong mode. This can remain true after `strong` is
+    /// cleared.
     has_log: bool,
     /// The guest has run since the last idle check.
     used: bool,
@@ -152,7 +154,7 @@ pub struct Vnode {
 
 /// The commands that a run left unfinished.
 pub enum Ran {
-    /// None. More commands may still be queued in the mailbox.
+    /// No command was left unfinished. More commands may still be queued in the mailbox.
     All,
     /// These commands were not applied. Each must run alone on the blocking pool.
     Left(Vec<Box<Request>>),
@@ -274,8 +276,9 @@ impl Vnode {
         }
     }
 
-    /// Moves as many commands as fit from the front of the mailbox into `call`, and returns `None`
-    /// if it moved any. Requests that cannot join a guest call run immediately.
+    /// Moves as many commands as fit from the front of the mailbox into `call`. Returns `None` if
+    /// any were moved, so that the guest call still has to run. Requests that cannot join a guest
+    /// call run immediately.
     pub fn join(
         &mut self,
         call: &mut Call,
@@ -317,7 +320,8 @@ impl Vnode {
             });
         }
         if let Err(failure) = self.instance() {
-            // Later requests in the mailbox may not need the guest.
+            // Fails only the commands at the front, because later requests in the mailbox may not
+            // need the guest.
             while let Some(request) = mailbox.pop_front_if(|front| front.work.runs()) {
                 finish(
                     &self.guest_version,
@@ -367,7 +371,8 @@ impl Vnode {
         budget: Duration,
     ) -> Option<Box<Request>> {
         if !request.alone && self.has_read_quorum(&request) {
-            // The command was expected to run in a batch, so its quorum read covered only its keys.
+            // The quorum read covered only the command's keys, because the command was expected to
+            // use the batch interface. It is repeated for the whole tag.
             (request.work, request.alone) = (Work::Look, true);
         }
         if !request.work.runs() {
@@ -469,8 +474,8 @@ impl Vnode {
         }
     }
 
-    /// Returns a receiver that is notified once the in-sync set of a strong range has everything
-    /// that was just written or read.
+    /// Returns a receiver that is notified once all members of a strong range's in-sync set have
+    /// the data that this vnode has just written or read.
     pub fn confirm(&mut self, replies: &mut Replies) -> oneshot::Receiver<Vec<u8>> {
         let reply_deadline = ReplyDeadline::within(self.service.request_timeout(), replies);
         let (ack, ack_rx) = oneshot::channel();
@@ -539,7 +544,7 @@ fn typed_command(
     }
 }
 
-/// Refuses a command that timed out in the queue, before this guest version could run it.
+/// Refuses a command whose timeout expired while it was queued, without running it.
 pub fn refuse_late(
     guest_version: &GuestVersion,
     request: Box<Request>,
@@ -597,7 +602,8 @@ fn fail(
     request: Box<Request>,
     failure: &Failure,
 ) {
-    // A traced command must report on this replica, so it is not retried elsewhere.
+    // A traced command is not retried on another replica, because its trace must show this
+    // replica's failure.
     if matches!(failure, Failure::Store { .. }) && request.replicates() && request.trace.is_none() {
         return replies.unstored.push((request, failure.clone()));
     }

@@ -75,7 +75,8 @@ impl Vnode {
         Ok(before)
     }
 
-    /// Starts the instances of a stopped guest. Returns the error of the assigned version, if any.
+    /// Starts the instances of a stopped guest. Returns an error if the assigned guest version
+    /// fails to start.
     fn start_assigned(&mut self) -> Result<(), GuestError> {
         let mut started = Ok(());
         self.guest = match self.take_guest() {
@@ -104,7 +105,7 @@ impl Vnode {
         }
     }
 
-    /// Notes that the guest is about to run.
+    /// Records that the guest is about to run, so that it does not count as idle.
     pub(super) fn note_use(&mut self) {
         self.used = true;
         self.service.note_activity();
@@ -124,8 +125,8 @@ impl Vnode {
         }
     }
 
-    /// Refuses commands until another version is assigned, because the current version is not the
-    /// one that the vnode must run.
+    /// Makes the vnode refuse commands until another guest version is assigned. Used when the
+    /// current version is not the one that the vnode must run.
     pub fn withhold(&mut self, why: &str) {
         (self.guard, self.candidate) = (None, None);
         self.end_shadow();
@@ -153,7 +154,8 @@ impl Vnode {
     }
 
     /// Calls a lifecycle hook, if the guest has hooks, with a time limit of `budget`. Starts the
-    /// guest if necessary. A guest that fails in the hook or does not start counts as agreeing.
+    /// guest if necessary. If the guest does not start or fails in the hook, the change counts as
+    /// accepted.
     ///
     /// # Errors
     /// If the guest refuses the change.
@@ -242,7 +244,8 @@ impl Vnode {
     pub(super) fn stop_instance(&mut self) {
         self.guest = match self.take_guest() {
             Guest::Running(instance) => Guest::Ended(Box::new(instance.into_state())),
-            // The candidate may have served alone, and starts again with the next command.
+            // Under a guard, the new version may have served commands while the old version was
+            // down. Both are started again by the next command.
             Guest::Down {
                 state: Some(state), ..
             } if self.candidate.is_some() && !self.withheld => Guest::Ended(state),

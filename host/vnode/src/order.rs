@@ -1,11 +1,12 @@
-//! Keeps the commands of one sender on one tag in order while some wait for a read quorum.
+//! Keeps the commands of one sender on one tag in order while some of them wait for a read quorum.
 //!
-//! Such a command is *away*: it leaves the mailbox, and returns when its replicas have answered and
-//! their rows are merged. Commands return in any order and through any executor, so the vnode
-//! restores the order. One that is too early goes back to its executor as [`Postponed`].
+//! A command that waits for a quorum is *away*: it leaves the mailbox, and returns when its
+//! replicas have replied and their rows are merged. Commands return in any order and through any
+//! executor, so the vnode restores the order. A command that returns before an earlier command goes
+//! back to its executor as [`Postponed`].
 //!
-//! A command that is away carries a token in its reply address. It may fail or be routed elsewhere
-//! at many places, and each of them drops the token, so none has to tell the vnode.
+//! A command that is away carries a token in its reply address. Many code paths can fail or reroute
+//! the command. All of them drop the token, so none has to notify the vnode.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -14,7 +15,8 @@ use tokio::time::Instant;
 
 use crate::request::{ReplyTo, Request};
 
-/// The minimum table size at which entries of commands that never returned are swept.
+/// The minimum size of the table of absent commands at which it is swept, to remove the commands
+/// that will never return.
 const SWEEP_MIN: usize = 64;
 
 /// A group of commands that keep their order. Each read quorum has its own lane, so that a read
@@ -33,18 +35,19 @@ enum Sender {
     Link(u16, u64),
 }
 
-/// Sorts the commands of one connection in the order in which they were sent.
+/// The sort key that orders the commands of one connection as they were sent: arrival time, then
+/// id.
 type Rank = (Instant, u64);
 
-/// A command's key in [`Order::away`]. A rank of `None` is the start of the lane.
+/// A command's key in [`Order::away`]. A rank of `None` sorts before every command of the lane.
 type Place = (Lane, Option<Rank>);
 
 fn rank(request: &Request) -> Rank {
     (request.arrived, request.id)
 }
 
-/// A command's position in its lane. `None` for an internal task, which awaits each reply before it
-/// sends a dependent command.
+/// A command's position in its lane. Returns `None` for a command from an internal task: such a
+/// task awaits each reply before it sends a dependent command, so it needs no ordering.
 fn place(request: &Request) -> Option<Place> {
     let sender = match *request.reply_to.sender() {
         ReplyTo::Connection {
@@ -80,7 +83,8 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// Reserves the position of a command that leaves the vnode without having run.
+    /// Reserves a command's place in the execution order when it leaves the vnode without having
+    /// run, for example for a quorum read.
     pub(crate) fn leave(&mut self, request: &mut Request) {
         let Some(place) = place(request) else { return };
         if self.away.len() >= self.sweep_at {
@@ -95,7 +99,8 @@ impl Order {
         }
     }
 
-    /// Lets a command run, or returns the token of an earlier one that it has to wait for.
+    /// Returns `Ok` if a command may run now. Otherwise returns the token of the earlier command
+    /// that it must wait for.
     #[inline]
     pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Weak<()>> {
         match self.away.is_empty() {
@@ -128,7 +133,7 @@ impl Order {
     }
 }
 
-/// Commands that would have overtaken earlier ones.
+/// Commands that were held back because they would have overtaken earlier commands.
 #[derive(Debug, Default)]
 pub struct Postponed(Vec<(Box<Request>, Weak<()>)>);
 
@@ -149,7 +154,8 @@ impl Postponed {
         self.0.append(&mut other.0);
     }
 
-    /// Removes the commands that may go to their vnodes again, oldest first.
+    /// Removes and returns the commands that no longer wait for an earlier command, oldest first.
+    /// They must be sent to their vnodes again.
     pub fn take_due(&mut self) -> Vec<Box<Request>> {
         let due = self.0.extract_if(.., |(_, earlier)| !is_alive(earlier));
         let mut due: Vec<_> = due.map(|(request, _)| request).collect();
@@ -225,8 +231,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn commands_run_in_order_however_their_quorum_reads_end(
-            // For each command: whether it has a quorum read, when that ends, and whether it fails.
+        fn commands_run_in_order_even_if_quorum_reads_finish_out_of_order_or_fail(
+            // For each command: whether it has a quorum read, when that read finishes, and whether
+            // the read fails.
             plans in prop::collection::vec(any::<(bool, u8, bool)>(), 0..100),
         ) {
             let (mut fixture, now) = (Fixture::default(), Instant::now());
@@ -257,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_repeats_its_quorum_read_stays_first() {
+    fn command_that_repeats_its_quorum_read_is_not_overtaken() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut first, mut third) = (command(1, now), command(3, now));
         fixture.order.leave(&mut third);
@@ -271,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn other_tags_senders_and_quorums_do_not_wait() {
+    fn quorum_read_does_not_delay_commands_with_another_tag_sender_or_quorum() {
         let (mut order, now) = (Order::default(), Instant::now());
         let mut first = command(1, now);
         order.leave(&mut first);
@@ -288,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_never_return_are_forgotten() {
+    fn commands_dropped_during_their_quorum_read_are_removed_from_the_table() {
         let (mut order, now) = (Order::default(), Instant::now());
         (0..1000).for_each(|id| order.leave(&mut command(id, now)));
         assert!(order.away.len() <= SWEEP_MIN);

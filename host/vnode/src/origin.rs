@@ -1,7 +1,8 @@
-//! Marks commands that the host runs on its own or runs again, and encodes their replies.
+//! Labels timers, messages and blocking commands with their origin, and encodes their replies.
 //!
-//! Such a command is routed, queued and replicated like a client's. Its [`Origin`] replaces its
-//! name, which the vnode does not need because a request also carries the command number.
+//! The host starts or reruns these commands itself. They are routed, queued and replicated like a
+//! client's command. The encoded [`Origin`] replaces the command's name, which the vnode does not
+//! need because a request also carries the command number.
 
 use bincode::{Decode, Encode};
 use vnode_protocol::resp::value::Value;
@@ -16,21 +17,22 @@ use crate::args::CommandArgs;
 use crate::failure::Failure;
 use crate::request::{Replies, Request};
 
-/// Marks an encoded [`Origin`]. No command name starts with this byte.
+/// The first byte of an encoded [`Origin`]. No command name starts with this byte.
 const MARK: u8 = 0xff;
-/// The prefix of the reply to a blocking command that must wait. No valid simple string has it.
+/// The prefix of the reply to a blocking command that must wait. No valid RESP simple string starts
+/// with these bytes.
 const WAITS: &[u8] = b"+\r";
 
 /// Why a command runs. Variant order is wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Origin {
-    /// A client sent the command and can block on it.
+    /// A client sent the command, and is able to block if the command has to wait.
     Waiter,
-    /// The command runs a task of its own tag, and its commit completes the task. The reply is a
-    /// [`Receipt`].
+    /// The command runs a task that is stored under the command's own tag, so one commit applies
+    /// the writes and completes the task. The reply is a [`Receipt`].
     Task(TaskVersion),
-    /// The command is a message. Without a ticket it may run more than once. The reply is a
-    /// [`Receipt`].
+    /// The command delivers a message. The [`Ticket`] deduplicates deliveries; without it the
+    /// command may run more than once. The reply is a [`Receipt`].
     Message(Option<Ticket>),
 }
 
@@ -40,8 +42,8 @@ impl Origin {
         marked(&encode(&self), args)
     }
 
-    /// Builds the argument list of a message that has no ticket but this identity. Needs feature
-    /// level 3.
+    /// Builds the argument list of a message that is not deduplicated by a ticket, and appends the
+    /// message's `identity` to its origin. Needs feature level 3.
     #[doc(hidden)]
     pub fn of_identity<'a>(identity: u64, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
         marked(&encode(&(Origin::Message(None), identity)), args)
@@ -69,8 +71,8 @@ impl Origin {
         }
     }
 
-    /// Adds what this origin needs to the commit of a command that has succeeded, and replaces its
-    /// reply. Returns false if the command waits instead.
+    /// Stages the bookkeeping for this origin in the commit of a successful command, and replaces
+    /// the command's reply. Returns false if the command is a blocking command that must wait.
     pub(crate) fn conclude(
         self,
         state: &mut VnodeState,
@@ -126,7 +128,8 @@ fn encode_receipt(receipt: &Receipt) -> Vec<u8> {
     reply
 }
 
-/// The receipt in the reply to a task's command, or the error that leaves its outcome unknown.
+/// Decodes the receipt in the reply to a task's command. An error means that the task's outcome is
+/// unknown.
 pub fn receipt_of(reply: &[u8]) -> Result<Receipt, Failure> {
     match Value::parse(reply, &ReplyLimits::default()) {
         Ok(Value::Simple(_)) => Ok(Ok(())),
@@ -136,7 +139,8 @@ pub fn receipt_of(reply: &[u8]) -> Result<Receipt, Failure> {
 }
 
 impl Vnode {
-    /// The reply to a command that must not run, because it already has or its task has changed.
+    /// Returns the receipt to reply with if a task's command must not run, because it has already
+    /// run or its task has changed. Returns `None` if the command may run.
     pub(crate) fn earlier_receipt(
         &mut self,
         request: &Request,
@@ -152,7 +156,8 @@ impl Vnode {
         Ok(receipt.as_ref().map(encode_receipt))
     }
 
-    /// Replies to a task's command that failed in the guest. Returns any other request unanswered.
+    /// Replies with an error receipt if the guest refused or failed a task's command. For any other
+    /// request or failure, returns the request without replying.
     pub(crate) fn reject_task(
         &mut self,
         request: Box<Request>,
@@ -182,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_identity_is_appended_to_the_released_encoding() {
+    fn message_identity_is_appended_so_that_older_releases_can_decode_the_origin() {
         let (origin, words) = (
             Origin::Message(None),
             Origin::of_identity(7, [].into_iter()),

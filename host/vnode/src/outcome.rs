@@ -14,12 +14,13 @@ use vnode_wasm::{Answer, Lifetime, Lifetimes, VnodeState, sanitize_refusal};
 
 use super::request::Request;
 
-/// The maximum number of characters shown of an example.
+/// The maximum number of characters that are displayed from an example of a difference.
 const SHOWN_MAX: usize = 100;
 
 /// The size of the largest reply that is shown decoded instead of as raw RESP.
 const READ_MAX: usize = 4096;
-/// The number of common characters shown before the first difference of two texts.
+/// The number of matching characters that are displayed before the first difference between two
+/// texts.
 const CONTEXT_SHOWN: usize = 10;
 
 /// One RESP3 value, or an error's code and message.
@@ -101,8 +102,8 @@ impl Outcome {
         Some(outcome)
     }
 
-    /// Normalizes the outcome to match the typed interface: drops deletions of absent keys, and
-    /// turns unchanged lifetimes into deadlines.
+    /// Normalizes the outcome to match the typed interface. Drops deletions of absent keys, and
+    /// replaces each `Lifetime::Unchanged` with the row's current deadline.
     pub(super) fn on_rows_of(mut self, vnode: &mut VnodeState) -> Outcome {
         self.effects.retain(|key, values| {
             let hash = vnode.placement().hash_of(key);
@@ -132,7 +133,7 @@ impl Outcome {
         self.differences_at(shadow, &spec.name, key)
     }
 
-    /// How far another outcome is from this one.
+    /// Classifies how much another outcome differs from this outcome.
     pub(super) fn distance(&self, other: &Outcome) -> Distance {
         if self.lifetimes != other.lifetimes {
             return Distance::Different;
@@ -161,7 +162,8 @@ impl Outcome {
         }
     }
 
-    /// [`differences`](Self::differences) of a command with this name and first key.
+    /// Like [`differences`](Self::differences), but takes the command's name and first key
+    /// directly.
     pub(super) fn differences_at(
         &self,
         shadow: &Outcome,
@@ -192,7 +194,8 @@ impl Outcome {
         if let Some(key) = keys.find(|key| self.effect(key) != shadow.effect(key)) {
             let of = |outcome: &Outcome| {
                 let (values, lifetime) = outcome.effect(key);
-                // The lifetime comes first, because a long text is truncated.
+                // The lifetime is printed before the value, so that truncating a long value does
+                // not cut it off.
                 lifetime_text(lifetime) + &effect_text(key, values)
             };
             differ(Side::Effects, of(self), of(shadow));
@@ -382,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_effect_is_a_value_a_deletion_or_nothing() {
+    fn effect_is_displayed_as_a_value_a_deletion_or_no_write() {
         let values = [b"1".to_vec(), b"2".to_vec()];
         assert_eq!(effect_text(b"k", Some(&values.to_vec())), "k = 1, 2");
         assert_eq!(effect_text(b"k", Some(&Vec::new())), "deletes k");

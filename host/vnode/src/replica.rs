@@ -28,21 +28,21 @@ const MERGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum number of rows prefetched per request. More would evict each other from the CPU
 /// cache.
 const PREFETCH_MAX: usize = 64;
-/// The maximum size of the rows listed in one page of a leaf. Most leaves are smaller, and the
-/// differing rows of such a page fit into one reply.
+/// The maximum total size of the rows listed in one page of a hash tree leaf. Most leaves fit into
+/// one page, and the rows of a page can be fetched in one reply.
 const LEAF_BYTES: usize = 1024 * 1024;
 /// The maximum size of a page of rows, which an executor reads or merges without yielding.
 const PAGE_BYTES: usize = 64 * 1024;
-/// Replaces a length in the reply to a [`Work::Fetch`] when the requester already has the same
-/// object.
+/// Sent in place of an object's length in the reply to a [`Work::Fetch`], when the requester
+/// already has the same object.
 const SAME: u32 = u32::MAX;
 /// The inline buffer size for a reply to a [`Work::Fetch`]. Most replies fit, as they only report
 /// equal digests.
 const FETCHED_BYTES: usize = 128;
 /// The prefix of a replica's successful reply. Any payload follows it.
 pub const DONE: &[u8] = b"+";
-/// Replaces [`DONE`] when an incomplete replica answers a [`Work::Fetch`]. Releases that do not
-/// know it count the answer as failed, which is safe.
+/// Replaces [`DONE`] when an incomplete replica replies to a [`Work::Fetch`]. Older releases do not
+/// know this prefix and treat the reply as a failure, which is safe.
 pub const INCOMPLETE: &[u8] = b"?";
 
 /// Another replica's reply to a [`Work::Fetch`] for one key.
@@ -52,7 +52,7 @@ pub enum Fetched<'a> {
     Same,
     /// The replica has no object under the key.
     Nothing,
-    /// The replica has this different object.
+    /// The replica has an object that differs from the requester's. Contains that object.
     Object(&'a [u8]),
 }
 
@@ -254,7 +254,8 @@ impl Vnode {
             }
             let rows = Changes::new(request.words.get(0));
             let full = hashes.len() >= MERGE_ROWS_MAX || bytes >= MERGE_BYTES_MAX;
-            // Checks `full` first: between two large requests this search would be quadratic.
+            // `full` is tested first to skip the search for duplicate rows, which would take
+            // quadratic time for two large requests.
             if full || rows.clone().any(|change| hashes.contains(&change.row.hash)) {
                 // A second merge of a row must read the result of the first, so it waits for the
                 // next write batch.
@@ -283,7 +284,8 @@ impl Vnode {
                 if bulk {
                     vnode_cluster::failpoint("page-merged");
                 }
-                // Objects that were already stored may not be on disk yet.
+                // A merge that changed nothing waits for the last commit, because the objects that
+                // were already stored may not be on disk yet.
                 let commit = commit.or(state.replica().last_commit());
                 for (to, on_disk, traced) in merged {
                     replies.answer(to, commit, on_disk, &self.done(traced));
@@ -361,7 +363,8 @@ impl Vnode {
         }
     }
 
-    /// Replies with the leaves of a range, the rows of one leaf, or the range's tombstones.
+    /// Replies to an anti-entropy or tombstone GC request with a range's hash tree leaves, the rows
+    /// of one leaf, or the range's tombstones.
     fn serve_summary(&mut self, request: Box<Request>, replies: &mut Replies) {
         let mut out = DONE.to_vec();
         let summed = match self.replica() {
@@ -417,8 +420,9 @@ impl Vnode {
         Ok(())
     }
 
-    /// The digest that a fetch would find under the key of a batch interface command. `None` if the
-    /// command has several keys, this replica is incomplete, or the row is not cached.
+    /// Returns the local digest of the only key of a command that uses the batch interface, as a
+    /// [`Work::Fetch`] would report it. Returns `None` if the command has several keys, this
+    /// replica is incomplete, or the row is not cached.
     pub fn peek_digest(&mut self, request: &Request) -> Option<u64> {
         let spec = self.guest_version.command(request.command)?;
         let mut positions = spec.key_positions(request.words.len());
@@ -466,8 +470,8 @@ pub fn checksum_matches(words: &CommandArgs) -> bool {
     checksum.is_empty() || *checksum == page_checksum(words.get(0)).to_le_bytes()
 }
 
-/// Appends nothing while the tree is being built, the root if it equals the requester's, and
-/// otherwise the leaves.
+/// Appends the reply to a [`Work::Leaves`]. The reply is empty while the hash tree is being built.
+/// It is the tree's root if that equals the requester's root, and otherwise the tree's leaves.
 fn write_leaves(
     replica: &mut Replica,
     request: &Request,
@@ -483,8 +487,9 @@ fn write_leaves(
     Ok(())
 }
 
-/// Appends a page of a leaf's rows or of tombstones: the next cursor's length (u32) and bytes, then
-/// for each row its digest, and the length (u32) and bytes of its position.
+/// Appends a page that lists a hash tree leaf's rows, or tombstones. The page starts with the next
+/// cursor: its length (u32), then its bytes. Each row follows as its digest, the length (u32) of
+/// its position, and the position.
 fn list(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let (range, from, of) = (request.range, request.words.get(0), request.words.get(1));
     let (rows, next) = match request.work {

@@ -23,11 +23,11 @@ pub use self::replies::{HeldReplies, Looked, Replies, Reply, Written};
 /// A command's replica count, quorums and timeout. The names follow Riak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consistency {
-    /// Replicas of each key.
+    /// The number of replicas of each key.
     pub n: u8,
-    /// Replicas that a read waits for.
+    /// The number of replicas that a read waits for.
     pub r: u8,
-    /// Replicas that a write waits for.
+    /// The number of replicas that a write waits for.
     pub w: u8,
     /// How many of the `r` replicas must be owners rather than fallbacks.
     pub pr: u8,
@@ -35,15 +35,15 @@ pub struct Consistency {
     pub pw: u8,
     /// How many of the `w` replicas must have the write on disk, regardless of the `sync` setting.
     pub dw: u8,
-    /// The number of distinct nodes that must answer. 0 means `r` or `w` nodes, or all reachable
-    /// ones if there are fewer.
+    /// The number of distinct nodes that must reply. With 0, a read needs `r` nodes and a write `w`
+    /// nodes, or all reachable nodes if there are fewer.
     pub node_confirms: u8,
     /// The request timeout, in milliseconds.
     pub timeout_ms: u32,
 }
 
 impl Consistency {
-    /// A single replica, with this timeout.
+    /// A consistency with a single replica and this timeout.
     pub fn single(within: Duration) -> Consistency {
         Consistency {
             n: 1,
@@ -131,7 +131,8 @@ fn words(parts: &[(&str, u8)]) -> String {
 pub enum Work {
     /// Runs the command and replicates its writes.
     Command,
-    /// Runs the command locally; every replica runs it itself.
+    /// Runs the command without replicating its writes, because every replica runs the command
+    /// itself.
     Each,
     /// A digest read: reads the local digests of the command's keys, to start its quorum read.
     Look,
@@ -139,7 +140,8 @@ pub enum Work {
     /// [checksum](super::replica::page_checksum).
     Merge,
     /// Returns the objects under some keys. Arguments: pairs of a key and the requester's digest
-    /// ([`Held`]). An odd last argument is a [query](crate::tag::query) for tag digests.
+    /// ([`Held`]). If the number of arguments is odd, the last one is a [query](crate::tag::query)
+    /// for tag digests.
     Fetch,
     /// Returns the next page of rows, from all ranges. Argument: the cursor, empty at first. See
     /// [`page`](super::replica::page).
@@ -159,11 +161,11 @@ pub enum Work {
     /// Tombstone GC: removes tombstones that are no longer needed. Arguments: pairs as in
     /// [`Work::Fetch`].
     Reap,
-    /// Runs the command unless a request with the same id already ran, in which case it returns the
-    /// stored reply.
+    /// Runs the command at most once. If a request with the same id has already run, returns the
+    /// stored reply of that request.
     Once,
-    /// A token reservation: stores the argument as the reply for this id unless one exists, and
-    /// returns the stored reply.
+    /// A token reservation: stores the argument as the reply for this request id, unless a reply is
+    /// already stored. Returns the stored reply.
     Claim,
     /// Serves a request from the primary of a strong range. Argument: a
     /// [`vnode_ring::strong::Request`].
@@ -206,8 +208,8 @@ impl Work {
         }
     }
 
-    /// Whether the request belongs to the protocol of strong services, which bounds its own
-    /// messages.
+    /// Whether the request belongs to the replication protocol of strong services. That protocol
+    /// limits the number of its own messages.
     pub fn is_protocol(self) -> bool {
         matches!(self, Work::Replicate | Work::Notify)
     }
@@ -227,7 +229,8 @@ impl Work {
         matches!(self, Work::Command | Work::Each | Work::Once | Work::Look)
     }
 
-    /// Whether the request is ordered with the commands, and may run the guest.
+    /// Whether the request must be run in order with the commands. Only such requests may call the
+    /// guest.
     pub fn runs(self) -> bool {
         matches!(
             self,
@@ -289,8 +292,8 @@ pub struct Request {
     pub now_ms: u64,
     /// The command's cluster-wide id.
     pub id: u64,
-    /// Forces this request through the typed interface. Its quorum read, if any, therefore covers
-    /// its tag.
+    /// Forces this request through the typed interface. Its quorum read, if any, must then cover
+    /// all rows of its tag.
     pub alone: bool,
     /// Whether the vnode serves the request as owner or as fallback.
     pub role: Role,
@@ -298,7 +301,7 @@ pub struct Request {
     pub consistency: Consistency,
     /// The trace so far, if the client requested one.
     pub trace: Option<Box<Trace>>,
-    /// How often the request was sent to a node that was no longer responsible for it.
+    /// Number of times that the request was sent to a node that was no longer responsible for it.
     pub tries: u8,
     /// When the request arrived.
     pub arrived: Instant,
@@ -349,14 +352,16 @@ impl Request {
         true
     }
 
-    /// Makes the command hold `token` until it is answered or routed again.
+    /// Attaches `token` to the command. The token is dropped when the command is answered or routed
+    /// again.
     #[doc(hidden)]
     pub fn begin_detour(&mut self, token: Arc<()>) {
         let to = std::mem::replace(&mut self.reply_to, ReplyTo::Nobody);
         self.reply_to = ReplyTo::Detour(Box::new(Detour { to, token }));
     }
 
-    /// Ends the [`Detour`]s of a command that is routed again.
+    /// Removes all [`Detour`]s from the reply address and drops their tokens. Called when the
+    /// command is routed again.
     #[inline]
     pub fn end_detours(&mut self) {
         while let ReplyTo::Detour(detour) = &mut self.reply_to {
@@ -374,7 +379,8 @@ pub struct LinkEnd {
     pub link: u64,
 }
 
-/// A delegated reply: the node that forwarded a command sends this reply to the client itself.
+/// A reply that the coordinating replica has delegated to the node that forwarded the command. That
+/// node sends the reply to the client itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entrusted {
     /// The link over which the command was forwarded.
@@ -394,13 +400,14 @@ pub struct Entruster {
     pub entrusted: Vec<Entrusted>,
 }
 
-/// A command that others wait for: a later replica coordinates it instead of an earlier one, or it
-/// has left its vnode for a quorum read.
+/// A reply address with a token, by which later commands wait for this command. Used when a command
+/// skips its preferred coordinating replica, and when it leaves its vnode for a quorum read.
 #[derive(Debug)]
 pub struct Detour {
     /// The command's original reply address.
     pub to: ReplyTo,
-    /// Stays alive until the command is answered or routed again.
+    /// Is dropped when the command is answered or routed again, which releases the commands that
+    /// wait for it.
     pub token: Arc<()>,
 }
 
@@ -440,12 +447,12 @@ pub enum ReplyTo {
     },
     /// The reply is discarded.
     Nobody,
-    /// The vnode of a strong range on this node.
+    /// The primary vnode of a strong range on this node, which waits for a follower's reply.
     Primary(Box<Exchange>),
-    /// The sender of a command that was routed around a node.
+    /// The original reply address of a command that later commands wait for; see [`Detour`].
     Detour(Box<Detour>),
-    /// The subscribers of a command's publications, which are delivered unless the reply is an
-    /// error.
+    /// The subscribers of a command's publications. The publications are delivered unless the reply
+    /// is an error.
     Subscribers(Box<[Publication]>),
 }
 
@@ -460,8 +467,11 @@ impl ReplyTo {
     }
 }
 
-/// A coverage page, the commit that it must wait for, and, if its writes are replicated, a receiver
-/// for the outcome. Any reply other than an error means success.
+/// The result of running one page of a coverage command:
+/// - the page;
+/// - the commit that its reply must wait for;
+/// - if its writes are replicated, a receiver for the outcome. Any reply other than an error means
+///   success.
 pub type Given = (
     CoveragePage,
     Option<Commit>,

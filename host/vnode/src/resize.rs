@@ -45,15 +45,16 @@ impl Vnode {
         Ok(self.rows_of()?.take_changed(PAGE_BYTES)?)
     }
 
-    /// Confirms that the resize targets have the last page of changed rows.
+    /// Confirms that the vnodes of the resized ring have stored the page that
+    /// [`rows_changed`](Self::rows_changed) returned last.
     pub fn confirm_changed(&mut self) {
         if let Some(replica) = self.replica() {
             replica.confirm_changed();
         }
     }
 
-    /// Merges rows from another vnode on this node. Returns the commit that makes them durable,
-    /// which is the previous commit if they were already stored.
+    /// Merges rows from another vnode on this node. Returns the commit after which the rows are
+    /// durable. If they were already stored, that is the vnode's last commit.
     ///
     /// # Errors
     /// If the rows cannot be read or written. Nothing is changed then.

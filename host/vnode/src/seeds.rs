@@ -1,4 +1,4 @@
-//! The `seed` that a guest finds in a command's context.
+//! Derives the random `seed` that a guest receives in a command's context.
 
 use vnode_wasm::random::seed;
 
@@ -12,15 +12,16 @@ pub(super) fn of(request: &Request) -> u64 {
     }
 }
 
-/// Makes every replica run a command with the same seed. The replicas share no secret, so the
-/// receiving node sends the randomness as the request's id.
+/// Makes every replica run a command with the same random seed. The replicas share no secret from
+/// which to derive a seed, so the receiving node generates the seed and sends it in place of the
+/// request's id.
 pub fn share_among_replicas(request: &mut Request) {
     request.id = seed(request.id);
     request.work = Work::Each;
 }
 
-/// The finaliser of MurmurHash3, which replicas on host 0.1.0 apply to the id. It is cheap, and
-/// predictable.
+/// The MurmurHash3 finaliser, with which host 0.1.0 derives a seed from a request's id. It is
+/// cheap, but predictable.
 #[inline]
 pub fn mix(id: u64) -> u64 {
     let mut z = id ^ (id >> 33);

@@ -1,8 +1,8 @@
 //! One service on this node: its key placement, loaded guest versions and counters.
 //!
 //! A service outlives the versions of its guest. Command numbers never change: commands that a
-//! later version adds get the next free numbers. A queued command therefore means the same
-//! whichever version runs it.
+//! later version adds get the next free numbers. The number in a queued request therefore names the
+//! same command in every version.
 
 mod guest_stats;
 pub mod settings;
@@ -50,7 +50,7 @@ pub struct Service {
     pub traffic: Traffic,
     /// The service's replicas on this node that may lack rows.
     pub gaps: Gaps,
-    /// When the service's partitions on this node have expired rows to free.
+    /// The times at which the service's partitions on this node have expired rows to free.
     pub expiry: Arc<ExpirySchedule>,
     /// Counts the service's range reads and deletes on this node.
     pub ranges: Arc<RangeCounters>,
@@ -73,7 +73,8 @@ pub struct Service {
     /// The service has run a command or merged rows since the last `take_activity`.
     active: AtomicBool,
     retired: AtomicBool,
-    /// A restore is loading the service, which goes by its storage name until then.
+    /// Whether a restore is still loading the service. Until the restore completes, the service is
+    /// known by its storage name.
     staged: AtomicBool,
     first: Arc<GuestVersion>,
     known: RwLock<Known>,
@@ -84,7 +85,7 @@ pub struct Service {
 pub struct ServiceSpec {
     /// The service's name.
     pub name: String,
-    /// See [`Entry::generation`].
+    /// The service's generation in the cluster map; see [`Entry::generation`].
     pub generation: u32,
     /// How the ring hashes keys.
     pub hash: HashId,
@@ -104,7 +105,8 @@ struct Known {
     settings: Settings,
     request_timeout: Duration,
     executors: usize,
-    /// Every command of any version, indexed by command number, as first declared.
+    /// The commands of all guest versions, indexed by command number. Each has the spec from the
+    /// version that first declared it.
     commands: Vec<CommandSpec>,
     /// The loaded versions, oldest first.
     guest_versions: Vec<Arc<GuestVersion>>,
@@ -193,22 +195,25 @@ impl Service {
         }
     }
 
-    /// The service's name in a map that may be outdated. In a map from before its restore's switch,
-    /// its current [name](Self::name) still belongs to the service that it replaced.
+    /// The name that this service has in `map`, which may be outdated. The result can differ from
+    /// [`name`](Self::name): in a map from before a restore completed, that name still belongs to
+    /// the service that was replaced.
     #[doc(hidden)]
     pub fn name_in(&self, map: &ClusterMap) -> &str {
         let name = map.services().name_stored_as(&self.storage_name);
         name.unwrap_or_else(|| self.name())
     }
 
-    /// Whether a restore is loading this service beside the one that it will replace.
+    /// Whether a restore is still loading this service, while the service that it will replace
+    /// keeps serving.
     #[doc(hidden)]
     #[inline]
     pub fn is_staged(&self) -> bool {
         self.staged.load(Ordering::Acquire)
     }
 
-    /// Gives a staged service the name under which it serves, if `map` has done so.
+    /// Switches a service that a restore has loaded from its storage name to its public name, once
+    /// `map` shows that switch.
     #[doc(hidden)]
     pub fn follow_name(&self, map: &ClusterMap) {
         if self.is_staged() && !is_staged(self.name_in(map)) {
@@ -216,7 +221,7 @@ impl Service {
         }
     }
 
-    /// See [`Entry::generation`].
+    /// The service's generation in the cluster map; see [`Entry::generation`].
     pub fn generation(&self) -> u32 {
         self.generation
     }
@@ -231,8 +236,9 @@ impl Service {
         &self.first
     }
 
-    /// The version that runs where the cluster map assigns none: the last one that a map has named
-    /// as current, or else the first.
+    /// The default guest version, for partitions to which the cluster map assigns no version. It is
+    /// the latest version that a map has named as current, or else the first version that this node
+    /// served.
     pub fn base_version(&self) -> Arc<GuestVersion> {
         let base = Arc::clone(&self.known().base);
         let version = self.guest_version(&base);
@@ -254,7 +260,7 @@ impl Service {
         self.known().timeout()
     }
 
-    /// The quorums and timeout of a request that belongs to no command.
+    /// The quorums and timeout for requests that are not guest commands.
     pub fn consistency(&self) -> Consistency {
         let known = self.known();
         let replication = settings::replication(&known.settings);
@@ -266,9 +272,11 @@ impl Service {
         self.flags.as_ref()
     }
 
-    /// Adopts the settings of the service's entry in the cluster map, or those of the flags unless
-    /// the entry is pinned. If they change, every version is replaced by one that vnodes have to
-    /// switch to.
+    /// Updates the service's settings from its entry in the cluster map. The node's flags take
+    /// precedence unless the entry is pinned.
+    ///
+    /// If the settings change, every loaded [`GuestVersion`] is replaced by a copy with the new
+    /// settings, and the vnodes must switch to those copies.
     pub fn follow(&self, entry: &Entry) {
         let flags = self.flags.as_ref().filter(|_| !entry.pinned);
         let Settings {
@@ -311,21 +319,21 @@ impl Service {
         self.mode() == Mode::Strong
     }
 
-    /// Whether this is the service that an entry of the cluster map describes. A service started
-    /// from flags with another placement is not, and has run no command.
+    /// Whether an entry of the cluster map describes this service. It does not if the node's flags
+    /// started the service with a different placement; such a service has run no command.
     pub fn is_of(&self, entry: &Entry) -> bool {
         entry.is_hosted()
             && entry.generation == self.generation
             && entry.settings.placement == self.known().settings.placement
     }
 
-    /// Whether rows with these hashes can change atomically, whatever the size of the ring.
+    /// Whether rows with these two hashes can be changed in one atomic commit, for every ring size.
     pub fn keeps_together(&self, hash: u64, other: u64) -> bool {
         self.placement.atomic_group(hash) == self.placement.atomic_group(other)
     }
 
-    /// Makes a service that is strong by its flags wait for the cluster map, which may show that
-    /// other nodes have causal rows of it.
+    /// Holds back a service that the node's flags declare strong until the cluster map is known.
+    /// The map may show that other nodes still store the service's rows in causal mode.
     pub fn await_adoption(&self) {
         if self.is_strong() {
             self.mode.store(Mode::Converting as u8, Ordering::Release);
@@ -368,7 +376,7 @@ impl Service {
         Arc::clone(slot.insert(guard.unwrap_or_else(|| Arc::new(new()))))
     }
 
-    /// Frees the guard of a rollout that is final.
+    /// Frees the guard of a rollout that can no longer be rolled back.
     pub fn drop_guard(&self) {
         *self.guard.lock() = None;
     }
@@ -387,8 +395,8 @@ impl Service {
         self.known().guest_versions.clone()
     }
 
-    /// Unloads all versions except the base version and these. Vnodes keep the version that they
-    /// run.
+    /// Unloads all guest versions except the base version and those with these digests. A vnode
+    /// that still runs an unloaded version keeps it alive.
     pub fn retain(&self, digests: &BTreeSet<String>) {
         let known = &mut *self.known.write();
         known.guest_versions.retain(|version| {
@@ -429,8 +437,8 @@ impl Service {
         u16::try_from(commands.position(|command| command.name == name)?).ok()
     }
 
-    /// The number of consecutive partitions that hold each key. That is 1 in a strong service,
-    /// whose copies are the same partition on different nodes.
+    /// The number of consecutive partitions that store each key. It is 1 in a strong service, which
+    /// replicates a single partition to several nodes.
     pub fn n(&self) -> u16 {
         self.n.load(Ordering::Relaxed)
     }

@@ -1,13 +1,14 @@
 //! A shadow: a second guest version that runs the same commands on the same rows, and whose effects
 //! are discarded.
 //!
-//! It sees the rows as they were before the commands: it runs right after the serving instance in
-//! the batch interface, and right before it in the typed one. It borrows the rows for the call, its
-//! writes are never committed, and its log lines are dropped.
+//! The shadow sees the rows as they were before the commands. In the batch interface it runs right
+//! after the serving instance, before the commit. In the typed interface it runs right before the
+//! serving instance. It borrows the rows for the call, its writes are never committed, and its log
+//! lines are dropped.
 //!
 //! **Invariant.** No command fails because of a shadow, or waits for it longer than half of the
-//! guest call's budget. A shadow is abandoned after a few failures ([`FailureBudget`]). Until then the
-//! rollout manager restarts it, never on an executor.
+//! guest call's budget. The rollout manager restarts a failed shadow, never on an executor. After a
+//! few failures ([`FailureBudget`]) the shadow is abandoned.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,14 +35,14 @@ const COMMANDS_MAX: usize = 16;
 pub(super) struct Shadow {
     comparison: Arc<Comparison>,
     partition: PartitionId,
-    /// `None` after a failure.
+    /// The shadow's instance; `None` after a failure.
     instance: Option<Box<Instance>>,
     /// For each command number, whether both versions have the command with the same spec.
     comparable: Vec<bool>,
     patience: FailureBudget,
     pace: Throttle,
-    /// The shadow has failed and now gets one command at a time, so that the next failure can be
-    /// attributed.
+    /// Whether the shadow gets only one command per call. Set after a failure, so that the next
+    /// failure can be attributed to a command.
     singly: bool,
     frames: FrameWriter,
 }
@@ -165,7 +166,7 @@ impl Shadow {
         instance.map_or(0, |instance| instance.memory_bytes())
     }
 
-    /// Starts an instance, unless one is running or too many have failed.
+    /// Starts the shadow's instance, unless it is already running or has failed too often.
     fn start(&mut self, rows: &mut VnodeState, budget: Duration) {
         if self.instance.is_some() || self.patience.is_over() {
             return;
@@ -214,7 +215,7 @@ impl Shadow {
         });
     }
 
-    /// How many of `wanted` commands the shadow may run now.
+    /// The number of commands, at most `wanted`, that the shadow's rate limit allows it to run now.
     fn due(&mut self, wanted: usize) -> usize {
         if self.instance.is_none() || self.comparison.is_over() {
             return 0;
@@ -229,8 +230,8 @@ impl Shadow {
         known.copied().unwrap_or(false)
     }
 
-    /// Runs the commands that the serving guest answered through the batch interface, and compares
-    /// the results.
+    /// Runs on the shadow the commands that the serving guest has answered through the batch
+    /// interface, and compares the results.
     fn follow(
         &mut self,
         running: &mut Instance,
@@ -279,8 +280,9 @@ impl Shadow {
         }
     }
 
-    /// Runs commands on the rows that the instance has borrowed. Also returns whether the instance
-    /// can be kept: after deferring a command, it may have cached writes that were not applied.
+    /// Runs commands on the shadow's instance, which has borrowed the vnode's rows, and returns the
+    /// comparisons. Also returns whether the instance can be reused. It cannot after it has
+    /// deferred a command, because it may have cached writes that were not applied.
     fn run(
         &mut self,
         instance: &mut Instance,
@@ -324,8 +326,8 @@ impl Shadow {
                 }),
             ) = (was, dry_run)
             {
-                // The shadow's own writes must not affect how the serving version's outcome is
-                // normalized.
+                // Discards the shadow's writes first, because the serving version's outcome must be
+                // normalized against the original rows.
                 instance.state().roll_back();
                 let was = was.on_rows_of(instance.state());
                 verdicts.push(Verdict {
@@ -359,7 +361,8 @@ impl Shadow {
             let (Some(spec), Some(position)) = (own.command(number), own.position(number)) else {
                 continue;
             };
-            // If the values cannot be read here, the serving guest did not get them either.
+            // Skips a command whose values cannot be read. The serving guest did not get those
+            // values either.
             if let Ok(all) = write_frame(state, None, (spec, position), &mut self.frames, request) {
                 whole &= all;
                 written.push((*request, answer));
@@ -468,7 +471,8 @@ fn dry_run_typed(
     let mut reply = Vec::new();
     let run = |instance: &mut Instance| instance.handle(&command, budget, &mut reply);
     let done = instance.with_caller(request.words.caller(), run)?;
-    // Excludes time spent migrating values, which ends once a version is final.
+    // Excludes the time spent converting values between schemas, because that cost disappears once
+    // the rollout is final.
     let took = begun.elapsed().saturating_sub(instance.state().waited());
     let reply = match done {
         Done::Ok((), _) => Ok(reply),

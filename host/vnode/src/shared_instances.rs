@@ -1,6 +1,7 @@
 //! Instances that run the commands of many vnodes, for guests that keep no per-vnode state.
 //!
-//! A shared instance stays in the CPU cache, where one instance for each vnode would not.
+//! One shared instance stays in the CPU cache, whereas a separate instance for each vnode would
+//! not.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,9 +11,10 @@ use vnode_wasm::Instance;
 
 use super::guest_version::GuestVersion;
 
-/// The most shared instances at a time. The least recently used one is dropped first.
+/// The maximum number of shared instances. The least recently used instance is dropped first.
 const SHARED_INSTANCES_MAX: usize = 64;
-/// The pause after a failed start. An interpreter can miss an executor's budget on a busy machine.
+/// The delay before a failed start is retried. A failure may be temporary: on a busy machine, a
+/// guest with an interpreter can exceed an executor's time budget while starting.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 struct SharedInstance {
@@ -37,7 +39,7 @@ pub(super) fn is(left: &Weak<GuestVersion>, guest_version: &Arc<GuestVersion>) -
     std::ptr::eq(left.as_ptr(), Arc::as_ptr(guest_version))
 }
 
-/// One instance for each version whose vnodes can share it.
+/// One shared instance for each guest version that keeps no per-vnode state.
 #[derive(Default)]
 pub(super) struct SharedInstances(Vec<SharedInstance>);
 

@@ -1,10 +1,11 @@
-//! The vnode of a strong service: it holds one range, and drives that copy's [`Machine`].
+//! The vnode of a strong service: it stores one copy of a range, and drives that copy's replication
+//! state machine ([`Machine`]).
 //!
-//! [`Vnode::admit`] feeds the machine the requests and answers in the mailbox, and returns whether
-//! commands may run. They run as in a causal service with one replica, and then their replies are
-//! held until the machine releases them.
+//! [`Vnode::admit`] passes the protocol messages in the mailbox to the state machine, and returns
+//! whether commands may run. Commands run as in a causal service with one replica. Their replies
+//! are then held back until the state machine releases them.
 //!
-//! - [`coordination`] is what the vnodes of a service share with the node's control task.
+//! - [`coordination`] is the state that the vnodes of a service share with the node's control task.
 //! - `once` stores the replies of commands that have an idempotency token.
 //! - `resize` moves rows to the vnodes of a resized ring.
 
@@ -39,11 +40,11 @@ pub enum Event {
     Changed,
     /// A periodic tick, which drives timeouts.
     Tick,
-    /// A member has answered the request with this term and number.
+    /// A member has replied to the replication request with this term and sequence number.
     Answered(MemberId, (u64, u64), Answer),
 }
 
-/// Identifies the request of a strong vnode that an answer belongs to.
+/// Identifies a replication request of a strong vnode, so that the reply can be matched to it.
 #[derive(Clone, Copy, Debug)]
 pub struct Exchange {
     /// The vnode's service.
@@ -58,12 +59,12 @@ pub struct Exchange {
     pub seq: u64,
 }
 
-/// The status of a strong vnode that the scheduler keeps in its cell.
+/// The status of a strong vnode, which the scheduler caches beside the vnode's mailbox.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Status {
     /// The node is in the range's in-sync set.
     pub is_member: bool,
-    /// See [`Machine::is_in_sync`].
+    /// Whether this copy of the range is in sync; see [`Machine::is_in_sync`].
     pub is_in_sync: bool,
     /// Commands must stay in the mailbox.
     pub is_paused: bool,
@@ -75,18 +76,19 @@ pub struct Status {
 pub(crate) struct Strong {
     machine: Machine<Held>,
     layout: Arc<Layout>,
-    /// No other node has been the primary since the guest last ran here.
+    /// Whether this node has been the only primary since its guest last ran. If not, the guest's
+    /// cached rows may be stale.
     has_led: bool,
-    /// There are rows to delete.
+    /// Whether this node is still deleting rows that it no longer needs.
     is_discarding: bool,
     proposes: bool,
     effects: Vec<Effect>,
 }
 
 impl Vnode {
-    /// Serves everything in the mailbox of a strong vnode except commands, and returns whether
-    /// commands may run now. If not, they stay queued or are redirected. Always true for a causal
-    /// vnode.
+    /// Serves all requests in the mailbox of a strong vnode except commands. Returns whether
+    /// commands may run now; if not, they stay queued or are redirected. Always returns true for a
+    /// causal vnode.
     #[inline]
     pub fn admit(&mut self, mailbox: &mut VecDeque<Box<Request>>, replies: &mut Replies) -> bool {
         self.service.mode() == Mode::Causal && !self.has_log || self.admit_strong(mailbox, replies)
@@ -109,7 +111,8 @@ impl Vnode {
         match self.admission() {
             _ if mode == Mode::Causal => return true,
             Admission::Run(_) => {
-                // A command from before a conversion still asks for causal quorums.
+                // A command that was queued before the service became strong still has causal
+                // quorums, which are replaced here.
                 for request in mailbox.iter_mut().filter(|one| one.consistency.n > 1) {
                     request.consistency = Consistency::single(request.consistency.within());
                 }
@@ -124,7 +127,8 @@ impl Vnode {
     pub(crate) fn admission(&self) -> Admission {
         match (&self.strong, self.service.mode()) {
             (Some(strong), Mode::Strong) => strong.machine.admission(),
-            // The node has had no contact with the Raft leader since it started.
+            // The vnode has no state machine yet, because the node has not reached the Raft leader
+            // since it started.
             (None, Mode::Strong) => Admission::Wait,
             _ => Admission::Redirect,
         }
@@ -153,7 +157,8 @@ impl Vnode {
         (mode == Mode::Strong).then_some(status)
     }
 
-    /// Gives the machine the service's newest layout. Returns whether that has changed.
+    /// Passes the service's newest layout to the replication state machine. Returns whether the
+    /// layout has changed.
     fn follow_layout(&mut self, mode: Mode, replies: &mut Replies) -> bool {
         let known = self.strong.as_ref().map(|strong| &strong.layout);
         if mode == Mode::Strong
@@ -204,14 +209,15 @@ impl Vnode {
         true
     }
 
-    /// Whether the vnode merges like a causal one, because its range's rows are being collected
-    /// again.
+    /// Whether the range's rows are being collected from other replicas again. Meanwhile the vnode
+    /// accepts merges, like a causal vnode.
     fn awaits_rows(&self) -> bool {
         let layout = self.service.coordination.layout();
         layout.is_some_and(|layout| layout.awaits_rows(self.partition))
     }
 
-    /// Stops taking part in the protocol, and fails the held replies.
+    /// Stops taking part in strong replication, and fails the replies that still wait for
+    /// confirmation.
     pub fn retire_copy(&mut self, replies: &mut Replies) {
         if let Some(mut strong) = self.strong.take() {
             hold::abandon(strong.machine.expire(|_| true), self.partition, replies);
@@ -286,7 +292,8 @@ impl Vnode {
         self.answer_when_durable(request.reply_to, &answer, replies);
     }
 
-    /// Refuses the writes of causal replication. Only this node's schema migration may get through.
+    /// Refuses a causal replication write that reaches a strong vnode. The only exception is a
+    /// write from this node's own schema migration.
     fn serve_causal_write(&mut self, request: Request, replies: &mut Replies) {
         let is_migration = self.strong.is_some()
             && request.work == Work::Merge
@@ -317,7 +324,8 @@ impl Vnode {
             return;
         };
         let replica = state.replica_mut();
-        // After a conversion, the causal replicas stay until every range has enough copies.
+        // After a conversion from causal to strong, the old causal replicas are deleted only once
+        // every range has enough strong copies.
         let is_done = match strong.layout.is_replicated {
             true if strong.machine.discard() => replica.discard_copy().unwrap_or(false),
             true if replica.has_surplus() => {
@@ -328,7 +336,8 @@ impl Vnode {
         strong.is_discarding = !is_done;
     }
 
-    /// Passes the commands' writes to the machine, and performs the effects that it requests.
+    /// Passes the commands' writes to the replication state machine, and performs the effects that
+    /// the state machine requests.
     pub(crate) fn advance(&mut self, replies: &mut Replies) {
         let (Some(strong), Some(state)) = (&mut self.strong, Guest::state(&mut self.guest)) else {
             if self.service.mode() == Mode::Strong {

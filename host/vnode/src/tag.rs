@@ -15,9 +15,9 @@ use crate::request::{Request, Work};
 pub struct TagDigest {
     /// The hash that the tag's rows share.
     pub hash: u64,
-    /// The coordinating replica's actor, whose writes the digest leaves out.
+    /// The coordinating replica's actor id. Writes by this actor are left out of the digest.
     pub actor: u64,
-    /// 0 if no other actor has written to the tag.
+    /// The digest of the tag's rows; 0 if only the coordinating replica has written to the tag.
     pub digest: u64,
 }
 
@@ -28,12 +28,12 @@ pub fn query(tags: &[TagDigest]) -> Vec<u8> {
     fields.flat_map(u64::to_le_bytes).collect()
 }
 
-/// The numbers in a query, or the digests in its answer.
+/// Decodes little-endian `u64`s: the fields of a tag query, or the digests in its reply.
 pub(crate) fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> {
     bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes)
 }
 
-/// The hash and actor of each tag in the [`query`] of a fetch with these arguments.
+/// Decodes the tag [`query`] in the arguments of a fetch, into each tag's hash and actor.
 pub(crate) fn queried(words: &CommandArgs) -> impl Iterator<Item = (u64, u64)> {
     let mut fields = numbers(match words.len() % 2 {
         1 => words.get(words.len() - 1),
@@ -43,7 +43,7 @@ pub(crate) fn queried(words: &CommandArgs) -> impl Iterator<Item = (u64, u64)> {
 }
 
 impl Vnode {
-    /// Whether a command has a read quorum, which must cover its tag if it runs typed.
+    /// Whether a command needs a quorum read before it runs.
     pub(crate) fn has_read_quorum(&self, request: &Request) -> bool {
         let spec = self.guest_version.command(request.command);
         matches!(request.work, Work::Command | Work::Look)
@@ -53,13 +53,15 @@ impl Vnode {
             })
     }
 
-    /// Whether a command's quorum read must cover its tag.
+    /// Whether a command's quorum read must cover all rows of its tag, because the command uses the
+    /// typed interface.
     pub(crate) fn covers_tag(&self, request: &Request) -> bool {
         self.runs_typed(request) && self.has_read_quorum(request)
     }
 
-    /// The local digest of the tag of a command's first key, if its quorum read must cover that.
-    /// Marks the command as [`alone`](Request::alone), which shows later that it was covered.
+    /// Returns the local digest of the tag of a command's first key, if the command's quorum read
+    /// must cover the whole tag. In that case also sets [`alone`](Request::alone), to record that
+    /// the tag was covered.
     pub(crate) fn tag_digest(
         &mut self,
         request: &mut Request,

@@ -1,7 +1,8 @@
-//! Serves the dispatcher and the operator: lists a range's tasks, and records their outcomes.
+//! Serves requests from the task dispatcher and from operators: lists a range's tasks, and records
+//! their outcomes.
 //!
 //! These requests run no guest code, but are ordered with the commands. In a strong service their
-//! answers are held like any reply, so no task runs before it is committed.
+//! replies wait for the in-sync set like any other reply, so no task runs before it is committed.
 
 use bincode::{Decode, Encode};
 use vnode_replica::Replica;
@@ -31,12 +32,13 @@ pub enum TaskRequest {
     Settle(TaskVersion, Settlement),
 }
 
-/// Sent instead of a [`TaskRequest`] to get the [`Census`] of a range. Older hosts refuse it.
+/// Sent instead of a [`TaskRequest`] to get the task counts ([`Census`]) of a range. Older hosts
+/// refuse it.
 #[doc(hidden)]
 pub const CENSUS: &[u8] = b"\xffcensus";
 
 impl Vnode {
-    /// Whether the vnode's rows include a task or a private row, or cannot be read.
+    /// Whether the vnode stores any task or private row. Also true if its rows cannot be read.
     pub fn holds_uncounted(&mut self) -> bool {
         self.replica()
             .is_some_and(|replica| replica.holds_uncounted().unwrap_or(true))
@@ -104,7 +106,7 @@ pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
     listing.ok_or_else(|| Failure::of_answer(answer))
 }
 
-/// Decodes the census in a vnode's reply; `None` while the range is being indexed.
+/// Decodes the task counts in a vnode's reply; `None` while the range's tasks are being indexed.
 #[doc(hidden)]
 pub fn census_of(answer: &[u8]) -> Result<Option<Census>, Failure> {
     let census = answer.strip_prefix(DONE).and_then(decode);

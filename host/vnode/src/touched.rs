@@ -18,10 +18,11 @@ pub(super) struct Touched {
 pub(super) enum Conflict {
     /// No conflict.
     None,
-    /// The command overwrites an earlier write without reading it, so that write is dropped.
+    /// The command overwrites a key without reading it, so an earlier command's write to that key
+    /// is dropped.
     Replaced,
-    /// The command would miss an earlier write, or writes a key that an earlier command reads. It
-    /// must wait for the next call.
+    /// The command must wait for the next guest call. It would not see an earlier command's write,
+    /// or it writes a key that an earlier command reads.
     MustWait,
 }
 

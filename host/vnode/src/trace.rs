@@ -11,7 +11,7 @@ use vnode_ring::{NodeName, Role};
 /// One vnode's part in a traced command.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The vnode's node, as seen by the node that sent the request.
+    /// The node that runs the vnode, as named by the sender of the request.
     pub node: NodeName,
     /// The partition number, for display.
     pub partition: u16,
@@ -92,7 +92,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    /// Appends the reply of the vnode of `partition`, with its guest version and the steps so far.
+    /// Appends a vnode's traced reply to `out`, with its guest version and the trace steps so far.
     pub fn answer(mut self, partition: u16, reply: &[u8], out: &mut Vec<u8>) {
         self.sign(out);
         if self.steps.is_empty() {
@@ -137,7 +137,8 @@ pub fn with_steps(reply: &[u8], steps: &[Step]) -> Vec<u8> {
     answer
 }
 
-/// Whether an answer is an error, traced or not. The answer must not be an array of its own.
+/// Whether a reply, traced or not, is an error. Not valid for an untraced array reply, which could
+/// be mistaken for a trace.
 pub fn is_error(answer: &[u8]) -> bool {
     let answer = steps_of(answer).unwrap_or(answer);
     answer.starts_with(b"-") || answer.starts_with(b"*2\r\n-")
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn vnode_adds_its_version_to_the_reply_and_to_its_own_step() {
+    fn vnode_adds_its_guest_version_to_the_reply_and_to_its_trace_step() {
         let trace = Trace {
             steps: vec![step(1, Some("1.0.0")), step(2, None)],
             version: Some("2.0.0".into()),

@@ -24,16 +24,17 @@ const MARK: u8 = 0xfe;
 
 /// Commands that commit together.
 ///
-/// The reply is nil if a watched key has changed, and nothing has run then. Otherwise it is an
-/// array that has, for each command, either its error or the array of the replies of its
-/// [calls](CommandSpec::calls). A command that fails leaves nothing behind, and the others run.
+/// If a watched key has changed, no command runs and the reply is nil. Otherwise the reply is an
+/// array with one element for each command: its error, or an array of the replies of its
+/// [calls](CommandSpec::calls). A command that fails has no effect, and the other commands still
+/// run.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub struct Transaction {
     /// The keys that must be unchanged, each with the reply to its [`Work::Watch`].
     ///
     /// [`Work::Watch`]: crate::request::Work::Watch
     pub watched: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The name in the descriptor and the arguments of each command.
+    /// Each command's name, as declared in the descriptor, and its arguments.
     pub commands: Vec<(String, Vec<Vec<u8>>)>,
 }
 
@@ -45,7 +46,8 @@ pub(crate) struct Step {
 }
 
 impl Transaction {
-    /// Builds the argument list of the transaction's request from that of its lead.
+    /// Builds the argument list of the transaction's request from the arguments of `lead`, the
+    /// command by which the transaction is routed.
     pub fn words(&self, lead: &CommandArgs) -> CommandArgs {
         let name = [&[MARK], &*encode(self)].concat();
         let mut words = vec![name.as_slice()];
@@ -120,7 +122,7 @@ fn stamp(state: &mut VnodeState, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Ref
     let placement = state.placement();
     let (hash, whole_tag) = (placement.hash_of(key), !placement.has_tag(key));
     let row = RowKey { hash, key };
-    // Expiry is a change too, so a row that has expired is removed first.
+    // Removes the row first if it has expired, because expiry must also change the watch version.
     state.roll_back();
     state.set_time(now_ms);
     state.deadline_of(row)?;
@@ -131,7 +133,7 @@ fn stamp(state: &mut VnodeState, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Ref
     Ok(reply)
 }
 
-/// The arguments of each call of a command.
+/// Splits a command's arguments into one list for each guest call. Some commands run once per key.
 fn split(spec: &CommandSpec, args: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
     if !spec.runs_per_key(args.len() + 1) {
         return vec![args];

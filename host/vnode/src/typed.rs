@@ -48,7 +48,8 @@ impl Vnode {
         None
     }
 
-    /// Calls the guest and commits. `None` if the command needs more time.
+    /// Calls the guest and commits its writes. Returns `None` if the command must run again on the
+    /// blocking pool.
     fn call_typed(&mut self, request: &Request, budget: Duration) -> Option<CommandResult> {
         let steps = Transaction::of(request).and_then(|transaction| {
             transaction
@@ -65,7 +66,8 @@ impl Vnode {
         };
         let (command, origin) = (typed_command(spec, request), Origin::with_cause(request));
         let (partition, full) = (self.partition, self.budget());
-        // Commands with an origin and transactions are not shadowed: the shadow would ignore both.
+        // Transactions and commands with an `Origin` are not shadowed, because the shadow would run
+        // them as plain commands.
         let dry_run = match (&self.shadow, origin, &steps) {
             (Some(_), None, None) => self.dry_run_one(request, budget),
             _ => None,

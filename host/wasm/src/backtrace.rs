@@ -10,7 +10,8 @@ const FRAMES_MAX: usize = 12;
 const NAME_CHARS_MAX: usize = 160;
 /// The maximum length of a file path.
 const FILE_CHARS_MAX: usize = 80;
-/// Prefixes of runtime functions, which show how a panic is raised but not where.
+/// Name prefixes of the language runtime's panic functions. Their frames are skipped, because they
+/// do not show where the guest panicked.
 const RUNTIME_PREFIXES: [&str; 7] = [
     "std::", "core::", "alloc::", "abort", "rust_", "__rust", "dlmalloc",
 ];
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_of_a_service_has_a_line_for_each_frame() {
+    fn trap_in_a_service_log_has_one_line_for_each_stack_frame() {
         let frames = GuestBacktrace(vec!["inner (lib.rs:7)".into(), "outer".into()]);
         let (log, why) = (crate::GuestLog::default(), "panicked".into());
         log.trap(3, "1.0", &crate::GuestError::Trap { why, frames });

@@ -87,12 +87,13 @@ impl FrameWriter {
         Ok(())
     }
 
-    /// Writes a marker for a value that is not sent.
+    /// Writes a marker that tells the guest that a key's value is not included in the frame.
     pub fn unsent(&mut self) {
         self.bytes.push(2);
     }
 
-    // The limits on arguments and batches keep every count and length far below these types.
+    // The limits on arguments and batches keep every count within `u16` and every length within
+    // `u32`, so these conversions never saturate.
     fn count(&mut self, count: usize) {
         let count = u16::try_from(count).unwrap_or(u16::MAX);
         self.bytes.extend_from_slice(&count.to_le_bytes());
@@ -184,7 +185,7 @@ pub fn answers(bytes: &[u8], commands: usize) -> Result<Vec<Answer<'_>>, GuestEr
     }
     match reader.bytes.is_empty() {
         true => Ok(answers),
-        false => Err(broken("more than it was asked")),
+        false => Err(broken("more commands than it was given")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Released methods of [`VnodeState`] that have moved or been renamed. They only forward.
+//! Deprecated methods of [`VnodeState`] from a released API. Each only forwards to its replacement.
 
 #![allow(missing_docs, reason = "each deprecation names the replacement")]
 

@@ -52,7 +52,8 @@ pub struct ComponentStore {
     cache: Option<CompileCache>,
     /// Services that use last-write-wins, regardless of their guests' merge policy.
     last_write: BTreeSet<String>,
-    /// The guests that are in use, by digest. Services with one component share its compiled code.
+    /// The guests that are in use, by digest. Services that use the same component share its
+    /// compiled code.
     loaded: Mutex<BTreeMap<String, Weak<Guest>>>,
 }
 
@@ -87,7 +88,8 @@ impl ComponentStore {
         Ok(guest)
     }
 
-    /// Reuses a guest that was compiled elsewhere, for as long as it lives.
+    /// Registers a guest that was compiled elsewhere, so that loading the same component reuses it
+    /// while it is still alive.
     pub fn remember(&self, guest: &Arc<Guest>) {
         let mut loaded = self.loaded();
         loaded.retain(|_, guest| guest.strong_count() > 0);
@@ -129,8 +131,8 @@ impl ComponentStore {
         self.load_as(digest, &bytes)
     }
 
-    /// Loads `bytes` only if they match `digest`, so that a guest is never rejected because of
-    /// corrupted bytes.
+    /// Checks `bytes` against `digest` before loading them, so that corrupted bytes are reported as
+    /// a digest mismatch instead of as an invalid guest.
     fn load_as(&self, digest: &str, bytes: &[u8]) -> Result<Arc<Guest>, ComponentStoreError> {
         let found = digest_of(bytes);
         if found != digest {
@@ -164,8 +166,8 @@ impl ComponentStore {
         self.engine.limits().component_bytes_max
     }
 
-    /// Deletes all components except these, along with their compiled code and any code compiled by
-    /// other engines.
+    /// Deletes all stored components except those with these digests. Also deletes the compiled
+    /// code of the deleted components, and any code compiled by other engines.
     pub fn retain(&self, digests: &BTreeSet<String>) {
         let components = digests.iter().filter_map(|digest| self.path(digest).ok());
         retain(&self.folder, "wasm", &components.collect());

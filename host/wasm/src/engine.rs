@@ -8,8 +8,9 @@ use std::time::Duration;
 /// How often a running guest's deadline is checked. Deadlines are multiples of this.
 const TICK: Duration = Duration::from_millis(5);
 
-/// The full 32-bit address space. An instance that reserves it needs no bounds checks, which
-/// measured 3 to 9 % more SETs per second at pipeline depth 16, and no significant change for GETs.
+/// The size of the full 32-bit address space. An instance that reserves this much needs no bounds
+/// checks. In a benchmark that gave 3 to 9 % more SETs per second at pipeline depth 16, and no
+/// significant change for GETs.
 const WHOLE_MEMORY: u64 = 4 << 30;
 /// The number of instances that can each reserve [`WHOLE_MEMORY`] within half of a process's
 /// address space on x86-64. Other architectures may have far less.
@@ -19,8 +20,8 @@ const INSTANCES_WITH_WHOLE: usize = if cfg!(target_arch = "x86_64") {
     0
 };
 
-/// The least time for a call that is made while a guest loads. Starting an interpreter on a busy
-/// machine can take longer than a command may.
+/// The minimum time budget of a call that is made while a guest loads. On a busy machine, starting
+/// a guest's interpreter can take longer than a command's budget.
 const LOAD_BUDGET_MIN: Duration = Duration::from_secs(5);
 
 /// The resource limits of one instance, each from a setting. Exceeding one fails only the current
@@ -103,7 +104,7 @@ impl Engine {
         &self.limits
     }
 
-    /// The time for a call that is made while a guest loads, such as `describe`.
+    /// The time budget of a call that is made while a guest loads, such as `describe`.
     pub(crate) fn load_budget(&self) -> Duration {
         self.limits.command_budget.max(LOAD_BUDGET_MIN)
     }
@@ -139,11 +140,12 @@ struct Ticker {
 }
 
 impl Ticker {
-    #[allow(clippy::disallowed_methods, reason = "the clock of real guests")]
+    #[allow(clippy::disallowed_methods, reason = "guest deadlines need real time")]
     fn start(engine: &wasmtime::Engine) -> std::io::Result<Ticker> {
         let stop = Arc::new(AtomicBool::new(false));
         if vnode_cluster::simulation::is_active() {
-            // A simulation must be a function of its seed, and a guest's running time is not.
+            // Starts no thread in a simulation. Timeouts depend on real time, so they would make a
+            // simulation irreproducible from its seed.
             return Ok(Ticker { stop });
         }
         let weak = engine.weak();

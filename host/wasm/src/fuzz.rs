@@ -14,8 +14,8 @@ use vnode_protocol::resp::write;
 
 use crate::{Answer, Effect, Lifetime, answers, sanitize_refusal};
 
-/// Reads the input as the number of commands, in one byte, and their answers. The format has one
-/// encoding for each answer, so what is accepted must encode to the same bytes.
+/// Parses the input as a one-byte command count followed by the commands' answers. Each answer has
+/// only one encoding, so any input that parses must re-encode to the same bytes.
 pub fn check(input: &[u8]) {
     let Some((&commands, bytes)) = input.split_first() else {
         return;
@@ -82,7 +82,7 @@ fn put_counted(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// An answer of each kind, alone and together.
+/// Fuzz seeds: each kind of answer on its own, and all kinds together.
 pub fn seeds() -> Vec<Vec<u8>> {
     let (mut ok, mut error) = (Vec::new(), Vec::new());
     let effect = |key, value: Option<&'static str>| {
@@ -104,6 +104,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_properties_hold_for_the_seeds_and_for_damaged_copies() {
+fn fuzz_target_passes_on_its_seeds_and_on_damaged_copies_of_them() {
     seeds::exercise(&seeds(), check);
 }

@@ -109,7 +109,7 @@ pub enum LoadError {
     #[error("the guest failed in describe: {0}")]
     Describe(GuestError),
     /// The guest cannot migrate from the oldest schema that it reads.
-    #[error("the guest does not migrate from schema {from} to {to} as it declares: {error}")]
+    #[error("the guest fails its declared migration from schema {from} to {to}: {error}")]
     Migrate {
         /// The oldest schema that the guest reads.
         from: u32,
@@ -126,7 +126,8 @@ pub enum LoadError {
 /// A compiled guest, ready to be instantiated.
 #[derive(Clone)]
 pub struct Guest {
-    /// The guest as it was loaded, if this one is [configured](Guest::configured) for a service.
+    /// The original guest, if this guest is a copy that was [configured](Guest::configured) for a
+    /// service.
     origin: Option<Arc<Guest>>,
     limits: Arc<Limits>,
     config: Arc<BTreeMap<String, String>>,
@@ -212,7 +213,8 @@ impl Guest {
         })
     }
 
-    /// This guest under the name and with the settings of a service. The compiled code is shared.
+    /// Returns a copy of this guest with the name and settings of a service. The compiled code is
+    /// shared.
     pub fn configured(self: &Arc<Self>, name: &str, settings: &Settings) -> Arc<Guest> {
         let origin = self.origin.as_ref().unwrap_or(self);
         let mut limits = Limits::clone(&origin.limits);
@@ -244,7 +246,7 @@ impl Guest {
         &self.origin.as_deref().unwrap_or(self).descriptor.name
     }
 
-    /// This version as the cluster map records it.
+    /// The description of this guest version that the cluster map stores.
     pub fn release(&self) -> Release {
         Release {
             digest: self.digest.clone(),
@@ -256,7 +258,7 @@ impl Guest {
         }
     }
 
-    /// The short command names that a service with this guest claims.
+    /// The command names that a service with this guest claims for use without a service prefix.
     pub fn claimed_names(&self) -> BTreeSet<String> {
         let names = self.descriptor.commands.iter().map(|spec| &spec.name);
         names.filter(|name| !self.yields(name)).cloned().collect()
@@ -305,12 +307,13 @@ impl Guest {
         self.declared.is_strong
     }
 
-    /// Whether a command leaves its short name to any other service that has it.
+    /// Whether a command gives up its unprefixed name if another service has a command of the same
+    /// name.
     pub fn yields(&self, command: &str) -> bool {
         self.declared.yielding.contains(command)
     }
 
-    /// Whether a command may wait for its tag to change.
+    /// Whether a command may block until a row of its tag changes.
     pub fn may_wait(&self, command: &str) -> bool {
         self.declared.waiting.contains(command)
     }
@@ -488,7 +491,7 @@ fn check_exports(exports: &[String]) -> Result<(), LoadError> {
     {
         Some(other) => format!("it exports {other:?}"),
         None if exports.is_empty() => "it exports nothing".to_owned(),
-        None => format!("it exports {}, but no vnode", exports.join(", ")),
+        None => format!("it exports {}, but no vnode interface", exports.join(", ")),
     };
     Err(LoadError::World {
         found,

@@ -8,20 +8,23 @@ use tracing::Level;
 
 use crate::GuestError;
 
-/// The oldest entries are dropped beyond either limit.
+/// The limits on the number of entries and on the total size of their messages. Beyond either
+/// limit, the oldest entries are dropped.
 const ENTRIES_MAX: usize = 1000;
 const MESSAGES_BYTES_MAX: usize = 512 * 1024;
-/// Enough for a line of stderr and a backtrace.
+/// The maximum size of one message. It is enough for a line of stderr and a backtrace.
 const MESSAGE_BYTES_MAX: usize = 8 * 1024;
 
 /// A log line or a trap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Consecutive within one run of the node, and higher than the ids of earlier runs.
+    /// The entry's id. Ids are consecutive within one run of the node, and higher than the ids of
+    /// earlier runs.
     pub id: u64,
     /// Milliseconds since 1970.
     pub time_ms: u64,
-    /// `None` if the call had commands of several vnodes.
+    /// The partition whose vnode logged the entry; `None` if the guest call had commands of several
+    /// vnodes.
     pub partition: Option<u16>,
     /// The entry's severity.
     pub level: Level,
@@ -34,9 +37,9 @@ pub struct LogEntry {
 /// Some consecutive entries of a [`GuestLog`].
 #[derive(Debug)]
 pub struct LogPage {
-    /// Oldest first.
+    /// The entries, oldest first.
     pub entries: Vec<LogEntry>,
-    /// The id that precedes the first entry's.
+    /// The id just before the id of the first entry in this page.
     pub after: u64,
     /// How many of the requested entries had already been dropped.
     pub missed: u64,
@@ -50,14 +53,15 @@ pub struct GuestLog(Mutex<Buffer>);
 struct Buffer {
     entries: VecDeque<LogEntry>,
     bytes: usize,
-    /// The id before the first of this run.
+    /// The id just before the first id that this run of the node assigns.
     origin: u64,
     last_id: u64,
 }
 
 impl Default for GuestLog {
     fn default() -> GuestLog {
-        // No guest logs a million lines a second for long, so a restart does not reuse ids.
+        // Ids start at the current time in microseconds. No guest logs a million lines a second for
+        // long, so ids are not reused after a restart.
         let origin = now_ms().saturating_mul(1000);
         GuestLog(Mutex::new(Buffer {
             entries: VecDeque::new(),
@@ -129,7 +133,7 @@ impl GuestLog {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "only shown to operators")]
+#[allow(clippy::disallowed_methods, reason = "log timestamps are only shown to operators")]
 fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(0)
@@ -160,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_of_another_run_reads_from_the_start() {
+    fn page_after_an_id_from_another_node_run_starts_at_the_oldest_entry() {
         let log = GuestLog::default();
         write(&log, 0..2);
         for id in [0, u64::MAX] {

@@ -230,7 +230,7 @@ impl wasmtime::ResourceLimiter for MemoryLimiter {
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        // A component may have several memories; the allowance is for all of them.
+        // A component may have several linear memories, and the limit applies to their total size.
         let total = self
             .memory_bytes
             .saturating_add(desired.saturating_sub(current));
@@ -251,7 +251,7 @@ impl wasmtime::ResourceLimiter for MemoryLimiter {
     }
 
     fn instances(&self) -> usize {
-        // A Python guest consists of 38 core instances.
+        // The limit must allow a Python guest, which consists of 38 core instances.
         128
     }
 
@@ -319,8 +319,8 @@ impl WasiState for Scratch {
     }
 
     fn random(&mut self) -> u64 {
-        // A scratch instance's results must be deterministic, but successive draws must still
-        // differ.
+        // Returns a counter instead of random numbers: `describe`, `merge` and `migrate` must be
+        // deterministic, but successive values must still differ.
         self.drawn = self.drawn.wrapping_add(1);
         self.drawn
     }

@@ -87,7 +87,8 @@ pub struct Instance {
 pub(super) struct Bound {
     pub(super) vnode: bindings::GuestEffects,
     pub(super) batch: Option<optional_exports::BatchExport>,
-    /// The batch interface may be given the commands of any vnode.
+    /// Whether the instance keeps no per-vnode state, so that its batch interface can run the
+    /// commands of any vnode.
     pub(super) serves_any: bool,
     pub(super) lifecycle: Option<optional_exports::LifecycleExport>,
 }
@@ -343,7 +344,8 @@ impl Instance {
         let count = reply::encode(
             &page.items,
             None,
-            // A page holds keys and values up to the limit of one scan, plus encoding overhead.
+            // A coverage page may be larger than a single reply: it holds the keys and values of a
+            // whole scan page, plus encoding overhead.
             state.limits().reply_bytes_max.saturating_mul(4),
             &mut items,
         )?;
@@ -374,7 +376,8 @@ impl Instance {
     fn begin(&mut self, command: &TypedCommand, budget: Duration) -> contract::Command {
         let state = self.store.data_mut();
         state.allow(budget);
-        // Uses the same random stream as a batch that starts with this command.
+        // Seeds `wasi:random` with the request id, so that the command gets the same random bytes
+        // as in a batch call that starts with it.
         state.begin_next(Scope {
             seed: command.request_id,
             ..command.scope

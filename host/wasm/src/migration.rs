@@ -15,7 +15,7 @@ use super::imports::Scratch;
 use super::optional_exports::{MigrationExport, MigrationExportIndices, Row};
 use super::{GuestBacktrace, GuestError, bindings, one_line};
 
-/// The maximum number of older schemas that are probed.
+/// The maximum number of older schemas to which a guest's `migrate` is probed when the guest loads.
 const BACK_MAX: u32 = 64;
 
 /// A guest's ability to migrate values between schemas.
@@ -121,7 +121,7 @@ impl Migrator {
         match migrated {
             Ok(Ok(values)) if values.len() == rows.len() => Ok(values),
             Ok(Ok(values)) => Err(GuestError::Contract(format!(
-                "the guest migrated {} values into {}",
+                "the guest's migrate was given {} values but returned {}",
                 rows.len(),
                 values.len()
             ))),

@@ -1,8 +1,8 @@
 //! Randomness for guests: unpredictable from outside, repeatable within one process.
 //!
-//! Everything is derived from secret keys that the process draws once and from the identity of the
-//! call. A command that is run again, or in a shadow, therefore draws the same bytes, while no
-//! output reveals another. The simulator uses fixed keys.
+//! All random values are derived from the identity of the call and from secret keys that the
+//! process generates once. A command that runs again, or in a shadow, therefore gets the same
+//! bytes. No output can be predicted from another output. The simulator uses fixed keys.
 
 use std::sync::LazyLock;
 
@@ -24,7 +24,7 @@ struct Keys {
 static KEYS: LazyLock<Keys> = LazyLock::new(|| {
     #[allow(
         clippy::disallowed_methods,
-        reason = "the simulator takes the other branch"
+        reason = "system randomness is not used in a simulation"
     )]
     let mut source: ChaCha12Rng = match vnode_cluster::simulation::is_active() {
         true => ChaCha12Rng::seed_from_u64(0),
@@ -45,10 +45,13 @@ pub fn seed(id: u64) -> u64 {
     KEYS.seeds.hash(&id.to_le_bytes())
 }
 
-/// The result of `wasi:random/insecure-seed`. It has its own key because a hash map's order reveals
-/// it, and is the same for all instances so that a shadow iterates in the same order.
+/// The result of `wasi:random/insecure-seed`, with which guests seed their hash maps. It is derived
+/// from a separate secret key, because a hash map's iteration order can reveal the seed. All
+/// instances get the same seed, so that a shadow iterates in the same order as the serving
+/// instance.
 ///
-/// A `variant` other than 0 gives another order, to find out whether a result depends on it.
+/// A `variant` other than 0 gives another seed, to test whether a result depends on iteration
+/// order.
 pub(super) fn hash_map_seed(variant: u64) -> (u64, u64) {
     let half = |half: u64| {
         let input = u128::from(variant) << 64 | u128::from(half);
@@ -57,23 +60,23 @@ pub(super) fn hash_map_seed(variant: u64) -> (u64, u64) {
     (half(0), half(1))
 }
 
-/// Distinguishes calls that have the same scope but must not draw the same bytes.
+/// The kind of guest call. It gives calls with the same `Scope` different random streams.
 #[derive(Clone, Copy)]
 enum Call {
     Command,
     /// A later page of a coverage command, by the hash of its cursor.
     Page(u64),
-    /// `init` or a lifecycle hook. A guest may seed a generator of its own there.
+    /// A call of `init` or a lifecycle hook, where a guest may seed its own random generator.
     Lifecycle,
 }
 
 /// The `wasi:random` stream of the running call.
 pub(super) struct Random {
-    /// Unique to the vnode state that owns this.
+    /// An id that is unique to the vnode state that owns this stream.
     owner: Dot,
     lifecycle_calls: u64,
     call: Call,
-    /// Created by the first draw, so that calls without randomness pay nothing.
+    /// The generator, created on first use so that calls without randomness cost nothing.
     generator: Option<Box<ChaCha12Rng>>,
 }
 
@@ -105,8 +108,9 @@ impl Random {
         self.generator = None;
     }
 
-    /// The next 64 bits. A call that vnodes have `shared` gets a stream of its own: its first
-    /// command may run again alone, after another vnode has used these bytes.
+    /// The next 64 random bits. A call that is `shared` between vnodes gets a separate stream.
+    /// Otherwise its first command, if rerun alone, would get bytes that another vnode's commands
+    /// have already used.
     pub(super) fn next(&mut self, scope: &Scope, shared: bool) -> u64 {
         let generator = self.generator.get_or_insert_with(|| {
             let call = match self.call {
@@ -147,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_draws_the_same_when_it_is_run_again_or_in_a_shadow() {
+    fn command_gets_the_same_random_bytes_when_rerun_or_shadowed() {
         let draw = |random: &mut Random| {
             random.begin_command();
             [(); 100].map(|()| random.next(&scope(7, 0), false))
@@ -160,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn different_calls_never_share_a_draw() {
+    fn different_guest_calls_never_get_the_same_random_values() {
         let mut seen = BTreeSet::from([seed(7), hash_map_seed(0).0, hash_map_seed(0).1]);
         let mut draw = |random: &mut Random, scope: Scope, shared| {
             assert!((0..100).all(|_| seen.insert(random.next(&scope, shared))));

@@ -48,7 +48,8 @@ pub enum Refusal {
         /// The key's range.
         there: PartitionId,
     },
-    /// The keys of a range would not be stored together.
+    /// The prefix of a range read or delete does not determine one tag, so its keys would not be
+    /// stored together.
     #[error(
         "the prefix {prefix:?} of a range must contain a whole {{tag}}, and the cluster must not \
          use --hash etf-sha1"
@@ -57,7 +58,8 @@ pub enum Refusal {
         /// The prefix.
         prefix: String,
     },
-    /// Some member may not be able to read a deadline or a task.
+    /// Expiry and effects are not available yet, because some cluster member may be too old to read
+    /// deadlines or tasks.
     #[error(
         "expiry and effects are available once the cluster has adopted the service, which needs \
          host 0.1.1 on every member; see `host cluster status`"
@@ -73,7 +75,7 @@ pub enum Refusal {
         max: u32,
     },
     /// The scan cursor is invalid.
-    #[error("this is not a cursor of this host")]
+    #[error("invalid cursor: it was not issued by this host")]
     BadCursor,
     /// The object cannot be decoded or has too many versions, or the causal context is invalid.
     #[error("{0}")]

@@ -37,7 +37,8 @@ pub(super) fn encode(
             }
             continue;
         }
-        // A value is complete; so is every aggregate of which it was the last member.
+        // Counts the finished value in its enclosing aggregate, and closes every aggregate of which
+        // it was the last member.
         while let Some(rest) = open.last_mut() {
             *rest -= 1;
             if *rest > 0 {
@@ -71,7 +72,7 @@ fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
         Node::BigNumber(digits) => {
             let magnitude = digits.strip_prefix('-').unwrap_or(digits);
             if magnitude.is_empty() || !magnitude.bytes().all(|byte| byte.is_ascii_digit()) {
-                return Err(contract("big number with other characters than digits"));
+                return Err(contract("big number with a character that is not a digit"));
             }
             write::big_number(out, digits, RESP3);
         }
@@ -90,7 +91,7 @@ fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
             }
             _ => {
                 return Err(contract(
-                    "verbatim format of other than three letters or digits",
+                    "verbatim string format that is not three letters or digits",
                 ));
             }
         },
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn aggregates_take_the_following_nodes_as_members() {
+    fn array_or_map_node_takes_the_following_nodes_as_its_members() {
         let nodes = [
             Node::Map(1),
             Node::Simple("k".into()),
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn error_node_is_sanitized_like_a_refusal() {
+    fn error_inside_a_reply_is_sanitized_like_a_top_level_guest_error() {
         let error = |code: &str| {
             let (code, message) = (code.to_owned(), "no\r\nluck".to_owned());
             resp3(&[Node::Error(Error { code, message })]).unwrap()

@@ -12,8 +12,9 @@ use super::state::Write;
 
 /// The maximum size of a page's keys and values, in bytes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// The maximum number of rows of one hash that a page includes beyond its limit. It keeps a command
-/// that calls the host for each row far below `host_calls_max`.
+/// The maximum number of extra rows that a page includes beyond its limit, to finish the rows of
+/// one hash. The cap keeps a command that makes a host call for each row far below
+/// `host_calls_max`.
 const TAG_ROWS_MAX: usize = 1000;
 
 /// Walks over the live rows of one page.
@@ -42,9 +43,9 @@ where
 {
     /// Visits up to `limit` rows with hashes up to `last`. Returns the position of the next page.
     ///
-    /// The cursor of a Redis client can only name a multiple of [`cursor::PAGE_ALIGNMENT`], so up
-    /// to [`TAG_ROWS_MAX`] more rows are visited to reach one. In practice they are the keys that
-    /// share the tag of the last row.
+    /// A Redis client's cursor can only represent a hash that is a multiple of
+    /// [`cursor::PAGE_ALIGNMENT`]. Up to [`TAG_ROWS_MAX`] more rows are therefore visited, to end
+    /// the page at such a hash. In practice these rows share the tag of the last row.
     pub(super) fn page(
         &mut self,
         replica: &mut Replica,
@@ -198,7 +199,8 @@ mod tests {
         }
     }
 
-    /// CLEAR makes one host call per row of a page, and the limit is 10 000 calls.
+    /// Pages must stay small, because `CLEAR` makes one host call for each row of a page, and a
+    /// command may make only 10 000 calls.
     #[test]
     fn page_size_stays_bounded_for_many_keys_with_one_tag() {
         let rows = (0..12_000_u32).map(|n| (7, n.to_be_bytes().to_vec()));

@@ -1,11 +1,11 @@
-//! Keeps the siblings of a key small enough to be read, and so resolved, in one command.
+//! Limits the total size of a key's siblings, so that one command can always read and resolve them.
 
 use vnode_ring::Object;
 
 use super::Limits;
 
-/// Siblings may fill at most a guest's memory divided by this, because a reply copies them several
-/// times.
+/// A key's siblings may take at most the guest's memory limit divided by this number, because
+/// building a reply copies them several times.
 const MEMORY_SHARE: usize = 8;
 
 #[derive(Debug, thiserror::Error)]

@@ -42,11 +42,11 @@ use self::savepoint::Savepoint;
 /// How one service's keys map to the ring. The same on every node of a cluster.
 #[derive(Clone, Debug)]
 pub struct Placement {
-    /// Name of the service, the bucket of the hash.
+    /// The service's name, which is hashed together with each key, like a bucket name in Riak.
     pub service: Arc<str>,
     /// How keys are hashed.
     pub hash: HashId,
-    /// Replicas of each key.
+    /// The number of replicas of each key.
     pub n: u16,
 }
 
@@ -57,13 +57,15 @@ impl Placement {
         private_hash(key).unwrap_or_else(|| self.hash.hash(self.service.as_bytes(), key).prefix())
     }
 
-    /// Equal for the hashes of rows that can change atomically, whatever the size of the ring.
+    /// The id of the group of rows that can be changed in one atomic commit. Rows in one group stay
+    /// together for every ring size.
     #[inline]
     pub fn atomic_group(&self, hash: u64) -> u64 {
         if self.hash == HashId::Single { 0 } else { hash }
     }
 
-    /// Whether all keys that start with `prefix` have its hash.
+    /// Whether `prefix` contains a whole tag, so that all keys that start with it have the same
+    /// hash.
     pub fn has_tag(&self, prefix: &[u8]) -> bool {
         is_private(prefix) || self.hash.keeps_together(prefix)
     }
@@ -78,8 +80,8 @@ pub struct Scope {
     pub writes: bool,
     /// The wall-clock time on the receiving node, in milliseconds.
     pub now_ms: u64,
-    /// Selects the command's `wasi:random` stream. In a `TypedCommand`, the seed that the guest is
-    /// given.
+    /// The seed of the command's `wasi:random` stream. In a `TypedCommand`, it is instead the
+    /// `seed` that the guest finds in the command's context.
     pub seed: u64,
 }
 
@@ -99,11 +101,12 @@ pub struct VnodeState {
     pub(super) quiet: bool,
     /// The user who sent the running command.
     pub(super) caller: Option<Arc<str>>,
-    /// Host calls made by the running command.
+    /// The number of host calls that the running command has made.
     calls: u32,
     /// Size of the largest set of siblings that the running command has read.
     sibling_bytes: usize,
-    /// The running command's buffered writes, by cursor and so in scan order.
+    /// The running command's buffered writes. They are keyed by scan cursor, so they sort in scan
+    /// order.
     writes: BTreeMap<Vec<u8>, Write>,
     /// Total size of the keys and objects put into `writes`, overwritten ones included.
     written_bytes: usize,
@@ -209,8 +212,9 @@ impl VnodeState {
         self.guest().limits()
     }
 
-    /// The size limit of the running command's reply. Siblings are allowed on top, since replicas
-    /// that were partitioned may together have accepted more than `reply_bytes_max`.
+    /// The size limit of the running command's reply. It is raised by the size of the siblings that
+    /// the command has read, because replicas in a network split may together have accepted more
+    /// than `reply_bytes_max`.
     pub(super) fn reply_bytes_max(&self) -> usize {
         self.limits()
             .reply_bytes_max
@@ -227,7 +231,8 @@ impl VnodeState {
         self.shared = shared;
     }
 
-    /// Records the guest's log lines in `log`, also for states derived from this one.
+    /// Records the guest's log lines in `log`. States that are later created from this state use
+    /// the same log.
     pub fn keep_lines_in(&mut self, log: Arc<GuestLog>) {
         self.log = Some(log);
     }
@@ -237,7 +242,8 @@ impl VnodeState {
         self.quiet = quiet;
     }
 
-    /// Gives the hash maps of the next instance another order, unless `seed` is 0.
+    /// Selects the hash map seed of the next instance. A value other than 0 changes the iteration
+    /// order of the guest's hash maps.
     pub fn set_hash_seed(&mut self, seed: u64) {
         self.hash_seed = seed;
     }
@@ -261,7 +267,8 @@ impl VnodeState {
         self.values.allow_values(budget);
     }
 
-    /// How long the last call waited for migrations or the store, which is not the guest's time.
+    /// How long the last call waited for schema migrations or the store. This time is not
+    /// attributed to the guest.
     pub fn waited(&self) -> Duration {
         self.values.waited()
     }
@@ -278,7 +285,8 @@ impl VnodeState {
         self.roll_back();
     }
 
-    /// Starts a command that shares the commit of the last one.
+    /// Starts a command without discarding the previous command's writes, so that both are
+    /// committed together.
     #[inline]
     pub(super) fn begin_next(&mut self, scope: Scope) {
         self.scope = scope;
@@ -400,7 +408,8 @@ impl VnodeState {
         self.check_place(hash, key)
     }
 
-    /// The checks that must pass before a key of unbounded length is hashed.
+    /// Checks the sizes of a key and value. Call it before hashing the key, whose length may be
+    /// unbounded.
     fn check_sizes(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         let limits = self.limits();
         if !self.scope.writes {

@@ -28,10 +28,11 @@ const ROWS_AT_ONCE: usize = 64;
 /// The schema constraints that all vnodes of a service share.
 #[derive(Debug)]
 pub struct Schemas {
-    /// The newest schema in which values may be stored now. Every version that may have to read
-    /// them supports it.
+    /// The newest schema in which values may be stored now. Every guest version that may have to
+    /// read the values supports this schema.
     ceiling: AtomicU32,
-    /// Whether another replica has sent a value in an older schema than its vnode writes.
+    /// Whether a vnode on this node has received a replicated value whose schema is older than the
+    /// schema that this vnode writes.
     older: AtomicBool,
     /// Whether every member can read values with a deadline.
     deadlines: AtomicBool,
@@ -95,8 +96,8 @@ impl Values {
         }
     }
 
-    /// The values of a dry run of `guest`. Its writes are compared with this version's, so they are
-    /// stored in no newer schema.
+    /// Creates the converter for a dry run of `guest`. The dry run's writes are compared with the
+    /// serving version's, so they are encoded in a schema no newer than the serving version writes.
     pub(super) fn dry_run(&self, guest: Arc<Guest>) -> Values {
         let schema = self.guest.descriptor().schema_writes;
         let schemas = Schemas::default();
@@ -115,7 +116,7 @@ impl Values {
         self.migrator = None;
     }
 
-    /// Drops the migrator, which is recreated on demand.
+    /// Drops the instance that runs the guest's `migrate`. It is recreated on demand.
     pub(super) fn rest(&mut self) {
         self.migrator = None;
     }
@@ -221,7 +222,7 @@ impl Values {
         Ok(values)
     }
 
-    /// A version's value, migrated to the guest's schema if necessary.
+    /// The value of one sibling of an object, migrated to the guest's schema if necessary.
     fn readable<'a>(
         &mut self,
         key: &[u8],
@@ -268,8 +269,9 @@ impl Values {
         };
         let ceiling = self.schemas.ceiling();
         let back_to = self.guest.migration().map_or(own, |able| able.back_to());
-        // A guest that cannot migrate down to the ceiling was deployed by force, or is the reason
-        // that the ceiling is being raised.
+        // The value is also stored unconverted if the guest cannot migrate down to the newest
+        // allowed schema. Such a guest was deployed by force, or the limit is about to be raised
+        // for it.
         if own <= ceiling || back_to > ceiling {
             return Ok((own, Some(Cow::Borrowed(value))));
         }

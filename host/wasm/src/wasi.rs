@@ -21,7 +21,7 @@ use wasmtime::Result;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, Linker, Resource, ResourceType};
 
-/// Interfaces that work, in any version 0.2.x.
+/// The WASI interfaces that the host implements, in any version 0.2.x.
 const IMPLEMENTED: &[&str] = &[
     "wasi:cli/environment",
     "wasi:cli/exit",
@@ -52,11 +52,11 @@ pub(super) trait WasiState: 'static {
     fn now_ms(&self) -> u64;
     /// The next 64 bits of the running command's random stream.
     fn random(&mut self) -> u64;
-    /// The configuration of the service, if the running call may depend on it.
+    /// The service's configuration; `None` in calls that must not depend on it.
     fn config(&self) -> Option<&BTreeMap<String, String>> {
         None
     }
-    /// The key of the guest's hash maps.
+    /// The seed for the guest's hash maps.
     fn hash_map_seed(&mut self) -> (u64, u64) {
         (self.random(), self.random())
     }
@@ -75,11 +75,13 @@ type Handle = Resource<Kind>;
 
 #[derive(Clone, Copy)]
 enum Kind {
-    /// As a stream, it discards writes and has nothing to read. As a pollable, it is always ready.
+    /// A resource that does nothing. As a stream, it discards writes and has nothing to read. As a
+    /// pollable, it is always ready.
     Inert,
     Stdout,
     Stderr,
-    /// A pollable for a later time, which never comes: the clock stands still during a command.
+    /// A pollable for a future time. It never becomes ready, because the guest's clock does not
+    /// advance during a command.
     Timer,
 }
 

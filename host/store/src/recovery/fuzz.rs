@@ -1,4 +1,5 @@
-//! The fuzz target `journal`: a segment as recovery reads it, and the rows of its records.
+//! The fuzz target `journal`, which tests how recovery parses a journal segment and the rows in its
+//! records.
 
 #![allow(
     clippy::unwrap_used,
@@ -20,7 +21,7 @@ use crate::{Batch, Changes, KEY_BYTES_MAX, RowKey};
 const SEGMENT: u64 = 2;
 const SALT: u64 = 0x0102_0304_0506_0708;
 
-/// A commit's number, and its rows as a batch writes them.
+/// A commit's number, and its rows encoded as a write batch.
 type Replayed = (u64, Vec<u8>);
 
 /// Reads the input as a segment, after giving it valid checksums, which no fuzzer would guess.
@@ -33,7 +34,7 @@ pub fn check(input: &[u8]) {
     assert!(commits.last().is_none_or(|(commit, _)| *commit == last));
     // Only the last segment may have a torn tail.
     assert_eq!(read(&bytes, false).is_some(), good == bytes.len());
-    // A crash yields a prefix of the commits, never other ones.
+    // Truncating the segment, as a crash would, must yield a prefix of the same commits.
     if let Some((fewer, ..)) = read(&bytes[..good - good / 4], true) {
         assert!(commits.starts_with(&fewer));
     }
@@ -77,8 +78,8 @@ fn recode(changes: Changes<'_>) -> Vec<u8> {
     batch.as_bytes().to_vec()
 }
 
-/// Completes the segment's head and the checksums of all records. A record whose first checksum
-/// starts with 0xff stays damaged.
+/// Gives the input a valid segment header and valid record checksums. A record whose first checksum
+/// starts with 0xff is left damaged, so that the fuzzer also tests damaged records.
 fn seal(input: &[u8]) -> Vec<u8> {
     let mut bytes = input.to_vec();
     if bytes.len() < SEGMENT_HEAD {
@@ -134,7 +135,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_seed_is_intact_and_sealing_does_not_change_it() {
+fn fuzz_seed_is_a_valid_segment_with_correct_checksums() {
     let seed = seeds().concat();
     assert_eq!(seal(&seed), seed);
     let (commits, last, good) = read(&seed, false).unwrap();
@@ -142,6 +143,6 @@ fn the_seed_is_intact_and_sealing_does_not_change_it() {
 }
 
 #[test]
-fn the_properties_hold_for_the_seeds_and_for_damaged_copies() {
+fn fuzz_target_passes_on_its_seeds_and_on_damaged_copies_of_them() {
     seeds::exercise(&seeds(), check);
 }

@@ -20,7 +20,7 @@ pub(crate) enum Io {
     NonBlocking,
 }
 
-/// The caches of one tree.
+/// The block and file caches of one LSM tree.
 #[derive(Clone)]
 pub(super) struct Blocks {
     tree: TreeId,
@@ -99,9 +99,11 @@ impl Blocks {
     }
 }
 
-/// Fills `bytes` from the page cache. On a miss, Linux starts to read them in the background.
+/// Fills `bytes` from the page cache, without waiting for the disk. On a miss, Linux starts to read
+/// the bytes in the background.
 ///
-/// A file system without `RWF_NOWAIT` gets a blocking read, and so does any error.
+/// Falls back to a blocking read if the file system does not support `RWF_NOWAIT`, or on any other
+/// error.
 #[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "std has no preadv2")]
 fn read_cached_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<()> {

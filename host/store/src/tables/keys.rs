@@ -1,7 +1,7 @@
-//! How rows and totals are encoded in the tables.
+//! The encoding of rows and of per-partition totals in the tables.
 //!
-//! A row's key is service u16, partition u16, hash u64 (all big-endian), key. The first four bytes
-//! alone are the key of the partition's [`Totals`].
+//! A row's table key is the service (u16), the partition (u16) and the hash (u64), all big-endian,
+//! followed by the row's key. The first four bytes alone are the key of the partition's [`Totals`].
 
 use std::ops::Bound;
 
@@ -17,7 +17,7 @@ const GUESSED: u64 = 1 << 63;
 /// A partition's row count, size and last flushed commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
-    /// Live rows.
+    /// The number of live rows.
     pub(crate) live: u64,
     /// Bytes of keys and objects.
     pub(crate) bytes: u64,
@@ -58,7 +58,8 @@ pub(super) fn prefix(place: PartitionKey) -> [u8; 4] {
     (u32::from(place.service) << 16 | u32::from(place.partition)).to_be_bytes()
 }
 
-/// The prefix that follows a partition's. It exists because no service has the last number.
+/// The exclusive upper bound of a partition's keys. The addition cannot overflow, because the
+/// highest service number is never assigned.
 fn after(place: PartitionKey) -> [u8; 4] {
     (u32::from(place.service) << 16 | u32::from(place.partition))
         .saturating_add(1)
@@ -103,7 +104,7 @@ pub(super) fn span(place: PartitionKey, from: Bound<RowKey<'_>>, to_hash: u64) -
     }
 }
 
-/// The rows of a partition that have the hash of `before` and a lower key.
+/// The key range of a partition's rows that have the same hash as `before` and a lower key.
 pub(super) fn span_before(place: PartitionKey, before: RowKey<'_>) -> Span {
     Span {
         start: key(place, RowKey { key: &[], ..before }).into(),

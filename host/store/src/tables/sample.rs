@@ -14,13 +14,15 @@ use super::keys::{decode_key, decode_place};
 use crate::RowKey;
 use crate::catalog::PartitionKey;
 
-/// Rows in a sample. The standard error of an estimated share is about four percentage points.
+/// The number of rows in a sample. With this many, the estimated share of garbage has a standard
+/// error of about four percentage points.
 const ROWS: u64 = 128;
 
 /// Sampled rows of one version of the tables.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
-    /// Changes with every flush and compaction.
+    /// The version of the set of tables that was sampled. It changes with every flush and
+    /// compaction.
     pub(super) version: u64,
     /// Size of all tables.
     pub(crate) table_bytes: u64,
@@ -60,7 +62,7 @@ impl Sample {
         Ok(sample)
     }
 
-    /// Bytes of the current rows that match a predicate.
+    /// The estimated size in bytes of the non-garbage rows that match a predicate.
     pub(crate) fn bytes_where(&self, matches: impl Fn(PartitionKey, RowKey<'_>) -> bool) -> u64 {
         let rows = self
             .current
@@ -91,7 +93,8 @@ pub(super) fn block_at(table: &Table, offset: u64) -> lsm_tree::Result<Option<Ke
     if table.regions.index.is_none() {
         return Ok(top.into_iter().find(reaches));
     }
-    // The index is partitioned: a binary search finds the first partition that reaches the offset.
+    // The table has a two-level index. A binary search finds the first index block that lists a
+    // data block at or beyond the offset.
     let (mut partitions, mut found) = (top.as_slice(), None);
     while let (before, [middle, after @ ..]) = partitions.split_at(partitions.len() / 2) {
         match read(middle.clone().into_inner())?.into_iter().find(reaches) {

@@ -27,7 +27,7 @@ pub(super) struct Span {
 /// The tables at one moment. Their files exist for as long as the snapshot does.
 pub(super) struct Snapshot {
     blocks: Blocks,
-    /// Newest first. The tables of a run are in order and do not overlap.
+    /// The sorted runs, newest first. The tables within a run are in key order and do not overlap.
     runs: Vec<Vec<Table>>,
 }
 
@@ -58,7 +58,8 @@ impl Snapshot {
         Ok(entry.and_then(|entry| (!entry.is_tombstone()).then_some(entry.value)))
     }
 
-    /// Whether a run before the one at this position has a value or a tombstone for a key.
+    /// Whether any sorted run newer than the run at index `run` has a value or a tombstone for
+    /// `key`.
     pub(super) fn is_in_newer_run(&self, run: usize, key: &[u8]) -> Result<bool> {
         Ok(self.newest(run, key, Io::Blocking)?.is_some())
     }
@@ -98,12 +99,13 @@ impl Snapshot {
         let Some(handle) = handle else {
             return Ok(None);
         };
-        // The row goes into the row cache, which leaves the block cache to filters and indexes.
+        // Bypasses the block cache, because the row is kept in the row cache. That leaves the block
+        // cache for filters and indexes.
         let block = self.blocks.read(table, (handle, BlockType::Data), io)?;
         Ok(DataBlock::new(block).point_read(key, SeqNo::MAX))
     }
 
-    /// The first block in an index that reaches `key`.
+    /// The first block in an index whose last key is at least `key`.
     fn first_block(
         &self,
         table: &Table,
@@ -114,7 +116,7 @@ impl Snapshot {
         Ok(self.blocks_of(table, index, (key, key), io)?.pop())
     }
 
-    /// The blocks in an index, from the first that reaches `start` to the first that reaches `end`.
+    /// The blocks in an index that may contain keys from `start` to `end`.
     fn blocks_of(
         &self,
         table: &Table,
@@ -137,7 +139,7 @@ impl Snapshot {
         Ok(handles)
     }
 
-    /// The newest value of each key in a span, in order. Blocks are read when they are reached.
+    /// Iterates over the newest value of each key in a key range, in order. Blocks are read lazily.
     pub(super) fn range(self: &Arc<Self>, span: &Span, io: Io) -> BoxedIterator<'static> {
         let newest = MvccStream::new(self.entries(self.runs.len(), span, io));
         Box::new(newest.filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone)))
@@ -180,7 +182,7 @@ impl Snapshot {
     }
 }
 
-/// The tables of a run, from the first that reaches `key`.
+/// The tables of a sorted run, starting with the first table whose last key is at least `key`.
 fn tables_from<'r>(run: &'r [Table], key: &[u8]) -> &'r [Table] {
     let first = run.partition_point(|table| **table.metadata.key_range.max() < *key);
     run.get(first..).unwrap_or_default()
@@ -193,7 +195,8 @@ fn is_partitioned(table: &Table) -> bool {
 
 /// One table's part of a scan.
 struct TableScan {
-    /// Dropped before the snapshot, so that no reader is left to delete the file.
+    /// Declared before `snapshot` so that it is dropped first. The scan then never holds the
+    /// table's last reference, whose drop would delete the file on the reader's thread.
     table: Table,
     snapshot: Arc<Snapshot>,
     span: Span,
@@ -223,7 +226,7 @@ impl TableScan {
         let blocks = &self.snapshot.blocks;
         let block = DataBlock::new(blocks.get(&self.table, (handle, BlockType::Data), self.io)?);
         let mut entries = block.iter();
-        // The result can be ignored: if the key is absent, `seek` stops at the next one.
+        // The result of `seek` can be ignored: if the key is absent, it stops at the next key.
         entries.seek(&self.span.start);
         let entries = entries.map(|entry| entry.materialize(block.as_slice()));
         let mut entries: Vec<_> = entries
@@ -254,12 +257,13 @@ mod tests {
 
     use super::*;
 
-    /// Keys of 500 bytes fill an index partition after a few blocks.
+    /// Builds a key of 500 bytes, so that a table's index is split after only a few blocks.
     fn key(number: u16) -> Slice {
         [&number.to_be_bytes()[..], &[0; 498]].concat().into()
     }
 
-    /// Each run is flushed. With a watermark of 0, tables keep the old versions of their keys.
+    /// Builds an LSM tree with one flush for each of `runs`. The flushes use a garbage collection
+    /// watermark of 0, so the tables keep old versions of their keys.
     fn tree(path: &std::path::Path, runs: &[Vec<(u16, bool)>], is_partitioned: bool) -> AnyTree {
         let seqnos = SequenceNumberCounter::default();
         let tree = Config::new(path, seqnos.clone(), SequenceNumberCounter::default())

@@ -20,20 +20,22 @@ use super::{Open, Tables};
 use crate::error::io_error;
 use crate::{StoreError, sealed};
 
-/// Where the copies are written, inside the directory of the tables.
+/// The subdirectory of the tables' directory in which the rewritten copies of tables are created.
 const DIRECTORY: &str = "thinning";
-/// Rows that are sampled in each table.
+/// The number of rows that are sampled in each table to estimate its garbage.
 const SAMPLES: u64 = 32;
-/// A table is thinned if at least one in this many bytes is garbage.
+/// A table is rewritten if at least one in this many of its bytes is garbage.
 const GARBAGE_ONE_IN: u64 = 16;
 /// The size of a copy is checked each time this many bytes of rows were written.
 const CHECK_BYTES: usize = 128 << 10;
 
-/// The tables that are still to be examined.
+/// The progress of one sweep that examines every table for garbage. A sweep may take several calls
+/// of [`Tables::thin`].
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
     pending: Vec<TableId>,
-    /// The version of the tables in which a walk would find nothing new.
+    /// The version of the set of tables when the last sweep began. No new sweep starts until that
+    /// version changes.
     walked: Option<u64>,
 }
 
@@ -42,18 +44,19 @@ impl Walk {
         !self.pending.is_empty()
     }
 
-    /// Lets another walk follow, because a table that was skipped may fit now.
+    /// Allows a new sweep even though the tables have not changed, because the copy of a skipped
+    /// table may fit on the disk now.
     pub(crate) fn repeat(&mut self) {
         self.walked = None;
     }
 }
 
-/// The result of one thinning pass.
+/// The result of one call of [`Tables::thin`].
 #[derive(Debug, Default)]
 pub(crate) struct Thinned {
     /// The number of tables that were replaced.
     pub(crate) tables: usize,
-    /// A table with garbage was skipped, because its copy does not fit.
+    /// Whether a table with garbage was skipped, because its copy does not fit on the disk.
     pub(crate) lacked_room: bool,
 }
 
@@ -64,8 +67,9 @@ enum Attempt {
 }
 
 impl Tables {
-    /// Continues a walk, or starts one if the tables have changed. The pass ends when its copies
-    /// take `room` bytes or `should_stop` returns true. Only for the merge thread.
+    /// Rewrites tables without their garbage. Continues the sweep in `walk`, or starts a new sweep
+    /// if the tables have changed. Stops when the copies take `room` bytes or `should_stop` returns
+    /// true. Only the merge thread may call this.
     pub(crate) fn thin(
         &self,
         walk: &mut Walk,
@@ -120,7 +124,8 @@ impl Tables {
             }
         }
         if let Some(parent) = renames.first().and_then(|(_, original)| original.parent()) {
-            // fjall caches blocks and open files by table, so it must not see the change.
+            // The tables are closed during the renames, because fjall caches blocks and open files
+            // by table id and would mix old and new contents.
             self.reopen(|| {
                 for (copy, original) in &renames {
                     fs::rename(copy, original).map_err(io_error("replace", original))?;
@@ -135,8 +140,8 @@ impl Tables {
     }
 }
 
-/// Removes the copies that a pass or a crash has left. Errors are ignored, since the next pass
-/// retries.
+/// Removes table copies left by an unfinished rewrite or a crash. Errors are ignored, because the
+/// next rewrite tries again.
 pub(super) fn remove_copies(tables: &Path) {
     drop(fs::remove_dir_all(tables.join(DIRECTORY)));
 }
@@ -149,7 +154,7 @@ fn copy_table(
     path: &Path,
     room: u64,
 ) -> lsm_tree::Result<Attempt> {
-    // The table may have been merged since the walk began.
+    // A merge may have removed the table since the sweep began.
     let Some((run, table)) = snapshot.tables().find(|(_, table)| table.id() == id) else {
         return Ok(Attempt::NotWorthwhile);
     };
@@ -172,7 +177,8 @@ fn copy_table(
     let mut unchecked = 0;
     for entry in current_entries(snapshot, run, table)? {
         let mut entry = entry?;
-        // The list of tables stores this sequence number offset, and reads add it back.
+        // Subtracts the table's sequence number offset. The offset is stored in the list of tables,
+        // and reads add it back.
         entry.key.seqno -= table.global_seqno();
         unchecked += entry.key.user_key.len() + entry.value.len();
         writer.write(entry)?;
@@ -204,8 +210,8 @@ fn garbage_bytes(snapshot: &Snapshot, run: usize, table: &Table) -> lsm_tree::Re
     Ok(size * hits / samples)
 }
 
-/// The entries of a table that no newer run overrides. A table cannot be empty, so if there are
-/// none it keeps a *stub*: a tombstone that a newer run hides.
+/// The entries of a table that no newer sorted run overrides. A table cannot be empty, so if all
+/// its entries are overridden, a single placeholder tombstone is returned, which a newer run hides.
 fn current_entries(
     snapshot: &Arc<Snapshot>,
     run: usize,

@@ -11,7 +11,8 @@ const SYNC_MS: &str = "STORE_CRASH_SYNC_MS";
 const PARTITIONS: u16 = 3;
 const ROUNDS: u64 = 10;
 
-/// Commits are synced at once if the interval is 0.
+/// The durability setting for a sync interval in milliseconds. An interval of 0 syncs every commit
+/// at once.
 fn durability(sync_ms: u64) -> Durability {
     match sync_ms {
         0 => Durability::Always,
@@ -24,7 +25,7 @@ fn open_all(engine: &Engine) -> Vec<Box<dyn Store>> {
     engine.open_all(&wanted).unwrap()
 }
 
-/// Rows of batch `n`, which differ in number and size.
+/// The rows of write batch number `n`. Their count and size vary with `n`.
 fn rows_of(n: u64) -> impl Iterator<Item = ([u8; 9], Vec<u8>)> {
     (0..2 + (n % 4) as u8).map(move |part| {
         let mut name = [0; 9];
@@ -165,8 +166,8 @@ fn kill_many_times(sync_ms: &[u64]) {
     let path = directory.path().join("store");
     let mut reported = Reports::default();
     for round in 0..ROUNDS {
-        // The first child is killed after a number of reports that varies by round, the others
-        // after one.
+        // The first child is killed after it has reported a number of durable batches that varies
+        // by round. Each later child is killed after one batch.
         let mut reports = 3 + round * round * 29 % 700;
         for sync_ms in sync_ms {
             write_and_kill(&path, *sync_ms, reports, &mut reported);
@@ -209,6 +210,6 @@ fn nothing_durable_is_lost_by_kill_9_between_syncs() {
 
 /// Rows written during a flush can reach the tables before their journal records are synced.
 #[test]
-fn nothing_acknowledged_after_a_kill_is_lost_by_the_next_one() {
+fn writes_acknowledged_after_a_crash_recovery_survive_a_second_crash() {
     kill_many_times(&[3_600_000, 0]);
 }

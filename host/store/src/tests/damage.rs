@@ -302,9 +302,10 @@ fn last_segment_with_an_incomplete_header_does_not_block_recovery() {
     }
 }
 
-/// Cleanup finds leftover rows through the list of partitions, so a forgotten one must have none.
+/// Cleanup finds leftover rows through the catalog's list of partitions, so a partition that was
+/// removed from the list must have no rows, even after a crash.
 #[test]
-fn partition_is_forgotten_only_after_its_row_removals_are_durable() {
+fn partition_leaves_the_catalog_only_after_its_row_removals_are_durable() {
     let directory = tempfile::tempdir().unwrap();
     let (path, crashed) = (
         directory.path().join("data"),

@@ -39,7 +39,7 @@ fn rows_and_stats_survive_a_restart_but_the_actor_changes() {
 }
 
 #[test]
-fn a_partition_has_one_store_at_a_time() {
+fn partition_cannot_be_opened_twice_at_the_same_time() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path(), Durability::Never);
     let store = engine.open("kv", 3).unwrap();
@@ -54,7 +54,7 @@ fn a_partition_has_one_store_at_a_time() {
 }
 
 #[test]
-fn a_dropped_partition_comes_back_empty_under_another_actor() {
+fn dropped_partition_reopens_empty_with_a_new_actor_id() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path(), Durability::Never);
     let mut stores = engine.open_all(&[("kv", 3), ("kv", 4)]).unwrap();
@@ -113,7 +113,7 @@ fn small_writes_after_many_flushes_do_not_each_trigger_a_flush() {
 }
 
 #[test]
-fn only_durability_always_makes_acknowledgements_wait() {
+fn acknowledgements_wait_for_the_disk_only_when_durability_is_always() {
     for (durability, waits) in [
         (Durability::Always, true),
         (Durability::Interval(Duration::from_millis(5)), false),
@@ -138,7 +138,7 @@ fn only_durability_always_makes_acknowledgements_wait() {
 }
 
 #[test]
-fn hurry_syncs_without_waiting_for_the_interval() {
+fn requested_sync_does_not_wait_for_the_sync_interval() {
     let hour = Duration::from_secs(3600);
     for durability in [Durability::Interval(hour), Durability::Never] {
         let directory = tempfile::tempdir().unwrap();
@@ -211,7 +211,8 @@ fn missing_catalog_journal_or_tables_are_reported_as_corrupt() {
         } else {
             fs::remove_file(&path).unwrap();
         }
-        // A refused start must not create anything that lets the second attempt pass.
+        // Opens twice, to check that the first refused start creates no files that would let the
+        // second start succeed.
         for _ in 0..2 {
             let refused = Engine::disk(directory.path(), tiny(Durability::Never));
             assert!(
@@ -249,8 +250,8 @@ fn stores_may_be_used_from_several_threads() {
     assert_eq!(engine.health(), Health::Good);
 }
 
-/// With several levels of tables, each flush needs more than one compaction step. Otherwise the
-/// first level fills up and writes stop.
+/// With several levels of tables, compaction must run more than one step per flush. If it does not,
+/// the first level fills up and writes stop.
 #[test]
 fn merging_keeps_up_with_flushes_on_every_level() {
     let directory = tempfile::tempdir().unwrap();
@@ -258,7 +259,8 @@ fn merging_keeps_up_with_flushes_on_every_level() {
     let mut store = engine.open("kv", 0).unwrap();
     let mut object = [0; 4000];
     let mut batch = Batch::new();
-    // Relative to the table size, this equals 35 GB with the default settings.
+    // Writes enough to fill several levels of the tiny test tables. With the default table size,
+    // the equivalent would be 35 GB.
     for n in 0..2400_u64 {
         let mut random = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         for byte in &mut object {
@@ -276,7 +278,8 @@ fn merging_keeps_up_with_flushes_on_every_level() {
     assert_eq!(store.stats().live, 2400);
 }
 
-/// The old size of a row that is overwritten without being read is estimated, as after every crash.
+/// When a row is overwritten without being read, as in crash recovery, its old size is only
+/// estimated. The partition's size must still stay above zero while it has rows.
 #[test]
 fn estimated_size_is_zero_only_for_a_partition_without_rows() {
     let directory = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Golden bytes of what the store writes. tests/it/released.rs reads a whole released directory.
+//! Golden tests for the bytes that the store writes. tests/it/released.rs also checks that a whole
+//! data directory from a released version can be read.
 
 #[path = "../../../../tests/golden/vectors.rs"]
 mod vectors;
@@ -14,7 +15,7 @@ fn assert_bytes(kind: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn journal_segments_and_records() {
+fn journal_segments_and_records_match_golden_bytes() {
     let mut batch = Batch::new();
     batch.put(key(1, b"added"), b"object", ADDED).unwrap();
     batch.remove(key(2, b"removed"), true).unwrap();
@@ -37,7 +38,7 @@ fn journal_segments_and_records() {
 }
 
 #[test]
-fn table_rows_and_totals() {
+fn table_rows_and_totals_match_golden_bytes() {
     let directory = tempfile::tempdir().unwrap();
     let engine = Engine::disk(directory.path(), tiny(Durability::Never)).unwrap();
     put(&mut *engine.open("kv", 3).unwrap(), 7, b"key", b"object");
@@ -56,7 +57,7 @@ fn table_rows_and_totals() {
 }
 
 #[test]
-fn catalog_file() {
+fn catalog_file_matches_golden_bytes() {
     let text = "format = 1\nclosed = true\nservices = [\"kv\"]\n\n[[partitions]]\nservice = 0\n\
                 partition = 3\nactor = \"0102030405060708\"\nleased = \"0000000000100000\"\n";
     let directory = tempfile::tempdir().unwrap();
@@ -68,7 +69,7 @@ fn catalog_file() {
 }
 
 #[test]
-fn identity_file() {
+fn identity_file_matches_golden_bytes() {
     let directory = tempfile::tempdir().unwrap();
     let mut data = DataDir::open(directory.path(), "a@test").unwrap();
     let updated = data.update(|identity| {

@@ -21,7 +21,8 @@ const ADDED: Liveness = Liveness {
     after: true,
 };
 
-/// Buffers so small that a few hundred rows go through every layer.
+/// Settings with buffers so small that a few hundred rows reach the journal, the flushed tables and
+/// compaction.
 fn tiny(durability: Durability) -> DiskSettings {
     DiskSettings {
         durability,

@@ -11,7 +11,8 @@ const DIRECTORY: &str = "STORE_RECLAIM_DIRECTORY";
 /// Each batch adds one row and removes the row from this many batches earlier.
 const WINDOW: u64 = 20;
 
-/// Buffers so large that only reclamation flushes.
+/// Opens a store whose buffers never fill in this test, so that only space reclamation triggers
+/// flushes.
 fn open(directory: &Path) -> (Engine, Box<dyn Store>) {
     let settings = DiskSettings {
         durability: Durability::Always,
@@ -23,7 +24,8 @@ fn open(directory: &Path) -> (Engine, Box<dyn Store>) {
     (engine, store)
 }
 
-/// The number of batches so far, after checking that exactly the last ones are stored.
+/// Checks that the store has exactly the rows of the last `WINDOW` batches. Returns the number of
+/// batches written so far.
 fn check(store: &mut dyn Store) -> u64 {
     let found: Vec<u64> = read_all(store, 100)
         .unwrap()

@@ -1,5 +1,5 @@
-//! Guards a call through the batch interface: the candidate answers the same commands, and the
-//! answers are compared before any is applied.
+//! Guards a call through the batch interface: the new guest version (the *candidate*) runs the same
+//! commands as the old version, and their answers are compared before any is applied.
 //!
 //! A failure of the candidate cannot be attributed to one command, so the commands then run again
 //! one by one.
@@ -20,7 +20,8 @@ use crate::request::Request;
 use crate::{Guest, Vnode};
 
 impl Vnode {
-    /// Writes the candidate's frame of a command, with the values as the new version reads them.
+    /// Encodes a command for the new guest version, with its values in the form that this version
+    /// reads.
     pub(crate) fn mirror(&mut self, call: &mut Call, request: &Request, budget: Duration) {
         let version = &self.guest_version;
         if let (Some(candidate), Guest::Running(serving)) = (&mut self.candidate, &mut self.guest)
@@ -37,8 +38,8 @@ impl Vnode {
         }
     }
 
-    /// Compares the old version's answers to a guest call with the candidate's. `took` is the old
-    /// version's duration.
+    /// Runs a guest call on the new version, and compares its answers with the `old` version's.
+    /// `took` is how long the old version needed.
     ///
     /// # Errors
     /// If the commands must run again one by one.
@@ -83,7 +84,8 @@ impl Vnode {
         Ok(())
     }
 
-    /// Calls the candidate with its frames and returns its answers.
+    /// Runs the commands encoded in `call.mirror` on the new guest version, and returns its
+    /// answers.
     fn call_candidate(&mut self, call: &mut Call, budget: Duration) -> Result<Vec<u8>, GuestError> {
         let own = self.candidate.as_mut().and_then(|one| one.running());
         let (Some(own), Some(first)) = (own, call.staged.front()) else {
@@ -116,7 +118,8 @@ impl Vnode {
         answered.inspect_err(|_| self.stop_instance())
     }
 
-    /// Compares two answers to the `nth` command of a guest call whose bytes may differ.
+    /// Compares the old and the new version's answers to the `nth` command of a guest call. Answers
+    /// can be equivalent even if their bytes differ.
     fn compare_answers(
         &mut self,
         guard: &Guard,
@@ -143,7 +146,8 @@ impl Vnode {
         let (mut old, mut new) = old.zip(new).ok_or_else(rerun)?;
         let shared = call.parts.len() > 1;
         if old.effects.keys().ne(new.effects.keys()) || old.lifetimes != new.lifetimes {
-            // Only the command's own vnode knows which keys are absent, and their deadlines.
+            // Normalizing the outcomes needs the rows of the command's own vnode, to look up absent
+            // keys and deadlines. In a shared call, the commands are therefore rerun one by one.
             if shared {
                 return Err(rerun());
             }
@@ -187,7 +191,8 @@ impl Vnode {
     }
 }
 
-/// Runs frames with the time and randomness that the serving instance had.
+/// Runs encoded commands on `instance`, with the same clock and random seed that the serving
+/// instance had.
 fn answer(
     instance: &mut Instance,
     first: &Request,

@@ -13,8 +13,9 @@ use crate::guest_version::GuestVersion;
 use crate::outcome::Outcome;
 use crate::{Guest, Vnode};
 
-/// The new version on a vnode that the old one serves. Both instances start and stop together, so
-/// identical code has identical memory.
+/// The new guest version's instance on a vnode where the old version still serves. The two
+/// instances start and stop together, so that two versions with identical code also have identical
+/// memory contents.
 pub(crate) struct Candidate {
     /// The old version.
     pub(crate) reference: Arc<GuestVersion>,
@@ -22,7 +23,7 @@ pub(crate) struct Candidate {
     pub(super) instance: Option<Result<Instance, GuestError>>,
 }
 
-/// Two differing results of one command.
+/// The old and the new version's results for one command, when they differ.
 pub(super) struct Mismatch<'a> {
     pub(super) command: u16,
     pub(super) name: &'a str,
@@ -47,14 +48,15 @@ impl Candidate {
         self.instance = None;
     }
 
-    /// Whether the candidate can share a guest call with other vnodes.
+    /// Whether the new version's instance can share a guest call with other vnodes.
     pub(crate) fn serves_any(&self) -> bool {
         matches!(&self.instance, Some(Ok(instance)) if instance.serves_any())
     }
 }
 
 impl Vnode {
-    /// The version of the instance that has the vnode's rows.
+    /// The guest version whose instance owns the vnode's rows: the old version while a guard
+    /// compares versions, and otherwise the assigned version.
     pub(crate) fn serving(&self) -> &Arc<GuestVersion> {
         let candidate = self.candidate.as_ref();
         candidate.map_or(&self.guest_version, |candidate| &candidate.reference)
@@ -79,7 +81,7 @@ impl Vnode {
         })
     }
 
-    /// Restarts the candidate, if the vnode has one.
+    /// Restarts the new version's instance, if the vnode is comparing versions under a guard.
     pub(crate) fn start_candidate(&mut self) -> Result<(), GuestError> {
         let Some(mut candidate) = self.candidate.take() else {
             return Ok(());
@@ -95,9 +97,12 @@ impl Vnode {
         started
     }
 
-    /// Records a mismatch as a difference between the versions or as the guest's own
-    /// nondeterminism. `run` repeats the command on an instance, of the new version if its flag is
-    /// set. Returns false, and records nothing, if the probes gave no answer before `until`.
+    /// Decides whether a mismatch is a real difference between the versions or the guest's own
+    /// nondeterminism, and records it.
+    ///
+    /// `run` repeats the command on a throw-away instance; its `bool` argument is true for the new
+    /// version. Returns false, and records nothing, if these reruns did not decide the cause before
+    /// `until`.
     pub(super) fn judge(
         &mut self,
         guard: &Guard,
@@ -163,7 +168,8 @@ impl Mismatch<'_> {
     }
 }
 
-/// Starts an instance whose writes are discarded. Its `init` sees the rows of `rows`.
+/// Starts an instance whose writes are discarded. The instance borrows the rows of the state `rows`
+/// while its `init` runs.
 fn dry_run(
     rows: &mut VnodeState,
     version: &GuestVersion,

@@ -1,4 +1,5 @@
-//! Guards one command, or one page of a coverage command, in the typed interface.
+//! Runs one typed command, or one page of a coverage command, on both versions of a guarded
+//! rollout.
 
 use std::time::Duration;
 
@@ -14,13 +15,13 @@ use crate::job::{Job, Stopped};
 use crate::outcome::Outcome;
 use crate::{Guest, Vnode};
 
-/// The candidate gets at most the request timeout divided by this. It may run twice, and the old
-/// version must still answer in time.
+/// The new version's time limit is the request timeout divided by this number. The new version may
+/// run twice, and the old version must still reply before the timeout.
 const TIMEOUT_SHARE: u32 = 4;
 
 /// One version's result for a job.
 struct Attempt {
-    /// `None` if the job's writes cannot be read.
+    /// The job's reply and effects; `None` if its writes cannot be read.
     outcome: Option<Outcome>,
     /// The cursor of the next page.
     next: Option<Vec<u8>>,
@@ -39,7 +40,8 @@ impl Vnode {
         let role = roles().fold(Role::Compared, Role::max);
         let is_strong = self.service.is_strong();
         if self.candidate.is_none() {
-            // The guard is lifted, but a rollback is still possible.
+            // The versions are no longer compared, but a rollback is still possible, so writes that
+            // were never compared are recorded for undo.
             let instance = self.instance()?;
             let prepared = job.prepare(instance, budget)?;
             return Ok(match role {
@@ -49,8 +51,9 @@ impl Vnode {
         }
         // If the old version does not start, there is nothing to compare with.
         let alone = self.instance().is_err() || role == Role::New;
-        // A transaction with declared and compared commands may differ, but the new version's
-        // results for the compared ones must not be committed.
+        // A transaction may mix commands that are declared to differ with commands that must be
+        // compared. The old version serves it, so that no unverified result of a compared command
+        // is committed.
         let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
         if !alone && (guard.has_overrun() || is_mixed) {
             return self.execute_serving(job, budget);
@@ -68,7 +71,8 @@ impl Vnode {
             Err(error) => {
                 guard.failed(job.number, &error);
                 if !alone {
-                    // If the new version ran alone, the caller reports the failure.
+                    // The failure is reported here only if the old version takes over. Otherwise
+                    // the error is returned, and the caller reports it.
                     self.report_failure(&self.guest_version, &error);
                 }
                 let done = match alone {
@@ -81,8 +85,8 @@ impl Vnode {
         }
     }
 
-    /// Dry-runs the candidate, runs the old version, compares them and commits the old one's
-    /// writes.
+    /// Dry-runs a job on the new version, runs it on the old version, compares the results, and
+    /// commits the old version's writes.
     fn compare_job(
         &mut self,
         guard: &Guard,
@@ -90,7 +94,8 @@ impl Vnode {
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
         if job.page.is_some() && guard.known(job.number).0 == Distance::Different {
-            // The new version may not understand the old one's cursor.
+            // The versions page differently, so the new version may not understand the old
+            // version's cursor. Only the old version runs.
             return self.execute_serving(job, budget);
         }
         let key = job.first_key(&self.guest_version);
@@ -118,7 +123,8 @@ impl Vnode {
         let (prepared, old) = attempt(self.instance()?, job, budget)?;
         let failed = new.is_err();
         match new {
-            // The old version would probably have exceeded the shortened limit too.
+            // This timeout is not counted as a failure: the new version had a shortened time limit,
+            // which the old version would probably have exceeded too.
             Err(GuestError::Deadline) if limit < budget && old.took > limit / 2 => {}
             Err(error) => {
                 guard.failed(job.number, &error);
@@ -146,7 +152,8 @@ impl Vnode {
             return Ok(());
         };
         if !same_page && old.reply.is_ok() && new.reply.is_ok() {
-            // Versions are free to page differently.
+            // The two versions may split their results into pages differently, which does not count
+            // as a difference.
             guard.tolerate(job.number, Distance::Different);
         } else if old.distance(&new) == Distance::Same {
             guard.agreed([job.number], times);
@@ -170,8 +177,9 @@ impl Vnode {
         Ok(())
     }
 
-    /// Runs the candidate on the state that `trade` swaps in. A timeout with the full budget is
-    /// retried once, since a stall of the machine must not cause a rollback.
+    /// Runs `run` on the new version's instance, after `trade` has lent it the serving instance's
+    /// state. A timeout with the full budget is retried once, because a brief stall of the machine
+    /// must not cause a rollback.
     fn try_candidate<T>(
         &mut self,
         budget: Duration,

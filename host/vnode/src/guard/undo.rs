@@ -1,5 +1,6 @@
-//! Records the writes of a new version that the old one has not confirmed, so that a rollback can
-//! list them and restore the earlier values. The record is bounded and lives in memory.
+//! Records the writes that a new guest version committed without a comparison against the old
+//! version, so that a rollback can list them and restore the earlier values. The record is bounded
+//! and lives in memory.
 //!
 //! Rows are restored in all-or-nothing *groups*. In a strong service a group is the rows that can
 //! change atomically; in a causal service it is a single row.
@@ -17,7 +18,7 @@ use super::Guard;
 use crate::Vnode;
 use crate::failure::Failure;
 
-/// The most keys that one node records for a rollout.
+/// The maximum number of keys that one node records for a rollout.
 const KEYS_MAX: usize = 100_000;
 /// The limit on the total size of the recorded keys and their earlier objects.
 const BYTES_MAX: usize = 32 << 20;
@@ -26,23 +27,24 @@ const BYTES_MAX: usize = 32 << 20;
 #[derive(Default)]
 pub struct UndoLog {
     keys: BTreeMap<Vec<u8>, Undo>,
-    /// The keys of each group that are not final.
+    /// For each group of rows that is restored atomically, the keys whose writes can still be
+    /// undone.
     restorable: BTreeMap<u64, Vec<Vec<u8>>>,
     bytes: usize,
     unrecorded: u64,
 }
 
-/// How to undo the last unbroken run of writes to a key.
+/// The data needed to undo the latest sequence of consecutive recorded writes to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo {
     /// The encoded object before the first write.
     before: Option<Vec<u8>>,
     /// The digest of the object after the last write.
     after: u64,
-    /// The replica's count of private deletions before the first write. The earlier value may refer
-    /// to rows deleted since.
+    /// The number of private rows that the replica had deleted before the first write. If it has
+    /// grown, the earlier value may refer to private rows that no longer exist.
     private_deletions: u64,
-    /// The writes must stay, because something that cannot be undone depends on them.
+    /// Whether the writes can no longer be undone, because something irreversible depends on them.
     is_final: bool,
     /// Whether the writes have been undone.
     pub restored: bool,
@@ -52,7 +54,8 @@ pub struct Undo {
 struct Write {
     group: u64,
     key: Vec<u8>,
-    /// The replaced object. `replaced` is its digest, and `after` that of the new object.
+    /// The object that the write replaced. `replaced` is the digest of this object, and `after` is
+    /// the digest of the new object.
     before: Option<Vec<u8>>,
     replaced: u64,
     after: u64,
@@ -60,7 +63,7 @@ struct Write {
 }
 
 impl UndoLog {
-    /// The number of writes for which there was no room.
+    /// The number of writes that were not recorded because the log was full.
     pub fn unrecorded(&self) -> u64 {
         self.unrecorded
     }
@@ -81,7 +84,7 @@ impl UndoLog {
             .collect()
     }
 
-    /// Notes that a key has its earlier value again.
+    /// Records that a key has been restored to its earlier value.
     pub fn mark_restored(&mut self, key: &[u8]) {
         if let Some(undo) = self.keys.get_mut(key) {
             undo.restored = true;
@@ -91,7 +94,9 @@ impl UndoLog {
     /// Records the rows of a commit. `is_final` is true if the commit cannot be undone.
     fn record(&mut self, writes: Vec<Write>, mut is_final: bool) {
         for write in &writes {
-            // An unrecorded write has happened in between, and may depend on the whole group.
+            // A digest mismatch shows that an unrecorded write has changed this key. That write may
+            // depend on any row of the group, so the group's earlier writes can no longer be
+            // undone.
             let undo = self.keys.get(&write.key);
             if undo.is_some_and(|undo| !undo.is_final && undo.after != write.replaced) {
                 self.finalize(write.group);
@@ -190,7 +195,8 @@ pub(super) fn commit<T>(
             }
         };
         let writes = rows.into_iter().map(write).collect();
-        // A message or timer cannot be taken back, so the rows that go with it must stay too.
+        // A message or timer cannot be taken back, so rows that were committed with one are
+        // recorded as impossible to undo.
         guard
             .undo()
             .record(writes, state.replica().has_committed_tasks());
@@ -199,8 +205,8 @@ pub(super) fn commit<T>(
 }
 
 impl Vnode {
-    /// Restores the groups among these keys that have not been written since. Returns the restored
-    /// rows, packed as in a [`Batch`](vnode_store::Batch).
+    /// Restores the earlier values of these keys, skipping each group in which a row has been
+    /// written again. Returns the restored rows, packed as in a [`Batch`](vnode_store::Batch).
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
         if self.service.is_strong() && !matches!(self.admission(), Admission::Run(_)) {
             return Err(Failure::Moving {
@@ -249,7 +255,7 @@ impl Vnode {
 mod tests {
     use super::*;
 
-    /// A row of group 0.
+    /// Builds a write to `key` in group 0.
     fn row(key: &str, before: &str, (replaced, after): (u64, u64)) -> Write {
         let (key, before) = (key.into(), Some(before.into()));
         Write {
@@ -281,7 +287,7 @@ mod tests {
             vec![row("head", "0", (1, 2)), row("page1", "0", (1, 2))],
             false,
         );
-        // A confirmed command has changed the head from 2 to 3.
+        // An unrecorded write has changed the digest of the key `head` from 2 to 3.
         log.record(
             vec![row("page2", "0", (1, 2)), row("head", "2", (3, 4))],
             false,

@@ -24,17 +24,17 @@ pub struct Replies {
     pub written: Vec<Written>,
     /// Commands that wait for a quorum read before they run.
     pub looked: Vec<Looked>,
-    /// For each entry of `looked`, the digest of its tag if it may read rows that it does not
-    /// declare.
+    /// For each command in `looked`, the digest of its tag; `None` if the command reads only the
+    /// keys that it declares.
     tags: Vec<Option<TagDigest>>,
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
-    /// Encoded requests of a strong range's primary.
+    /// Encoded requests that a strong range's primary sends to its followers.
     pub to_followers: Vec<(Exchange, Vec<u8>)>,
-    /// Commands of a strong range that has another primary.
+    /// Commands that must be forwarded, because another node is the primary of their strong range.
     pub redirected: Vec<Box<Request>>,
-    /// Commands that wait for earlier ones on their tag.
+    /// Commands that wait for earlier commands on the same tag.
     #[doc(hidden)]
     pub postponed: Postponed,
 }
@@ -63,7 +63,7 @@ pub struct Written {
 }
 
 impl Written {
-    /// Whether the replicas can get a later commit in the same request.
+    /// Whether the commit `later` can be sent to the replicas in the same request as this commit.
     fn can_absorb(&self, later: &Written) -> bool {
         let target = |one: &Written| (one.service, one.partition, one.range, one.consistency);
         target(self) == target(later)
@@ -72,8 +72,8 @@ impl Written {
             && self.rows.len() + later.rows.len() <= COMBINED_BYTES_MAX
     }
 
-    /// Adds a later commit. A row in both is sent once, since its later object supersedes the
-    /// earlier.
+    /// Merges a later commit into this commit. If both contain a row, only the later object is
+    /// sent, because it supersedes the earlier object.
     fn absorb(&mut self, later: Written) {
         let objects = |rows| Changes::new(rows).filter_map(|one| Some((one.row, one.object?)));
         let mut rows = Batch::new();
@@ -91,9 +91,10 @@ impl Written {
     }
 }
 
-/// Commits are combined up to this size.
+/// Consecutive commits are combined into one replication request up to this size.
 const COMBINED_BYTES_MAX: usize = 4096;
-/// Longer replies are not delegated, because they might have to be sent twice.
+/// The size of the largest reply that is delegated to another replica's node. The limit exists
+/// because a delegated reply may have to be sent twice.
 const DELEGATED_BYTES_MAX: usize = 1024;
 
 /// Replies that are not sent yet: RESP3 values in one buffer.
@@ -108,8 +109,8 @@ struct HeldReply {
     to: ReplyTo,
     /// The reply's end offset in the buffer.
     end: usize,
-    /// The position of the replica to which the reply is delegated. Its node sends the reply once
-    /// it has the write.
+    /// The position of the replica to which the reply is delegated, if any. That replica's node
+    /// sends the reply to the client once it has stored the write.
     delegated_to: Option<usize>,
 }
 
@@ -140,8 +141,9 @@ impl HeldReplies {
         }
     }
 
-    /// Delegates to `replica` each short reply for which `end_of` returns the link and id on which
-    /// its node waits.
+    /// Delegates to `replica` the short replies whose clients are connected to that replica's node.
+    /// For such a reply, `end_of` returns the link over which the command was forwarded, and the
+    /// command's id on that link.
     pub fn leave(
         &mut self,
         replica: usize,
@@ -196,8 +198,8 @@ pub struct Reply {
     pub after: Option<Commit>,
     /// The reply waits for the disk regardless of the `sync` setting.
     pub on_disk: bool,
-    /// `after` is another command's commit, which this command may have read. If that commit can
-    /// never become durable, the reply stops waiting.
+    /// Whether `after` is another command's commit, whose writes this command may have read. If
+    /// such a commit can never become durable, the reply is sent anyway.
     pub is_seen: bool,
     range: Range<usize>,
 }
@@ -216,8 +218,8 @@ impl Replies {
         });
     }
 
-    /// Makes the last reply wait for the commit `seen`, which its command may have read, unless it
-    /// waits for a commit of its own.
+    /// Makes the last reply wait until the commit `seen` is durable, because its command may have
+    /// read that commit's writes. Does nothing if the reply already waits for a commit.
     pub fn rest_on(&mut self, seen: Option<Commit>) {
         if let Some(reply) = self
             .entries
@@ -242,7 +244,8 @@ impl Replies {
         self.push(to, None, |out| failure.write(out));
     }
 
-    /// Adds a commit for the other replicas, in one request with the vnode's last one if possible.
+    /// Queues a commit for replication. If possible, it shares a request with the vnode's previous
+    /// commit.
     pub(crate) fn push_written(&mut self, written: Written) {
         match self.written.last_mut() {
             Some(last) if last.can_absorb(&written) => last.absorb(written),
@@ -274,7 +277,8 @@ impl Replies {
             && self.postponed.is_empty()
     }
 
-    /// The size of the replies that wait for no other replica.
+    /// The total size in bytes of the buffered replies, excluding the replies that wait for
+    /// replication.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
@@ -346,7 +350,7 @@ mod tests {
         assert_eq!(all, [(2, Some(4)), (4, None), (long.len(), None)]);
     }
 
-    /// A commit of one partition that has these rows, and one reply.
+    /// Builds a commit of `partition` that has these rows and one reply.
     fn written(partition: u16, commit: u64, rows: &[(&str, &[u8])]) -> Written {
         let (mut batch, mut replies) = (Batch::new(), HeldReplies::default());
         for (key, object) in rows {

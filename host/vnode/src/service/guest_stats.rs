@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use vnode_store::Histogram;
 use vnode_wasm::GuestError;
 
-/// Counters that outlast vnodes and guest versions.
+/// Failure and timing counters of a service's guest. They are kept when vnodes or guest versions
+/// are replaced.
 #[derive(Default)]
 pub struct GuestStats {
     traps: AtomicU64,
@@ -41,7 +42,7 @@ impl GuestStats {
         commands.for_each(|command| times.entry(command).or_default().record(share));
     }
 
-    /// The failed calls, by reason.
+    /// The number of failed guest calls for each failure reason.
     pub fn failures(&self) -> [(&'static str, u64); 4] {
         [
             ("trap", &self.traps),
@@ -57,14 +58,15 @@ impl GuestStats {
         self.restarts.load(Ordering::Relaxed)
     }
 
-    /// The time in the guest by command number, for the calls that were sampled.
+    /// Histograms of the time spent in the guest, by command number. Only sampled calls are
+    /// included.
     pub fn call_times(&self) -> BTreeMap<u16, Histogram> {
         self.call_times.lock().clone()
     }
 }
 
-/// Picks the calls of one vnode that are timed: the first, and then one in 32 at random, so that
-/// the others read no clock and take no lock.
+/// Chooses which guest calls of one vnode are timed: the first call, and then a random one in 32.
+/// Sampling spares the other calls a clock read and a lock.
 #[derive(Default)]
 pub(crate) struct CallSampler(u64);
 

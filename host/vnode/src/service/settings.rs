@@ -26,7 +26,8 @@ pub fn from_flags(config: &Config, service: &str, guest: &Guest) -> Settings {
     settings
 }
 
-/// See [`Service::n`](super::Service::n).
+/// The number of partitions that store each key under these settings; see
+/// [`Service::n`](super::Service::n).
 pub(super) fn causal_replicas(settings: &Settings) -> u16 {
     if settings.mode == Mode::Strong {
         1

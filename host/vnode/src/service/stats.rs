@@ -12,15 +12,15 @@ pub use vnode_ring::rollout::gate::DURATION_BUCKETS_US;
 /// Read by the metrics.
 #[derive(Debug, Default)]
 pub struct CommandStats {
-    /// Successful replies.
+    /// Number of successful replies.
     pub ok: AtomicU64,
-    /// Refusals by the guest, and failures that no other counter covers.
+    /// Number of refusals by the guest, and of failures that no other counter covers.
     pub error: AtomicU64,
-    /// Traps and broken contracts.
+    /// Number of guest traps and contract violations.
     pub trap: AtomicU64,
-    /// Commands that timed out.
+    /// Number of commands that timed out.
     pub timeout: AtomicU64,
-    /// Commands rejected by a full mailbox, or that timed out in the queue.
+    /// Number of commands that were rejected by a full mailbox or timed out in the queue.
     pub busy: AtomicU64,
     /// A histogram of the time from arrival to reply, with `DURATION_BUCKETS_US` and an overflow
     /// bucket.
@@ -29,7 +29,7 @@ pub struct CommandStats {
     pub duration_us: AtomicU64,
 }
 
-/// A command's outcome, as it is counted.
+/// The outcome categories under which the metrics count a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
     /// The guest replied.
@@ -67,7 +67,7 @@ impl CommandStats {
 /// The outcome of an attempt to run a timer, message or HTTP request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskOutcome {
-    /// The attempt succeeded, or the task had changed.
+    /// The attempt succeeded, or was skipped because the task had changed meanwhile.
     Done,
     /// The attempt failed because of the task itself.
     Rejected,
@@ -84,7 +84,7 @@ impl TaskOutcome {
     ];
 }
 
-/// Attempts by kind and outcome.
+/// Counters of attempts to run tasks, by task kind and outcome.
 #[derive(Default)]
 pub struct TaskCounters([[AtomicU64; 3]; 3]);
 
@@ -96,7 +96,7 @@ impl TaskCounters {
         }
     }
 
-    /// The attempts so far.
+    /// The number of attempts so far with this task kind and outcome.
     pub fn get(&self, kind: Kind, outcome: TaskOutcome) -> u64 {
         let counter = self.of(kind, outcome);
         counter.map_or(0, |counter| counter.load(Ordering::Relaxed))

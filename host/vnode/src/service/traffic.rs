@@ -11,7 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::Ended;
 
-/// A stored value is at most this many times larger than the room reserved for it.
+/// The maximum factor by which a stored value can exceed the output buffer space that was reserved
+/// for its reply.
 pub const OVERSHOOT_MAX: usize = 4;
 
 /// Counters by command number and executor, so that executors share no counter.
@@ -24,7 +25,8 @@ pub struct Traffic {
     value_bytes_max: usize,
 }
 
-/// Replies to one command, by outcome. On a cache line of its own.
+/// Counters of the replies to one command, one for each outcome. Aligned so that they have their
+/// own cache line.
 #[derive(Default)]
 #[repr(align(64))]
 pub struct Outcomes {
@@ -36,7 +38,7 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    /// Counts one answer.
+    /// Counts one reply with this outcome.
     pub fn count(&self, ended: Ended) {
         self.of(ended).fetch_add(1, Ordering::Relaxed);
     }
@@ -61,7 +63,8 @@ impl Traffic {
         }
     }
 
-    /// The counters of a command for one executor, or the ones that all tasks share.
+    /// The reply counters of a command on one executor. With `executor` set to `None`, returns the
+    /// counters that all async tasks share.
     pub fn counters(&self, command: usize, executor: Option<usize>) -> Arc<Outcomes> {
         Arc::clone(self.shards().entry((command, executor)).or_default())
     }
@@ -74,7 +77,8 @@ impl Traffic {
             .sum()
     }
 
-    /// Notes the size of a request or a reply.
+    /// Records the size of a request or a reply, to keep
+    /// [`reply_reservation`](Self::reply_reservation) up to date.
     pub fn saw_value(&self, bytes: usize) {
         if bytes > self.reply_reservation() {
             let bytes = bytes.min(self.value_bytes_max);
@@ -82,9 +86,9 @@ impl Traffic {
         }
     }
 
-    /// Output buffer to set aside before running a command that reads a value: the largest one
-    /// seen. Always assuming `value_bytes_max` would keep pipelines of small values needlessly
-    /// shallow.
+    /// The output buffer space to reserve before running a command that reads a value. It is the
+    /// size of the largest value seen so far. Always reserving `value_bytes_max` would needlessly
+    /// limit the pipeline depth for small values.
     pub fn reply_reservation(&self) -> usize {
         self.largest_value.load(Ordering::Relaxed).max(1)
     }
@@ -94,7 +98,7 @@ impl Traffic {
     }
 }
 
-/// The outcome that a client sees in a reply.
+/// Classifies a RESP reply by its outcome.
 pub fn outcome_of(reply: &[u8]) -> Ended {
     let Some(error) = reply.strip_prefix(b"-") else {
         return Ended::Ok;

@@ -17,16 +17,16 @@ pub const PATIENCE: u16 = 8;
 /// Identifies this node, its current run and its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// See [`Identity::cluster_of`].
+    /// A digest of the cluster's id; see [`Identity::cluster_of`].
     pub cluster: u64,
-    /// See [`Context::me`].
+    /// This node's member id; see [`Context::me`].
     pub me: MemberId,
-    /// See [`Context::started`].
+    /// An epoch that the cluster map had after this node started; see [`Context::started`].
     pub started: u64,
 }
 
 impl Identity {
-    /// A digest of the cluster's id, as it is stored with positions.
+    /// A digest of the cluster's id, which is stored with each replication position.
     pub fn cluster_of(map: &ClusterMap) -> u64 {
         xxhash_rust::xxh3::xxh3_64(map.cluster().to_string().as_bytes())
     }
@@ -45,15 +45,16 @@ pub struct Conditions {
     pub is_sealing: bool,
 }
 
-/// This node's snapshot of the current and the wanted members of a service's ranges.
+/// This node's snapshot of the current in-sync sets of a service's ranges, and of the members that
+/// they should have.
 pub struct Layout {
     /// This node.
     pub identity: Identity,
-    /// The map that the groups are from.
+    /// The cluster map from which the in-sync sets were taken.
     pub map: Arc<ClusterMap>,
     /// The current in-sync set of each range.
     pub groups: Arc<Groups>,
-    /// The wanted members of each range.
+    /// The members that each range should have according to the ring.
     pub placement: Arc<Vec<Vec<MemberId>>>,
     /// Every range has enough members to serve.
     pub is_replicated: bool,
@@ -67,12 +68,13 @@ impl Layout {
         group.filter(|_| self.map.ring().size().contains(range))
     }
 
-    /// See [`Group::awaits_rows`].
+    /// Whether a range has lost its only copy, and its rows are being collected again.
     pub(super) fn awaits_rows(&self, range: PartitionId) -> bool {
         self.group(range).is_some_and(Group::awaits_rows)
     }
 
-    /// `None` for a range of another ring, and for one that awaits its rows.
+    /// The input for a range's state machine. `None` if the range belongs to another ring, or its
+    /// rows are still being collected.
     pub(super) fn context(&self, range: PartitionId) -> Option<Context> {
         let group = self.group(range).filter(|group| !group.awaits_rows())?;
         Some(Context {
@@ -120,18 +122,20 @@ pub struct Coordination {
     proposals: Mutex<BTreeMap<PartitionId, Reconfiguration>>,
     wants_ticks: AtomicBool,
     is_restored: AtomicBool,
-    /// The last commit that an answer has waited for.
+    /// The newest commit whose sync to disk a replication reply has waited for.
     awaited: AtomicU64,
     wake: OnceLock<Arc<Notify>>,
 }
 
 impl Coordination {
-    /// `None` until the service is in the map and the node has registered its start.
+    /// The service's current layout. `None` until the service is in the cluster map and the node
+    /// has registered its start.
     pub fn layout(&self) -> Option<Arc<Layout>> {
         self.layout.read().clone()
     }
 
-    /// Sets whether copies that are opened from now on come from an older copy of the disk.
+    /// Sets whether the node's disk was restored from an older copy. The flag applies to the ranges
+    /// that are opened from now on.
     #[doc(hidden)]
     pub fn set_restored(&self, is_restored: bool) {
         self.is_restored.store(is_restored, Ordering::Relaxed);
@@ -148,8 +152,8 @@ impl Coordination {
             .is_some_and(|current| Arc::ptr_eq(current, layout))
     }
 
-    /// Replaces the layout, and returns whether that changes anything. `wake` is notified of
-    /// proposals and requests for ticks.
+    /// Replaces the layout, and returns whether the new layout differs. `wake` is notified when a
+    /// vnode submits a proposal or requests ticks.
     pub fn set_layout(&self, layout: Option<Layout>, wake: &Arc<Notify>) -> bool {
         self.wake.get_or_init(|| Arc::clone(wake));
         let mut current = self.layout.write();
@@ -188,7 +192,7 @@ impl Coordination {
             .collect()
     }
 
-    /// Asks for one more round of ticks.
+    /// Asks the control task to send the vnodes one more round of timer ticks.
     pub fn request_ticks(&self) {
         // Reading first keeps the cache line shared between the executors.
         if !self.wants_ticks.load(Ordering::Relaxed)
@@ -210,11 +214,11 @@ impl Coordination {
 
     pub(super) fn await_disk(&self, commit: Commit) {
         self.awaited.fetch_max(commit.0, Ordering::Relaxed);
-        // Ticks are also needed to detect a slow disk.
+        // Requests ticks while waiting, because a slow disk is detected by counting them.
         self.request_ticks();
     }
 
-    /// The last commit that an answer has waited for.
+    /// The newest commit whose sync to disk a replication reply has waited for.
     pub fn awaited(&self) -> Commit {
         Commit(self.awaited.load(Ordering::Relaxed))
     }

@@ -13,10 +13,10 @@ use crate::failure::Failure;
 use crate::request::{HeldReplies, Replies, Request};
 use crate::trace::{Step, first_word, traced};
 
-/// The held replies of one guest call.
+/// The replies of one guest call, held back until the in-sync set confirms them.
 pub(super) struct Held {
     replies: HeldReplies,
-    /// The call has committed something.
+    /// Whether the guest call has committed any writes.
     wrote: bool,
     reply_deadline: ReplyDeadline,
     pub(super) deadline: Instant,
@@ -28,12 +28,13 @@ pub(crate) struct ReplyDeadline {
     arrived: Instant,
     within: Duration,
     is_traced: bool,
-    /// The number of replies from before the call.
+    /// The number of replies that were already buffered before the guest call.
     earlier: usize,
 }
 
 impl ReplyDeadline {
-    /// For a guest call that ends with `request` and is about to add its replies to `replies`.
+    /// Creates the deadline for a guest call whose last command is `request`. Call it before the
+    /// guest call adds its replies to `replies`.
     pub(crate) fn of(request: &Request, replies: &Replies) -> ReplyDeadline {
         ReplyDeadline {
             arrived: request.arrived,
@@ -64,7 +65,8 @@ impl Vnode {
         let replica = state.replica_mut();
         let wrote = replica.has_written();
         replica.roll_back();
-        // A reply may rely on the expiry of a row, so it waits for that row's removal too.
+        // A command may have treated an expired row as absent, so its reply also waits until that
+        // row's removal is replicated.
         let removed = replica.remove_expired();
         replica
             .take_written()

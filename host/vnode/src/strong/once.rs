@@ -12,8 +12,8 @@ use crate::failure::Failure;
 use crate::request::{Replies, Request, Work};
 use crate::service::CommandStats;
 
-/// Where the first reply to a request is stored, if it has a token. The request's id is then
-/// derived from that token.
+/// The location of a request's stored reply; `None` if the request has no idempotency token. The
+/// location depends on the request's id, which is derived from the token.
 pub(crate) fn memo_of(request: &Request) -> Option<Memo> {
     let arguments = match request.work {
         Work::Once => request
@@ -47,7 +47,8 @@ impl Vnode {
             Ok(Some(reply)) => replies.answer(request.reply_to, None, false, &reply),
             Err(failure) => replies.fail(request.reply_to, &failure),
             Ok(None) => {
-                // The trace's steps are known only when the reply is released.
+                // The trace is removed while the command runs, because its steps are known only
+                // once the in-sync set has confirmed the reply.
                 let trace = request.trace.take();
                 if let Some(mut request) = self.run_typed(request, replies, stats, budget) {
                     request.trace = trace;
@@ -59,8 +60,8 @@ impl Vnode {
         None
     }
 
-    /// The stored reply for this request's token, if any. A token reservation stores its argument
-    /// as the reply if there is none.
+    /// Returns the stored reply for this request's idempotency token, if any. If there is none and
+    /// the request is a token reservation, its argument is stored as the reply.
     fn first_reply(&mut self, request: &Request) -> Result<Option<Vec<u8>>, Failure> {
         let (Some(memo), partition) = (memo_of(request), self.partition) else {
             return Ok(None);
@@ -75,7 +76,8 @@ impl Vnode {
         }
     }
 
-    /// Stores the reply to a request that has a token and wrote nothing else.
+    /// Stores the reply to a request that has an idempotency token, when its command has written no
+    /// rows.
     pub(crate) fn remember(&mut self, request: &Request, reply: &[u8]) -> Result<(), Failure> {
         let Some(memo) = memo_of(request) else {
             return Ok(());

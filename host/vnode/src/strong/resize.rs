@@ -1,6 +1,7 @@
 //! Copies a strong range to the vnodes of a resized ring on the same node.
 //!
-//! A target gets its position last. From then on it belongs to the protocol, and ignores pages.
+//! A target vnode receives the rows first, and the range's replication position last. From then on
+//! it takes part in strong replication, and ignores further pages.
 
 use vnode_ring::strong::{Page, Position, Rows, Span};
 

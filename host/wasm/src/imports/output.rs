@@ -21,7 +21,7 @@ pub(super) struct Origin {
     pub(super) service: String,
     pub(super) partition: String,
     pub(super) version: String,
-    /// The buffer of `host logs`. `number` is the partition that is recorded there.
+    /// The buffer that `host logs` reads. Its entries are labelled with the partition in `number`.
     pub(super) log: Option<Arc<GuestLog>>,
     pub(super) number: Option<u16>,
 }
@@ -31,7 +31,8 @@ pub(crate) struct GuestOutput {
     /// The current, incomplete line.
     stdout: Vec<u8>,
     stderr: Vec<u8>,
-    /// Set once the call has printed something that is to be logged.
+    /// The log labels for the buffered output. Set once the call has printed something that must be
+    /// logged.
     printer: Option<Origin>,
     /// The number of lines that may still be logged.
     room: usize,
@@ -151,7 +152,9 @@ fn log(level: Level, origin: &Origin, message: &str) {
     }
 }
 
-/// Verbose lines are kept only while the node logs them, or they would push out all others.
+/// The level at which a guest's line is kept for `host logs`, or `None` to drop it. Debug and trace
+/// lines are kept only if the node logs those levels, because they would push all other lines out
+/// of the buffer.
 fn kept_level(level: Level) -> Option<tracing::Level> {
     use tracing::{Level as Kept, enabled};
     match level {

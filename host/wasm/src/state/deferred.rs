@@ -20,7 +20,8 @@ const EFFECTS_MAX: usize = 1024;
 /// The maximum number of queued messages from one tag to one receiver, or requests to one URL,
 /// including dead letters.
 const QUEUE_MAX: usize = 1000;
-/// The higher queue limit while a backup holds messages back, so that the backup fails no commands.
+/// The higher queue limit that applies while a backup pauses message delivery, so that a backup
+/// does not make commands fail.
 const HELD_QUEUE_MAX: usize = 100_000;
 /// The shortest period of a timer.
 const PERIOD_MIN_MS: u64 = 10;
@@ -43,10 +44,10 @@ const RESERVED_HEADERS: [&str; 7] = [
 /// Why a call of the `effects` interface is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum EffectError {
-    /// The running command has no tag to own the effect.
+    /// The running command is not a write with a key, so there is no tag to store the effect under.
     #[error("only a command of kind write that has a key can have effects")]
     NoOwner,
-    /// The command that is to run later is invalid.
+    /// The command that a timer, message or HTTP request would run later is invalid.
     #[error("cannot run {0:.64} later: {1}")]
     Invocation(String, &'static str),
     /// A size or count exceeds its limit.
@@ -69,9 +70,9 @@ pub enum EffectError {
 /// The running command's state for the `effects` interface.
 #[derive(Default)]
 pub(super) struct Deferrals {
-    /// The hash of the command's first key, if it may have effects.
+    /// The hash of the command's first key; `None` if the command may not have effects.
     owner: Option<u64>,
-    /// The hashes of the command's keys, if it may wait.
+    /// The hashes of the command's keys; empty unless the command may block.
     awaitable: Vec<u64>,
     wait_ms: Option<u64>,
     ran_for: Option<TaskVersion>,
@@ -143,7 +144,8 @@ fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
 }
 
 impl VnodeState {
-    /// Notes the tag of a command that has just begun.
+    /// Records the tags of a command that has just begun, so that it can have effects or block on
+    /// them.
     pub(crate) fn allow_effects(&mut self, command: &TypedCommand) {
         self.deferrals.owner = None;
         self.deferrals.awaitable.clear();
@@ -310,7 +312,8 @@ impl VnodeState {
         Ok(commit)
     }
 
-    /// Checks a command that is to run on the running command's tag with `more` arguments.
+    /// Checks that a command scheduled by an effect is valid and has the same tag as the running
+    /// command. `more` is the number of arguments that are appended when it runs.
     fn check_own(&self, run: &Invocation, more: usize) -> Result<(), EffectError> {
         let owner = self.deferrals.owner.ok_or(EffectError::NoOwner)?;
         let why = "its key must have the {tag} of the running command; send a message instead";
@@ -320,7 +323,8 @@ impl VnodeState {
         }
     }
 
-    /// The hash of the keys of a command of this guest, once it has `more` arguments.
+    /// Validates a command scheduled by an effect, and returns the hash that its keys share. `more`
+    /// is the number of arguments that are appended when it runs.
     fn tag_of(&self, run: &Invocation, more: usize) -> Result<u64, EffectError> {
         let refuse = |why| EffectError::Invocation(run.command.clone(), why);
         let mut commands = self.guest().descriptor().commands.iter();

@@ -17,8 +17,8 @@ use crate::{Guest, Refusal};
 pub type Written = Vec<(Vec<u8>, Vec<Vec<u8>>)>;
 
 impl VnodeState {
-    /// A state in which the writes of `guest` are discarded. Lend it rows with
-    /// [`trade_rows`](Self::trade_rows).
+    /// Creates a state in which the writes of `guest` are discarded. It has no rows until they are
+    /// lent to it with [`trade_rows`](Self::trade_rows).
     pub fn dry_run(&self, guest: Arc<Guest>) -> Result<VnodeState, StoreError> {
         let mut state = self.without_rows(guest)?;
         state.replica.set_dry_run();
@@ -44,13 +44,13 @@ impl VnodeState {
         self.replica.swap_rows(&mut other.replica);
     }
 
-    /// Exchanges whole replicas with `other`, so that the writes of a dry-run guest are real until
-    /// a second call.
+    /// Swaps whole replicas with `other`. The writes of a dry-run guest are then really stored,
+    /// until another call of this method swaps the replicas back.
     pub fn trade_replicas(&mut self, other: &mut VnodeState) {
         std::mem::swap(&mut self.replica, &mut other.replica);
     }
 
-    /// Like [`read_committed`](Self::read_committed), but of the rows of `owner`.
+    /// Like [`read_committed`](Self::read_committed), but reads the row from the state `owner`.
     pub fn read_from(
         &mut self,
         owner: &mut VnodeState,

@@ -16,17 +16,18 @@ use crate::values::Stored;
 pub enum Lifetime {
     /// The value lasts until it is replaced or deleted.
     Unlimited,
-    /// Until this deadline, in milliseconds since 1970.
+    /// The value lasts until this deadline, in milliseconds since 1970.
     Until(u64),
     /// The value keeps the deadline of the value that it replaces.
     Unchanged,
 }
 
-/// The lifetimes of the written keys that do not have an unlimited one.
+/// The lifetime of each written key, omitting keys whose lifetime is unlimited.
 pub type Lifetimes = BTreeMap<Vec<u8>, Lifetime>;
 
 impl VnodeState {
-    /// Sets the time by which reads test deadlines, until the next command begins.
+    /// Sets the current time against which reads check deadlines. It applies until the next command
+    /// begins.
     #[inline]
     pub fn set_time(&mut self, now_ms: u64) {
         self.scope.now_ms = now_ms;
@@ -49,8 +50,8 @@ impl VnodeState {
         })
     }
 
-    /// Whether a row's value has expired. Deleting it writes no tombstone, which could win against
-    /// a renewal on another replica.
+    /// Whether a row's value has expired. Deleting an expired value writes no tombstone, because a
+    /// tombstone could override a concurrent extension of the deadline on another replica.
     pub(super) fn has_expired(&mut self, row: RowKey<'_>) -> Result<bool, Refusal> {
         Ok(self.life(row)? == Life::Expired)
     }
@@ -69,7 +70,7 @@ impl VnodeState {
         Ok(life)
     }
 
-    /// Records an expired row that a read has found. Returns whether the row is live.
+    /// Returns whether a row that was read is live. If the row has expired, records it for removal.
     #[inline]
     pub(super) fn observe(&mut self, row: RowKey<'_>, life: Life) -> Result<bool, Refusal> {
         if life == Life::Expired {

@@ -15,7 +15,7 @@ const PAGE_ROWS_MAX: usize = 10_000;
 /// A page ends with the row that takes it past this many bytes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The keys from `start` up to, but not including, `end`. All have one hash.
+/// The keys from `start` up to, but not including, `end`. All these keys have the same hash.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyRange {
     hash: u64,
@@ -28,7 +28,7 @@ pub(crate) struct KeyRange {
 pub(crate) type Rows = Vec<(Vec<u8>, Vec<u8>)>;
 
 impl KeyRange {
-    /// The part up to and including `key`, in the range's direction, and the rest.
+    /// Splits the range after `key`, in the direction of reading. The first part includes `key`.
     fn split_after(&self, key: &[u8]) -> (KeyRange, KeyRange) {
         let (mut first, mut rest) = (self.clone(), self.clone());
         if self.reverse {
@@ -46,7 +46,8 @@ impl KeyRange {
     }
 }
 
-/// The lowest key above all that start with `prefix`, which must not consist of 0xff alone.
+/// The exclusive upper bound of the keys that start with `prefix`. The prefix must contain a byte
+/// other than 0xff.
 fn after_prefix(prefix: &[u8]) -> Vec<u8> {
     let mut key = prefix.to_vec();
     while key.pop_if(|last| *last == u8::MAX).is_some() {}
@@ -64,7 +65,8 @@ impl VnodeState {
         (start, end): (Option<&[u8]>, Option<&[u8]>),
         reverse: bool,
     ) -> Result<KeyRange, Refusal> {
-        // The bound just above a key is one byte longer.
+        // A bound may be one byte longer than the key size limit, because the bound just above a
+        // key is that key plus a zero byte.
         let bounds = start.into_iter().chain(end);
         let lengths = bounds.map(|key| key.len().saturating_sub(1));
         self.check_key_size(lengths.fold(prefix.len(), usize::max))?;
@@ -172,8 +174,9 @@ impl VnodeState {
         Ok((rows.len(), rest))
     }
 
-    /// The keys and objects of the first committed rows, tombstones left out, until `limit` of them
-    /// are live. Also returns the last key examined, unless the range has ended.
+    /// Reads committed rows from the start of a range until `limit` of them are live, and returns
+    /// their keys and objects without tombstones. Also returns the last key examined, or `None` if
+    /// the range has ended.
     fn stored_rows(
         &mut self,
         range: &KeyRange,
@@ -187,7 +190,8 @@ impl VnodeState {
             if !(&*range.start..&*range.end).contains(&row.key) {
                 return ControlFlow::Break(());
             }
-            // An unreadable object is kept, so that reading it reports the error.
+            // An unreadable object is treated as live, so that the error is reported when its value
+            // is read.
             let life = values.life(object, now_ms).unwrap_or(Life::Until(None));
             if life != Life::Absent && !vnode_replica::is_internal(row.key, object) {
                 live += usize::from(life != Life::Expired);
@@ -227,7 +231,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_prefix_is_the_range_up_to_the_key_after_it(prefix in bytes(), key in bytes()) {
+        fn key_is_within_the_bounds_of_a_prefix_exactly_if_it_starts_with_the_prefix(
+            prefix in bytes(),
+            key in bytes(),
+        ) {
             let [prefix, key] = [prefix, key].map(|rest| [b"{t}", &*rest].concat());
             let is_inside = prefix <= key && key < after_prefix(&prefix);
             prop_assert_eq!(is_inside, key.starts_with(&prefix));

@@ -26,7 +26,7 @@ pub(crate) struct Write {
 impl VnodeState {
     /// The value of `key`.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
-        // No store holds such a key, so do not spend time hashing it.
+        // A key over the store's size limit cannot exist, so it is not even hashed.
         if key.len() > KEY_BYTES_MAX {
             return Ok(None);
         }
@@ -207,7 +207,8 @@ impl VnodeState {
         Ok(object.map(Object::decode).transpose()?.unwrap_or_default())
     }
 
-    /// Counts buffered bytes. They are host memory, so they have the limit of the guest's memory.
+    /// Adds to the size of the command's buffered writes, and fails above the limit. The buffer is
+    /// host memory, and is limited to the same size as the guest's memory.
     pub(super) fn count_written(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.written_bytes += bytes;
         let max = self.limits().memory_bytes_max;
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_writers_next_write_replaces_its_last_one_and_loses_no_other() {
+    fn write_replaces_the_same_clients_previous_value_and_keeps_unseen_siblings() {
         let nothing = ClientContext::default();
         let mut key = Key::default();
         key.put(None, &nothing);

@@ -1,8 +1,10 @@
-//! Files, sockets and HTTP. Interpreters import them whether or not the guest's code uses them, so
-//! they link, and every access fails with the interface's own "permission denied".
+//! Files, sockets and HTTP. Interpreters import these interfaces whether or not the guest's code
+//! uses them. They are therefore linked, and every access fails with the interface's own
+//! "permission denied".
 //!
-//! Answers are derived from each function's result type, so no function can be overlooked. One that
-//! cannot report a denial returns an empty value, which lets a library get as far as one that can.
+//! Each function's result is derived from its result type, so no function can be overlooked. A
+//! function that cannot report a denial returns an empty value, so that a library proceeds to a
+//! function that can.
 
 use wasmtime::component::types::Type;
 use wasmtime::component::{LinkerInstance, Val};
@@ -11,7 +13,7 @@ use wasmtime::{AsContextMut, Error, Result};
 use super::Kind;
 
 const PACKAGES: [&str; 3] = ["wasi:filesystem/", "wasi:sockets/", "wasi:http/"];
-/// The case of each package's `error-code` that denies access.
+/// The names that the WASI packages use for "access denied" in their `error-code` types.
 const DENIALS: [&str; 3] = ["access", "access-denied", "HTTP-request-denied"];
 
 pub(super) fn covers(interface: &str) -> bool {
@@ -20,7 +22,8 @@ pub(super) fn covers(interface: &str) -> bool {
 
 pub(super) fn define<T: 'static>(instance: &mut LinkerInstance<'_, T>, name: &str) -> Result<()> {
     match name {
-        // Without a root directory, libc would report every path as missing, not as forbidden.
+        // Offers a dummy root directory. Without one, libc would report every path as missing
+        // instead of forbidden.
         "get-directories" => {
             instance.func_wrap(name, |_, (): ()| Ok((vec![(Kind::Inert.handle(), "/")],)))
         }
