@@ -1,7 +1,7 @@
 //! A node's part in backups: it reads the rows of the whole cluster, pauses the delivery of guest
 //! messages, and stores restored rows. It keeps no state, since the CLI drives every step.
 //!
-//! - [`read`] walks over the rows of a service, and `merge` combines those of causal replicas.
+//! [`read`] iterates over the rows of a service, and `merge` combines the rows of causal replicas.
 
 mod merge;
 pub mod read;
@@ -24,8 +24,9 @@ use crate::{Runtime, join_all};
 /// Target size of one commit of a restore or an import, in bytes.
 const COMMIT_BYTES: usize = 256 * 1024;
 
-/// Applies one step of a hold, which pauses message delivery during a backup, to every range of a
-/// service. Returns false if some range has lost the hold or has no room for it.
+/// Sends one step of the pause `id` to every range of a service. The pause stops the delivery of
+/// guest messages during a backup. Returns false if some range has lost the pause, or cannot accept
+/// another pause.
 pub async fn hold(
     runtime: &Runtime,
     service: &Service,
@@ -67,7 +68,8 @@ async fn store(
 ) -> Result<(), Failure> {
     let mut consistency = service.consistency();
     if !service.is_strong() {
-        // Waiting for the slowest replica also keeps it from falling behind.
+        // Wait for all replicas, so that the slowest replica does not fall behind during the
+        // restore.
         (consistency.w, consistency.dw) = (consistency.n, consistency.n);
     }
     let store_range = |(range, commits): (PartitionId, Vec<Batch>)| async move {
@@ -82,7 +84,7 @@ async fn store(
     stored.into_iter().collect()
 }
 
-/// Divides rows into the commits of each range. A commit may change a row only once.
+/// Groups rows by range, and splits each group into commits. A commit may change a row only once.
 fn commits(size: RingSize, rows: &[Change<'_>]) -> BTreeMap<PartitionId, Vec<Batch>> {
     let mut commits = BTreeMap::<_, Vec<Batch>>::new();
     let mut in_last = BTreeMap::<_, BTreeSet<RowKey<'_>>>::new();

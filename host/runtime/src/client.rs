@@ -51,9 +51,9 @@ use crate::scheduler::inbox::Inbox;
 
 /// Maximum size of one socket read.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
-/// Capacity, in requests and in arguments, that an idle connection keeps allocated.
+/// Maximum number of requests, and of arguments, for which an idle connection keeps memory.
 const RETAINED_CAPACITY_MAX: usize = 1024;
-/// How long input is still read and discarded after a connection has finished.
+/// How long input is still read and discarded after the node has stopped serving a connection.
 const LINGER: Duration = Duration::from_secs(1);
 
 type Reader = PeerStream<OwnedReadHalf>;
@@ -207,8 +207,8 @@ enum Parsed {
     Inline(Bytes, Vec<Range<usize>>),
 }
 
-/// Appends the available input to `buffer`. It reads through the executor's shared buffer, so an
-/// idle client needs no memory.
+/// Appends the available input to `buffer`. The read goes through the executor's shared buffer, so
+/// an idle client needs no read buffer of its own.
 async fn read(
     executor: &RefCell<Executor>,
     reader: &mut Reader,
@@ -457,7 +457,7 @@ impl Task {
         }
     }
 
-    /// Waits until every command before this one is answered.
+    /// Waits until all commands in flight on this connection are answered.
     async fn settled(&self) {
         self.wait_until(|connection| {
             let state = connection.state.borrow();
@@ -477,7 +477,8 @@ impl Task {
         }
     }
 
-    /// Awaits a slow call. Meanwhile ready replies are written, but no requests are read.
+    /// Awaits a slow call. During the wait, replies that are ready are written to the client, but
+    /// no requests are read.
     async fn meanwhile<T>(&self, call: impl Future<Output = T>) -> T {
         self.finish_batch();
         let mut call = std::pin::pin!(call);
@@ -492,7 +493,8 @@ impl Task {
         answer
     }
 
-    /// Wakes the executor for a pass, which also writes this client's ready replies.
+    /// Ends the current batch of requests, and wakes the executor to run them and to write this
+    /// client's replies.
     fn finish_batch(&self) {
         self.connection.state.borrow_mut().end_batch();
         self.executor

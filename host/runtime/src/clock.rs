@@ -22,7 +22,8 @@ pub struct Clock {
     started: Instant,
     started_ms: u64,
     discipline: Mutex<Discipline>,
-    /// How far the time is ahead of [`Clock::steady_ms`]; a copy for readers that must not lock.
+    /// How far the node's time is ahead of [`Clock::steady_ms`]. It is copied from `discipline`, so
+    /// that readers need no lock.
     offset_ms: AtomicI64,
     is_trusted: watch::Sender<bool>,
 }
@@ -33,7 +34,7 @@ pub struct Clock {
 pub struct ClockReport {
     /// The node's system clock.
     pub system_ms: u64,
-    /// The time that the node uses, if that is trusted.
+    /// The time that the node uses; `None` until it has been checked against the other members.
     pub time_ms: Option<u64>,
 }
 
@@ -49,7 +50,8 @@ impl Clock {
         }
     }
 
-    /// The time, in milliseconds since 1970. It jumps only to a time that other evidence supports.
+    /// The node's time, in milliseconds since 1970. It follows a jump of the system clock only once
+    /// the jump is confirmed, for example by a majority of the members.
     pub fn now_ms(&self) -> u64 {
         self.time_at(Instant::now())
     }
@@ -83,7 +85,7 @@ impl Clock {
         self.started_ms.saturating_add_signed(offset_ms)
     }
 
-    /// Waits until the time is trusted.
+    /// Waits until the node's time has been checked against the other members.
     pub(crate) async fn trusted(&self) {
         drop(self.is_trusted.subscribe().wait_for(|is| *is).await);
     }
@@ -91,8 +93,8 @@ impl Clock {
 
 #[doc(hidden)]
 impl Clock {
-    /// Whether the time has been checked against the other members. Until then the node must not
-    /// act on it by itself: no timer fires and no row is freed.
+    /// Whether the node's time has been checked against the other members. Until then, no timer
+    /// fires and no expired row is freed.
     pub fn is_trusted(&self) -> bool {
         *self.is_trusted.borrow()
     }
@@ -103,7 +105,7 @@ impl Clock {
         difference(system_ms, self.time_with(system_ms, now))
     }
 
-    /// This node's clocks.
+    /// This node's system clock and time, as reported to its peers.
     pub fn report(&self) -> ClockReport {
         ClockReport {
             system_ms: (self.system)(),
@@ -111,8 +113,9 @@ impl Clock {
         }
     }
 
-    /// Updates the time from the peers' clocks. `others` is the number of other members; `reports`
-    /// has the reports of those that answered, each with the instant at which it was made.
+    /// Updates the node's time from the peers' clocks. `others` is the number of other members.
+    /// `reports` has one report for each member that responded, with the instant at which the
+    /// report was made.
     pub fn adjust(&self, reports: &[(ClockReport, Instant)], others: usize) {
         let offset = |ms, at| difference(ms, self.started_ms.saturating_add(self.uptime_ms(at)));
         let peers = reports.iter().map(|(report, at)| Sample {
@@ -144,7 +147,7 @@ impl Clock {
         self.is_trusted.send_replace(is_trusted);
         if !discipline::agree(before, now) {
             let by_ms = now.saturating_sub(before);
-            tracing::warn!(by_ms, "this node has changed the time that it uses");
+            tracing::warn!(by_ms, "this node's time has jumped to follow a clock change");
         }
     }
 }
@@ -155,7 +158,7 @@ fn difference(one: u64, other: u64) -> i64 {
 }
 
 /// The machine's wall clock, milliseconds since 1970.
-#[allow(clippy::disallowed_methods, reason = "the clock of real nodes")]
+#[allow(clippy::disallowed_methods, reason = "only used outside the simulator")]
 pub fn now_ms() -> u64 {
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)

@@ -20,7 +20,8 @@ use crate::{Runtime, strong};
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long a causal replica keeps a value past its deadline, in case its own clock is ahead.
 const SKEW_MARGIN_MS: u64 = 5_000;
-/// The delay for a vnode that is busy, or that is not the primary of its strong range.
+/// The delay before a sweep is retried on a vnode that is busy, or that is not the primary of its
+/// strong range.
 const RETRY_AFTER_MS: u64 = 3_000;
 /// The pause after a step, as a multiple of its duration. Sweeps take a tenth of a core at most.
 const PAUSE_FACTOR: u32 = 9;
@@ -51,7 +52,7 @@ fn uses_expiry(runtime: &Runtime, service: &Service) -> bool {
     version.is_some_and(|version| version.guest.uses_expiry())
 }
 
-/// The latest deadline whose rows may be freed now.
+/// The expiry cutoff: rows whose deadline is at or before this time may be freed now.
 fn expired_by(runtime: &Runtime, service: &Service) -> u64 {
     let margin = if service.is_strong() {
         0
@@ -89,8 +90,8 @@ fn step(runtime: &Runtime, cell: usize, now_ms: u64) -> (Option<Page>, Duration)
     let page = cells.with_unreserved(cell, |vnode| {
         let page = vnode.sweep_expired(now_ms, &mut replies);
         if !replies.is_empty() {
-            // Deliver before the vnode returns to its cell, so its next messages cannot overtake
-            // these.
+            // Deliver the messages before the vnode is released, so that its later messages cannot
+            // overtake them.
             strong::deliver(runtime, cell, replies);
         }
         page

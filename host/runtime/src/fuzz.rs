@@ -27,7 +27,7 @@ const REPLICAS: &str = include_str!("../../../tests/golden/replicas.txt");
 /// The size of a frame's length prefix.
 const HEAD_BYTES: usize = 4;
 
-/// A format's check, and the file and kind of its golden vectors.
+/// One fuzzed format: its check function, and the file and kind of its golden vectors.
 type Format = (fn(&[u8]), &'static str, &'static str);
 
 const FORMATS: [Format; 8] = [
@@ -137,7 +137,7 @@ fn check_strong(bytes: &[u8]) {
     }
 }
 
-/// Replica answers have no encoders outside a vnode, so this checks only for panics.
+/// Only a vnode can encode replica responses, so this checks only that decoding does not panic.
 fn check_replica_answer(bytes: &[u8]) {
     let (_, answer) = trace::signed(bytes);
     for keys in 0..4 {

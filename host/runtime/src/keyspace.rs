@@ -20,19 +20,20 @@ use crate::peer::rpc::{self, Rpc};
 use crate::replication::replicas;
 use crate::{Runtime, join_all};
 
-/// The timeout for another node's answer. It exceeds that node's wait for its scans.
+/// The timeout for another node's key counts. It is longer than the time that the other node waits
+/// for its scans.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How many replicas of a range are tried before the range is reported as uncounted.
 const ATTEMPTS_MAX: usize = 3;
 
-/// The count of each service, by name.
+/// The key count of each service, by service name.
 pub(crate) type Counts = Vec<(String, KeyCount)>;
 
 /// This node's state for counting keys.
 #[derive(Default)]
 pub struct Keyspace {
     counters: local::Counters,
-    /// The last count and its start time. Locked while a count runs.
+    /// The start time and result of the last key count. The mutex is held while a count runs.
     last: Mutex<Option<(Instant, Counts)>>,
 }
 
@@ -70,7 +71,8 @@ pub(crate) async fn count(runtime: &Runtime) -> Counts {
     counts
 }
 
-/// The replicas of a range that are up, fallbacks left out. The first one runs its commands.
+/// The replicas of a range that are up, excluding fallbacks. The first replica runs the range's
+/// commands.
 pub(crate) fn copies(view: &View, service: &Service, range: PartitionId) -> Vec<Holder> {
     let is_up = |holder: &Holder| {
         let node = view.nodes().get(usize::from(holder.node));
@@ -89,7 +91,8 @@ async fn count_now(runtime: &Runtime) -> Counts {
         pending.extend(view.ring().size().partitions().map(|range| {
             let mut copies = copies(&view, service, range);
             if !service.is_strong() {
-                // A replica whose disk is full misses writes.
+                // Prefer a replica that accepts writes, since a replica with a full disk misses
+                // writes.
                 let leader = runtime.peer_health.leader(&view, range, service.n());
                 copies.sort_by_key(|copy| Some(*copy) != leader);
             }
@@ -143,7 +146,7 @@ async fn count_now(runtime: &Runtime) -> Counts {
     counts
 }
 
-/// The queries for these ranges in these partitions, in the same order.
+/// Builds the key count queries for a list of partitions and ranges, preserving their order.
 fn queries(services: &[&Arc<Service>], ranges: &[(PartitionId, Pending)]) -> Vec<Query> {
     let runs = ranges.chunk_by(|(_, one), (_, next)| one.service == next.service);
     let query = |run: &[(PartitionId, Pending)]| {
@@ -155,7 +158,8 @@ fn queries(services: &[&Arc<Service>], ranges: &[(PartitionId, Pending)]) -> Vec
     runs.filter_map(query).collect()
 }
 
-/// `None` if the node does not answer in time, or runs a release without this RPC.
+/// Requests key counts from a node. Returns `None` if the node does not respond in time, or runs a
+/// release without this RPC.
 async fn request_counts(
     runtime: &Runtime,
     view: &View,

@@ -54,7 +54,7 @@ use self::scheduler::Scheduler;
 /// Extra time that a task waits for a reply, beyond the timeout of the vnode that sends it.
 pub(crate) const REPLY_GRACE: Duration = Duration::from_millis(200);
 
-/// The sources of a command's id and time.
+/// The sources of the ids and timestamps that are assigned to commands.
 pub struct Stamps {
     /// The id of the first command; later ones count up.
     pub first_id: u64,
@@ -81,7 +81,8 @@ pub struct Runtime {
     pub repairs: RepairMetrics,
     /// Which replicas are complete.
     pub replica_state: Arc<ReplicaState>,
-    /// Tracks whether this node or a substitute coordinates its causal ranges.
+    /// Tracks whether this node coordinates its causal ranges, or other replicas do so during its
+    /// restart.
     pub handover: Handover,
     /// This node's state as a member of the in-sync sets of strong services.
     pub strong: strong::Controller,
@@ -162,7 +163,7 @@ impl Runtime {
         self.services().filter(is_served).collect()
     }
 
-    /// The services whose rows follow the partitions: all but the strong ones.
+    /// The causal services, that is, all services except the strong ones.
     pub fn causal_services(&self) -> impl Iterator<Item = &Arc<Service>> + Clone {
         self.services().filter(|service| !service.is_strong())
     }

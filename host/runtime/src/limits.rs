@@ -28,13 +28,14 @@ pub struct Limits {
     pub coverage_bytes_max: usize,
     /// Concurrency and bandwidth limits of transfers.
     pub transfers: transfer::Limits,
-    /// How long rows stay here after their partition went to another owner.
+    /// How long a node keeps the rows of a partition after handing it off to a new owner.
     pub retention: Duration,
     /// Minimum time that a tombstone is kept.
     pub tombstone_grace: Duration,
     /// The thresholds at which a rollout rejects a new guest version.
     pub gate: Thresholds,
-    /// Commands per thousand whose result may differ from that of the old guest version.
+    /// In a rollout, the maximum number of commands per thousand for which the new guest version's
+    /// result may differ from the old version's.
     pub divergence_per_mille: u64,
     /// Limit on a new guest version's time per command, as a percentage of the old version's.
     pub time_percent: u64,

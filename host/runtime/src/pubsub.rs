@@ -29,7 +29,7 @@ pub use self::subscription::{Received, Subscription, Topic};
 pub enum Notice {
     /// A channel and a message.
     Published(Arc<[u8]>, Arc<[u8]>),
-    /// The tag with this hash has changed, and some command may wait for that.
+    /// The tag with this hash has changed. Commands that are blocked on the tag must run again.
     Changed(u64),
 }
 
@@ -54,15 +54,15 @@ pub struct PubSub {
 /// Pub/sub statistics for the metrics.
 #[derive(Clone, Copy, Debug)]
 pub struct Figures {
-    /// Publications of commands that ran on this node.
+    /// The number of messages published by commands that ran on this node.
     pub published: u64,
-    /// Notices that a node which was up may have missed.
+    /// The number of notices that may not have reached a peer although the peer was up.
     pub lost_notices: u64,
-    /// Subscribers that were dropped because they were too slow.
+    /// The number of subscribers that were dropped because they were too slow.
     pub dropped_subscribers: u64,
-    /// The channels and patterns of all subscribers.
+    /// The number of subscribed channels and patterns, summed over all subscribers.
     pub subscriptions: u64,
-    /// Commands that are blocked until a tag changes.
+    /// The number of commands that are blocked until a tag changes.
     pub waiting: u64,
 }
 
@@ -74,7 +74,8 @@ impl PubSub {
         }
     }
 
-    /// Sends a message to the subscribers of all nodes. Returns how many this node has.
+    /// Sends a message to the channel's subscribers on all nodes. Returns the number of subscribers
+    /// on this node.
     pub(crate) fn publish_one(&self, channel: &[u8], message: &[u8]) -> usize {
         self.published.fetch_add(1, Ordering::Relaxed);
         self.broadcast(Notice::Published(channel.into(), message.into()))
@@ -96,7 +97,8 @@ impl PubSub {
         self.deliver(&notice)
     }
 
-    /// Gives a notice to this node's subscribers or waiters. Returns how many there are.
+    /// Delivers a notice to this node's subscribers or blocked commands. Returns the number of
+    /// recipients.
     pub fn deliver(&self, notice: &Notice) -> usize {
         let (channel, message) = match notice {
             Notice::Published(channel, message) => (channel, message),

@@ -22,8 +22,8 @@ pub type Services<'a> = std::vec::IntoIter<&'a Arc<Service>>;
 
 /// Owns the services and their current [`CommandTable`].
 pub struct ServiceRegistry {
-    /// By index. A slot is filled once, so the data threads read it without a lock, and a request
-    /// for a purged service can never reach another one.
+    /// The services, by index. A slot is filled only once, so executors read it without a lock, and
+    /// a request for a purged service can never reach a different service.
     slots: Box<[OnceLock<Arc<Service>>]>,
     initial: Vec<Arc<Service>>,
     command_table: RwLock<Arc<CommandTable>>,
@@ -133,8 +133,9 @@ pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     }
 }
 
-/// Starts to serve a service that has the [next index](ServiceRegistry::next_index), with a vnode
-/// for each partition of a ring of that size. False if the ring has been resized meanwhile.
+/// Starts to serve a service, with one vnode for each partition of a ring of `size`. The service
+/// must have the [next index](ServiceRegistry::next_index). Returns false if the ring has been
+/// resized meanwhile.
 pub fn install(
     runtime: &Runtime,
     service: &Arc<Service>,
@@ -173,7 +174,8 @@ pub fn install(
 pub fn refresh_commands(runtime: &Runtime, map: &ClusterMap) {
     let services: Vec<_> = runtime.registry.all().cloned().collect();
     for service in &services {
-        // The cluster adopts services once every member has a feature level that knows deadlines.
+        // Row expiry is allowed once the cluster map lists the service. The map lists services only
+        // when every member has a feature level that supports expiry.
         let is_adopted = map.services().get(service.name()).is_some();
         service.schemas.allow_deadlines(is_adopted);
     }

@@ -35,7 +35,8 @@ use self::inbox::{Inbox, Message};
 /// How often a task checks whether a vnode is back in its cell.
 pub(crate) const BACK_POLL: Duration = Duration::from_millis(1);
 
-/// The state that the cells of a new service must begin in, beyond what the view says.
+/// The partitions that are frozen for a handoff. The view does not show this, so the cells of a
+/// newly installed service take their initial state from here.
 #[derive(Default)]
 pub struct Topology {
     frozen: BTreeSet<PartitionId>,
@@ -46,7 +47,8 @@ impl Topology {
         self.frozen.contains(&partition)
     }
 
-    /// Keeps frozen only the partitions that `stays` accepts. A change of owner unfreezes a cell.
+    /// Keeps a partition frozen only if `stays` returns true for it. Used when owners change, which
+    /// unfreezes the affected cells.
     pub fn retain_frozen(&mut self, stays: impl Fn(PartitionId) -> bool) {
         self.frozen.retain(|partition| stays(*partition));
     }
@@ -70,13 +72,13 @@ impl Scheduler {
         }
     }
 
-    /// Locks the topology. It is held while a view is published or a service is installed, so that
-    /// each is atomic to the other.
+    /// Locks the topology. The lock is held while a view is published or a service is installed, so
+    /// that these two operations never interleave.
     pub fn topology(&self) -> MutexGuard<'_, Topology> {
         self.topology.lock()
     }
 
-    /// Waits until a cell has its vnode back, or has none at all.
+    /// Waits until no thread is running a cell's vnode. Returns at once if the cell has no vnode.
     pub async fn vnode_returned(&self, number: usize) {
         let is_taken = || self.cells.lock(number).is_some_and(|cell| cell.is_taken());
         while is_taken() && !self.cells.is_vacant(number) {
@@ -154,7 +156,7 @@ impl Scheduler {
         self.any_cell(partition, VnodeCell::is_frozen)
     }
 
-    /// Holds a partition's commands in their mailboxes, or releases them.
+    /// Freezes or unfreezes a partition. While it is frozen, its commands wait in their mailboxes.
     pub fn set_frozen(&self, partition: PartitionId, frozen: bool) {
         let mut topology = self.topology();
         match frozen {

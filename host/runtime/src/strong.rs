@@ -1,10 +1,10 @@
-//! A node's part in strong services, around the protocol that their vnodes run.
+//! A node's part in strong services. The replication protocol itself runs in their vnodes.
 //!
 //! - [`Controller`] turns each view into the layouts of the services.
-//! - [`control`] is the task that ticks busy vnodes and commits their proposals.
+//! - [`control`] is the task that drives the timers of busy vnodes and commits their proposals.
 //! - `routing` routes commands to primaries, and carries the protocol's messages.
 //! - `fullness` chooses the primaries while stores are full.
-//! - [`health`] sums up the ranges for operators.
+//! - [`health`] summarizes the state of the ranges for operators.
 
 pub mod control;
 mod fullness;
@@ -39,24 +39,27 @@ pub struct Controller {
     state: Mutex<State>,
     /// Wakes the control task.
     wake: Arc<Notify>,
-    /// The node's copies have been in sync at some point since it started.
+    /// Whether the node's strong replicas have all been in sync at some point since it started.
     has_caught_up: AtomicBool,
 }
 
 #[derive(Clone, Default)]
 struct State {
-    /// Set once the node has registered its start.
+    /// The node's identity in the strong protocol. It is set once the node has registered its start
+    /// in the cluster map.
     identity: Option<Identity>,
     is_stopping: bool,
     is_unhealthy: bool,
     /// The members whose stores refuse new data.
     full: Vec<MemberId>,
-    /// The number of [suspensions](control::suspend_if_alone) in force.
+    /// The number of active [suspensions](control::suspend_if_alone), each of which keeps strong
+    /// commands from running.
     suspensions: usize,
 }
 
 impl Controller {
-    /// This node's identity, if it has registered in the cluster of `view` and caught up with that.
+    /// This node's identity in the strong protocol. `None` unless the node has registered in the
+    /// cluster of `view`, and `view` is recent enough to include that registration.
     fn identity(&self, view: &View) -> Option<Identity> {
         self.state.lock().identity.filter(|identity| {
             identity.cluster == Identity::cluster_of(view.map())
@@ -65,10 +68,11 @@ impl Controller {
         })
     }
 
-    /// Whether the node has the copies that it should have, as far as the cluster allows.
+    /// Whether the node's strong replicas have caught up, as far as the state of the cluster
+    /// allows.
     ///
-    /// Without a majority it cannot catch up, but must count as ready: an orchestrator may start
-    /// the next node only then.
+    /// While no majority of the nodes is up, the node cannot catch up. It still counts as ready
+    /// then, because an orchestrator may wait for it to be ready before starting the next node.
     pub fn is_ready(&self, view: &View) -> bool {
         let up = view.nodes().iter().filter(|node| view.is_up(node)).count();
         self.has_caught_up.load(Ordering::Relaxed)
@@ -86,8 +90,9 @@ pub(crate) fn down(view: &View) -> Vec<MemberId> {
         .collect()
 }
 
-/// Gives the strong services their layouts under `view`, and notifies their vnodes. The caller
-/// holds the scheduler's topology, and has not published the view yet.
+/// Computes each strong service's layout (its in-sync sets and placement) from `view`, and notifies
+/// the service's vnodes. The caller holds the scheduler's topology lock, and has not published the
+/// view yet.
 pub fn follow(runtime: &Runtime, view: &View) {
     let (controller, map) = (&runtime.strong, view.map());
     let identity = controller
@@ -135,7 +140,8 @@ pub fn follow(runtime: &Runtime, view: &View) {
         });
         service.coordination.set_restored(is_restored);
         if service.coordination.set_layout(layout, &controller.wake) {
-            // The ranges of a new ring are notified when they begin to serve.
+            // Notify only the current ring. During a resize, the new ring's ranges are notified
+            // when they begin to serve.
             for range in runtime.ring_size().partitions() {
                 notify(runtime, service, range, &Event::Changed);
             }
@@ -143,7 +149,8 @@ pub fn follow(runtime: &Runtime, view: &View) {
     }
 }
 
-/// A request of the protocol itself, which belongs to no command.
+/// Builds an internal request of the strong replication protocol, which belongs to no client
+/// command.
 fn request(
     service: u16,
     range: PartitionId,
@@ -189,7 +196,8 @@ pub fn notify(runtime: &Runtime, service: &Service, range: PartitionId, event: &
     );
 }
 
-/// Fails the replies that a vnode holds, before its cell is removed.
+/// Fails the commands whose replies a strong vnode has not released yet. Call this before its cell
+/// is removed.
 pub fn retire(runtime: &Runtime, cell: usize, vnode: &mut vnode::Vnode) {
     let mut replies = Replies::default();
     vnode.retire_copy(&mut replies);

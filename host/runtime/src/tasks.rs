@@ -1,12 +1,13 @@
-//! Dispatches the timers, messages and HTTP requests of the ranges that this node leads.
+//! Dispatches the timers, messages and HTTP requests of the ranges whose commands this node runs.
+//! The node is called the *leader* of those ranges.
 //!
 //! The dispatcher has no durable state. It leases due tasks from a vnode, tries each, and reports
-//! the outcome to the vnode. A task that it drops is offered again when its lease expires, or by
-//! the range's next leader.
+//! the outcome to the vnode. If the dispatcher loses a task, the task is offered again when its
+//! lease expires, or by the range's next leader.
 //!
 //! - `attempt` tries one task, and `http` makes requests.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
-//! - `census` counts tasks, and finds those whose command is gone.
+//! - `census` counts tasks, and finds those whose command no longer exists.
 
 mod attempt;
 #[doc(hidden)]
@@ -72,7 +73,7 @@ pub async fn dispatch(runtime: Arc<Runtime>) {
         }
         tokio::select! {
             biased;
-            // The supervisor restarts all loops.
+            // Propagate the panic. The supervisor then restarts all dispatcher loops.
             Some(Err(error)) = loops.join_next() => std::panic::resume_unwind(error.into_panic()),
             changed = views.changed() => if changed.is_err() { return },
         }
@@ -117,7 +118,7 @@ fn led_ranges(view: &View, service: &Service) -> BTreeSet<PartitionId> {
     ranges.filter(is_led).collect()
 }
 
-/// The tasks in the ranges that this node leads.
+/// The backlog of tasks in the ranges whose commands this node runs.
 pub fn backlog(view: &View, service: &Service) -> Backlog {
     let ranges = led_ranges(view, service).into_iter();
     ranges.map(|range| service.agenda.backlog(range)).sum()
@@ -126,7 +127,8 @@ pub fn backlog(view: &View, service: &Service) -> Backlog {
 async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: Kind) {
     let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
     let permits = Arc::new(Semaphore::new(limits_of(kind).0));
-    // The ranges that this node leads, each with the time at which it began to lead.
+    // The ranges whose tasks this node dispatches, each with the time at which the node took it
+    // over.
     let mut led = BTreeMap::new();
     let (mut busy, mut polls) = (BTreeSet::new(), JoinSet::new());
     let mut last_ms = 0;
@@ -135,11 +137,12 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
         runtime.clock.trusted().await;
         let now_ms = runtime.clock.now_ms();
         if now_ms + SLEEP_MAX_MS < std::mem::replace(&mut last_ms, now_ms) {
-            // The clock has gone back, which would prolong every lease and backoff.
+            // The clock has jumped backwards, which would prolong every lease and backoff, so poll
+            // all ranges again.
             views.mark_changed();
         }
-        // With a read-only disk, other replicas serve the causal ranges and do not update the local
-        // timer schedule, so poll them.
+        // While the local disk is read-only, other replicas serve this node's causal ranges and do
+        // not update the local timer schedule. Poll these ranges periodically instead.
         let is_causal = service.mode() == Mode::Causal;
         if is_causal && runtime.peer_health.is_read_only() {
             led.keys()
@@ -159,7 +162,8 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
         tokio::select! {
             biased;
             Ok(()) = views.changed() => {
-                // A range may have had another leader in a view that was skipped.
+                // Poll every range again, since another node may have run a range's tasks in a view
+                // that this loop never saw.
                 let ranges = led_ranges(&views.borrow_and_update(), &service).into_iter();
                 let now_ms = runtime.clock.now_ms();
                 let since_ms = |range| led.get(&range).copied().unwrap_or(now_ms);
@@ -186,7 +190,8 @@ async fn poll(
     service.agenda.allow_identities(has_identities(&runtime));
     let take = TaskRequest::Take(kind, limits_of(kind).1);
     let listing = match is_paused(&runtime, &service) {
-        // Index the range even while paused, for the metrics and the queue limits.
+        // Index the range's tasks even while dispatching is paused, since the metrics and queue
+        // limits need the counts.
         true => (census::of_range(&runtime, &service, range).await).map(|_| Listing::default()),
         false => request_listing(&runtime, &service, range, &take).await,
     };
@@ -198,7 +203,8 @@ async fn poll(
         let permit = Arc::clone(&permits).acquire_owned().await;
         let (runtime, service) = (Arc::clone(&runtime), Arc::clone(&service));
         tokio::spawn(async move {
-            // An earlier leader may have tried the task without leaving a record.
+            // The node that dispatched this range's tasks earlier may have tried this task without
+            // recording the attempt.
             let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
             attempt::run(&runtime, &service, task, is_repeat).await;
             drop(permit);
@@ -212,12 +218,13 @@ async fn poll(
 
 fn is_paused(runtime: &Runtime, service: &Service) -> bool {
     let view = runtime.view();
-    // In a map from before its restore has finished, a service still counts as removed.
+    // Removed services are paused too. That includes a service being restored, which the cluster
+    // map lists as removed until the restore finishes.
     let (map, name) = (view.map(), service.name_in(view.map()));
     map.has_paused_effects(name) || map.services().is_removed(name)
 }
 
-/// Whether every member can read the identities of timers and messages.
+/// Whether the cluster's feature level allows stored timers and messages to carry an identity.
 fn has_identities(runtime: &Runtime) -> bool {
     runtime.cluster.feature_level() >= FeatureLevel::V3
 }

@@ -7,10 +7,11 @@ use std::collections::btree_map::Entry;
 use vnode_ring::{Object, ObjectError};
 use vnode_store::{Batch, Change, Changes, RowKey};
 
-/// Rows in order. `None` is a removal, which only a strong range's single source reports.
+/// The merged rows, in order. `None` means that the row was removed. Only the primary of a strong
+/// range reports removals.
 pub(super) type Merged<'a> = BTreeMap<RowKey<'a>, Option<Cow<'a, [u8]>>>;
 
-/// Appends a row without checking its size. It must come from a store or be validated already.
+/// Appends a row without checking its size. The row must come from a store or be validated already.
 pub(super) fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) {
     match object {
         Some(object) => batch.pass_on(row, object),
@@ -45,7 +46,8 @@ fn merge_objects(ours: &[u8], theirs: &[u8]) -> Result<Vec<u8>, ObjectError> {
     let mut object = Object::decode(ours)?;
     object.merge(Object::decode(theirs)?);
     if object.versions().is_empty() {
-        // Under last-write-wins, each replica dropped the version that the other one kept.
+        // The merge is empty because, under last-write-wins, each replica dropped the version that
+        // the other replica kept. Keep the later version.
         object = Object::decode(ours)?;
         object.merge_latest(Object::decode(theirs)?);
     }
@@ -80,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn each_row_has_the_writes_of_all_replicas() {
+    fn merged_rows_contain_the_writes_of_all_replicas() {
         let old = written(Object::default(), 1, Some("old"));
         let [new, other, deleted] = [(2, Some("new")), (3, Some("other")), (4, None)]
             .map(|(actor, value)| written(old.clone(), actor, value));

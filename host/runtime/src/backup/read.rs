@@ -1,8 +1,9 @@
-//! Walks over the rows of a service in ring order, whichever nodes hold them.
+//! Reads all rows of a service for a backup, in ring order, from whichever nodes store them.
 //!
-//! A strong range is read from its primary, and a causal one from every vnode that may have rows of
-//! it. Pages end between tags. A tag that fills a page, or a service with single placement, is read
-//! as an *open span*, whose sources report what changes behind the cursor.
+//! A strong range is read from its primary. A causal range is read from every vnode that may have
+//! rows of it. A page normally ends between two tags. A tag that fills a page, or a service with
+//! single placement, needs several pages and is called an *open span*. While a span is open, the
+//! vnodes also report changes to the rows that were already read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +29,10 @@ use crate::{Runtime, join_all};
 
 /// A page is returned after this long, even if it is not full.
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
-/// The limit on what an encoded position may allocate.
+/// Maximum bytes that decoding a [`Position`] may allocate.
 const POSITION_BYTES_MAX: usize = 256 * 1024;
 
-/// The position at which a walk resumes. The default is the start of the walk.
+/// The position at which a scan of a service's rows resumes. The default is the start of the scan.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub struct Position {
     from: Vec<u8>,
@@ -42,11 +43,12 @@ pub struct Position {
 struct OpenSpan {
     to_hash: u64,
     next_page: u64,
-    /// The vnodes to read from, fixed by the first page. Empty for a strong range.
+    /// The vnodes to read from, chosen when the span's first page is read. Empty for a strong
+    /// range.
     sources: Vec<Source>,
 }
 
-/// A vnode of a causal service that the walk reads from.
+/// A vnode of a causal service from which a backup reads rows.
 #[derive(Clone, Debug, Encode, Decode)]
 struct Source {
     node: String,
@@ -60,7 +62,7 @@ impl Position {
         encode(self)
     }
 
-    /// Decodes a position. Empty input means the start of the walk.
+    /// Decodes a position. Empty input means the start of the scan.
     pub fn from_bytes(bytes: &[u8]) -> Option<Position> {
         if bytes.is_empty() {
             return Some(Position::default());
@@ -90,21 +92,21 @@ impl Position {
     }
 }
 
-/// One page of a walk's rows.
+/// One page of the rows that a backup reads from a service.
 #[derive(Default)]
 pub struct Page {
     /// The next rows, in order.
     pub rows: Batch,
-    /// Later states of rows of this or an earlier page, oldest first.
+    /// Newer versions of rows that this page or an earlier page has returned, oldest first.
     pub corrections: Batch,
-    /// `None` after the last page.
+    /// The position of the next page; `None` after the last page.
     pub next: Option<Position>,
 }
 
 /// Why a page could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The walk has to start again.
+    /// The scan cannot continue, and has to start again.
     #[error("a replica has changed while a large tag was read")]
     Interrupted,
     /// A temporary failure; the same page can be requested again.
@@ -121,13 +123,13 @@ impl From<Failure> for ReadError {
     }
 }
 
-/// One walk over one service.
+/// One scan of all rows of a service, for a backup.
 pub struct Walk<'a> {
     /// The data plane.
     pub runtime: &'a Runtime,
     /// The service.
     pub service: &'a Arc<Service>,
-    /// An id for the walk. Set it to read each tag atomically.
+    /// An id for the scan. If it is set, each tag is read atomically.
     pub reader: Option<u64>,
     /// Lists the nodes that hold hints. Required for a causal service.
     pub survey: Option<&'a Survey>,
@@ -195,7 +197,8 @@ impl Walk<'_> {
             return Ok(Some(Position::opening(hash, hash)));
         }
         for (row, object) in &rows {
-            // In an open span, a tombstone has to outlast the correction of a lagging replica.
+            // Tombstones are normally left out. They are kept while a tag is read over several
+            // pages, so that a lagging replica's later update cannot bring the row back.
             let is_dead = |object| ObjectRef::parse(object).is_ok_and(|one| one.is_deleted());
             if at.open.is_some() || !object.as_deref().is_some_and(is_dead) {
                 append(&mut out.rows, *row, object.as_deref());
@@ -262,7 +265,8 @@ impl Walk<'_> {
     ) -> Result<Vec<RowPage>, ReadError> {
         let request = BackupRequest::Read(read.clone());
         let owners = sources.iter().filter(|source| source.is_owner).count();
-        // If all owners are up, they and the hints have every row, even if no owner is complete.
+        // If all `n` owners are up, the owners and the fallbacks together have every row, even if
+        // no single owner is complete.
         let mut is_enough = sources.is_empty() || owners >= usize::from(self.service.n());
         let mut pages = Vec::new();
         for (answer, is_owner) in self.call_sources(range, sources, &request).await? {
@@ -282,7 +286,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Sends the request to every source. Returns each answer and whether it came from an owner.
+    /// Sends the request to every source vnode. Returns each response, with a flag that is true if
+    /// the response came from an owner.
     async fn call_sources(
         &self,
         range: PartitionId,

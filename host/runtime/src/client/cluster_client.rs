@@ -17,11 +17,13 @@ use crate::client::{Task, slots};
 use crate::registry::command_table::CommandTable;
 use crate::router::route;
 
-/// How long nodes may disagree about a slot after a route change. Redirecting then could loop.
+/// How long nodes may disagree about a slot's node after a route change. During this time,
+/// redirects could loop.
 const ROUTES_AGREE_WITHIN: Duration = Duration::from_secs(1);
 
-/// The libraries that resend a whole pipeline, to all nodes, after one `CLUSTERDOWN`. They fetch
-/// the slots on a separate connection, so they can only be recognised by name.
+/// The client libraries that resend a whole pipeline, to all nodes, after one `CLUSTERDOWN` error.
+/// They fetch the slot map on a separate connection, so they can only be recognised by library
+/// name.
 const RESEND_PIPELINES: [&str; 2] = ["redis-py", "valkey-py"];
 
 fn has_slots(runtime: &Runtime) -> bool {
@@ -69,7 +71,8 @@ impl Task {
             .get(usize::from(runner))
             .filter(|_| is_elsewhere)?;
         let slot = slot(route::keys(table, target, table.spec(target)?, words).next()?);
-        // A command without a stored key may run anywhere.
+        // Redirect only if the first key's slot decides the range. Other commands may run on any
+        // node.
         (slots::range_of(view, slot) == range || service.placement.hash == HashId::Single)
             .then_some(())?;
         let (host, port) = slots::client_address(&view.map().members().get(node)?.card.addresses);

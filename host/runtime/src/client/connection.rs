@@ -30,8 +30,8 @@ use crate::scheduler::signal::Signal;
 
 pub(crate) use crate::client::connection::state::Pending;
 
-/// How long a reply may wait for the other replies of its batch, since one write is cheaper than
-/// two for both sides. An idle executor polls at this interval, so the wait can be twice as long.
+/// How long a reply may wait for the other replies of its batch, which saves socket writes. An idle
+/// executor polls at this interval, so the actual wait can be twice as long.
 pub(crate) const HOLD: Duration = Duration::from_millis(2);
 
 /// The state shared by a connection's task and its executor.
@@ -41,9 +41,9 @@ pub(crate) struct Connection {
     pub(crate) state: RefCell<State>,
     /// Wakes the connection's task when its state has changed.
     pub(crate) progress: Signal,
-    /// The task waits for replies rather than for requests.
+    /// Whether the connection's task is waiting for replies, as opposed to waiting for requests.
     waits: Cell<bool>,
-    /// The task has parsed requests that it has not dispatched yet.
+    /// Whether the connection's task has parsed requests that it has not dispatched yet.
     pub(crate) dispatching: Cell<bool>,
     dirty: Cell<bool>,
     /// The executor that this connection should move to.
@@ -53,13 +53,14 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Notes input from the client.
+    /// Records that `bytes` bytes were read from the client.
     pub(crate) fn received(&self, bytes: usize) {
         self.inbox.count_input(bytes);
         self.state.borrow_mut().received(bytes);
     }
 
-    /// Writes the buffered replies. The rest is written when the socket becomes writable again.
+    /// Writes as much of the buffered replies as the socket accepts. The rest is written when the
+    /// socket becomes writable again.
     pub(crate) fn flush(&self) {
         let mut state = self.state.borrow_mut();
         if !state.release(self.dispatching.get()) {
@@ -80,12 +81,14 @@ impl Connection {
         }
     }
 
-    /// Whether the next command has to wait.
+    /// Whether the connection has reached a limit on pending commands or buffered bytes, so that
+    /// the next command has to wait.
     pub(crate) fn is_full(&self, runtime: &Runtime) -> bool {
         self.state.borrow().is_full(&runtime.limits)
     }
 
-    /// Whether the task must be woken after a flush. Usually it only waits for requests.
+    /// Whether the connection's task must be woken after a flush. A task that only waits for the
+    /// next request, which is the usual case, needs no wakeup.
     fn needs_wakeup(&self) -> bool {
         let state = self.state.borrow();
         self.waits.get() || state.closing || state.dead || state.blocked_since.is_some()
@@ -210,7 +213,8 @@ impl Connections {
         self.tally.count(service, target.command, ended);
         self.runtime.observations.refusals.count_reply(reply);
         service.traffic.saw_value(reply.len());
-        // Only many replies that each exceed any stored value hit this limit; one always fits.
+        // Disconnect a client whose buffered replies far exceed the limit. A single reply never
+        // triggers this; it takes many replies that are each larger than any stored value.
         let held = state.buffered();
         let held_max = self.runtime.limits.output_buffer_bytes_max;
         let excess = held.saturating_sub(held_max.saturating_mul(OVERSHOOT_MAX));
@@ -226,7 +230,8 @@ impl Connections {
         self.touch(&connection);
     }
 
-    /// Marks the connection for a flush at the end of this pass, or soon after.
+    /// Schedules a flush of the connection at the end of the executor's current pass, or soon
+    /// after.
     pub(crate) fn touch(&mut self, connection: &Rc<Connection>) {
         if !connection.dirty.replace(true) {
             self.dirty.push(Rc::clone(connection));
@@ -238,12 +243,13 @@ impl Connections {
         self.live.len()
     }
 
-    /// The number of connections with unflushed replies, including held ones.
+    /// The number of connections with unflushed replies, including replies delayed for batching.
     pub(crate) fn count_dirty(&self) -> usize {
         self.dirty.len()
     }
 
-    /// Flushes every connection with new replies, unless they are held for the rest of their batch.
+    /// Flushes every connection that has new replies, except those whose replies are delayed until
+    /// the rest of their batch is ready.
     pub(crate) fn flush(&mut self, now: Instant) {
         self.log_slow_commands();
         self.dirty.retain(|connection| {
@@ -296,8 +302,8 @@ impl Connections {
         }
     }
 
-    /// Moves the connections whose position `which` selects to another executor, each once it is
-    /// idle.
+    /// Marks connections for a move to `executor`. `which` selects them by their index in the list
+    /// of connections. Each connection moves once it is idle.
     pub(crate) fn move_to(&mut self, executor: usize, which: impl Fn(usize) -> bool) {
         let live = self.live.iter().enumerate();
         for (_, (_, connection)) in live.filter(|(nth, _)| which(*nth)) {

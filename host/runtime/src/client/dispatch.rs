@@ -41,17 +41,18 @@ enum Dispatched {
     Sent,
     /// The connection must close, as after `QUIT`.
     Close,
-    /// The request must wait, and so must all later ones. The flag suppresses its reply.
+    /// The request must wait, and so must all later requests. The `bool` is true if the client
+    /// wants no reply.
     Waits(Waits, CommandArgs, bool),
 }
 
 /// Why a request has to wait.
 enum Waits {
-    /// It could overtake an earlier command on the same key.
+    /// The request could overtake an earlier command on the same key.
     Others(GuestCommand, Place),
-    /// It is a node command that needs data from vnodes.
+    /// The request is a node command that needs data from vnodes.
     Vnodes(NodeCommand),
-    /// It runs on several vnodes, or may block until its tag changes.
+    /// The request runs on several vnodes, or may block until its tag changes.
     Replies(GuestCommand),
     /// `WAIT`: waits for replicas to have the connection's writes.
     Replicas,
@@ -223,7 +224,8 @@ impl Task {
         let reply = match waits {
             Waits::Others(target, place) => {
                 let command_table = self.executor.borrow().command_table();
-                // Nothing is in flight now; this only records the command for later ones.
+                // No command is in flight now, so the result is ignored. The call only records this
+                // command, so that later commands cannot overtake it.
                 self.overtakes(&command_table, target, &place, &words);
                 let time = Time::now(&self.runtime);
                 return self.submit(&command_table, target, place, words, time, silent);
@@ -394,9 +396,10 @@ impl Task {
         clients
     }
 
-    /// Whether a command could run before an earlier one on the same key. If not, records the
-    /// command if later ones could overtake it: it reads other replicas first, or may be forwarded
-    /// by a partition's old owner.
+    /// Whether a command could run before an earlier command on the same key.
+    ///
+    /// If it cannot, the command is also recorded when later commands could overtake it. That is
+    /// possible if it reads other replicas first, or if a partition's old owner may forward it.
     fn overtakes(
         &self,
         command_table: &CommandTable,

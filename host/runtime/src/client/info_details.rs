@@ -1,4 +1,4 @@
-//! Gathers the figures of `INFO` that the data plane knows, some of them from other nodes.
+//! Gathers the data plane's statistics for `INFO`. Some of them come from other nodes.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +20,14 @@ pub(super) fn is_info(words: Words<'_>) -> bool {
 }
 
 impl Task {
-    /// Leaves the details for this `INFO` request in the session, where the built-in finds them.
+    /// Gathers the statistics that this `INFO` request needs, and stores them in the session for
+    /// the built-in command to read.
     pub(super) async fn prepare_info(&self, words: Words<'_>) {
         let (runtime, needs) = (&*self.runtime, info_needs(words));
         let mut keyspace = None;
         if needs.keyspace {
-            // Wait, so that the count includes earlier writes of the same pipeline.
+            // Wait for earlier commands, so that the key count includes earlier writes of the same
+            // pipeline.
             self.settled().await;
             keyspace = Some(self.meanwhile(keyspace_details(runtime)).await);
         }

@@ -1,12 +1,13 @@
-//! Decides when a command has to wait for the earlier ones of its connection.
+//! Decides when a command has to wait for the earlier commands of its connection.
 //!
-//! A vnode keeps the order of the commands that reach it by one route with one read quorum
-//! (`vnode::order`). The connection covers the rest: changes of route or quorum, and commands that
-//! may be routed again after they were sent.
+//! A vnode preserves the order of commands that reach it by the same route with the same read
+//! quorum (`vnode::order`). The connection must preserve the order in the other cases: when the
+//! route or the quorum changes, and when a command may be rerouted after it was sent.
 
 use std::collections::BTreeMap;
 
-/// Maximum keys tracked per connection. At the limit, it waits until all its commands are answered.
+/// Maximum keys tracked per connection. At the limit, the connection waits until all its commands
+/// are answered.
 const TRACKED_KEYS_MAX: usize = 64 * 1024;
 
 /// How a command uses its key.
@@ -22,18 +23,19 @@ pub(crate) struct KeyUse {
 /// Tracks a connection's in-flight commands that later commands could overtake.
 #[derive(Default)]
 pub(crate) struct KeyOrder {
-    /// By the hash of the key.
+    /// How the in-flight commands use each key, by the hash of the key.
     keys: BTreeMap<u64, KeyUse>,
-    /// The key hash of the latest command, unless an earlier command has the same key.
+    /// The key hash of the latest command; `None` if an earlier tracked command has the same key.
     only_one: Option<u64>,
-    /// Some tracked command has several keys.
+    /// Whether some tracked command has several keys.
     several: bool,
     /// The version of the routes by which the commands in flight were sent.
     routes: Option<u64>,
 }
 
 impl KeyOrder {
-    /// Whether a command on that key has to wait until those before it are answered.
+    /// Whether the next command, whose key has this hash, must wait until the earlier commands are
+    /// answered.
     pub(crate) fn blocks(&self, hash: u64, next: KeyUse) -> bool {
         let meets = self.keys.get(&hash).is_some_and(|earlier| {
             earlier.is_exclusive || next.is_exclusive || earlier.read_quorum != next.read_quorum
@@ -48,7 +50,8 @@ impl KeyOrder {
         *self.routes.get_or_insert(version) != version
     }
 
-    /// Whether the most recently added command is the only tracked one on that key.
+    /// Whether the most recently added command is the only tracked command on the key with this
+    /// hash.
     pub(crate) fn is_only_one(&self, hash: u64) -> bool {
         self.only_one == Some(hash)
     }
@@ -88,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn only_reads_with_the_same_quorum_and_route_overlap_on_a_key() {
+    fn commands_on_one_key_run_concurrently_only_if_they_read_with_one_quorum_and_route() {
         let using = |is_exclusive, read_quorum| KeyUse {
             is_exclusive,
             read_quorum,

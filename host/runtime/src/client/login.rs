@@ -109,7 +109,7 @@ impl Task {
     ) -> Next {
         let state = &mut *self.connection.state.borrow_mut();
         let (login, session) = (&mut state.login, &mut state.session);
-        // `log_in` has verified the credentials by the time that a built-in gets them.
+        // A built-in command sees credentials only after `log_in` has verified them.
         let is_verified: &PasswordCheck<'_> = &|_, _| login.caller.is_some();
         let password = login.is_required.then_some(is_verified);
         let next = self.info.with_facts(table, now_ms, clients, |facts| {
@@ -119,7 +119,7 @@ impl Task {
             })
         });
         if !session.authenticated {
-            // After `RESET`.
+            // `RESET` has logged the client out.
             login.caller = None;
         }
         next
@@ -177,7 +177,8 @@ impl Task {
         self.answer(Reply::Whole(reply), silent);
     }
 
-    /// Returns false if the user has changed while its password was verified.
+    /// Logs the connection in as `caller`. Returns false if the user's account changed while the
+    /// password was being verified.
     fn adopt(&self, caller: Caller) -> bool {
         let state = &mut *self.connection.state.borrow_mut();
         if state.login.name() != Some(caller.name()) {

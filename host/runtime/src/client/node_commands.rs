@@ -63,7 +63,8 @@ pub(super) fn service_of<'a>(
     })
 }
 
-/// Runs a node command that needs no wait. Returns a RESP3 value, which may be an error.
+/// Runs a node command that can be answered immediately. Returns a RESP3 value, which may be an
+/// error.
 pub(crate) fn run(
     runtime: &Runtime,
     info: &dyn NodeInfo,

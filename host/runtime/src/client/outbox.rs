@@ -6,17 +6,18 @@
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result};
 
-/// A chunk of this size takes no more replies. Also the capacity that an idle connection keeps.
+/// Once a chunk reaches this size, replies go into a new chunk. An idle connection also keeps this
+/// much capacity.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Output for a peer is written as soon as it reaches this size, not at the end of the pass, so
-/// that the peer can start on it early.
+/// Output for a peer is written as soon as it reaches this size, without waiting for the end of the
+/// executor's pass, so that the peer can start to process it early.
 pub(crate) const EAGER_BYTES: usize = 32 * 1024;
 
 /// Bytes for one socket, in order.
 #[derive(Default)]
 pub(crate) struct Outbox {
-    /// Chunks before the last, oldest first.
+    /// All chunks except the last one, oldest first.
     full: VecDeque<Vec<u8>>,
     last: Vec<u8>,
     /// Bytes of the oldest chunk that are already written.

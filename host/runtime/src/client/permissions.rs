@@ -118,7 +118,7 @@ fn check_builtin(
             Ok(service) => read(Resource::Key(service.name(), first)),
             Err(_) => read(Resource::AnyKey(first)),
         },
-        // The command inside is checked by `check_command` once it has been parsed.
+        // The wrapped command is authorized by `check_command` once it has been parsed.
         "vnode.trace" | "vnode.with" => Ok(()),
         command => {
             let (user, outcome) = (&**caller.name(), authorize(Role::Admin, Resource::Cluster));

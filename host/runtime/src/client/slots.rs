@@ -45,7 +45,7 @@ pub(crate) fn own_ranges<'a>(
     move |range| announced(view, service, range) == view.my_position()
 }
 
-/// The position of the member that the slot map names for a range.
+/// The index in the view of the member that the slot map lists for a range.
 fn announced(view: &View, service: Option<&Service>, range: PartitionId) -> Option<u16> {
     let runner = service.and_then(|service| runner_of(view, service, range));
     runner.or(view.my_position())
@@ -81,7 +81,7 @@ fn slot_map(view: &View, service: Option<&Service>) -> SlotMap {
     }));
     let size = view.ring().size();
     let slot_of = |hash: u64| u16::try_from(hash >> BITS_BELOW_SLOT).unwrap_or(u16::MAX);
-    // The range of partition 1 has the lowest hashes.
+    // Iterate in hash order, which starts with the range of partition 1.
     for range in (1..=size.get()).map(|number| size.at(number)) {
         let runner = announced(view, service, range).map(usize::from);
         let Some(node) = runner.and_then(|runner| nodes.get_mut(runner)) else {
@@ -97,7 +97,7 @@ fn slot_map(view: &View, service: Option<&Service>) -> SlotMap {
     SlotMap { epoch, nodes }
 }
 
-/// The position of the member that runs the commands of a range, if it is up.
+/// The index in the view of the member that runs the commands of a range, if that member is up.
 pub(super) fn runner_of(view: &View, service: &Service, mut range: PartitionId) -> Option<u16> {
     if service.placement.hash == HashId::Single {
         range = view.ring().size().range_of(service.placement.hash_of(b""));
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wildcard_address_becomes_the_host_of_the_peer_address() {
+    fn wildcard_client_address_is_replaced_by_the_host_of_the_peer_address() {
         for (resp, peer, host) in [
             ("192.0.2.1:7379", "192.0.2.2:7381", "192.0.2.1"),
             ("0.0.0.0:7379", "node1.example:7381", "node1.example"),

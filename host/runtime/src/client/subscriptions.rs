@@ -9,7 +9,8 @@ use vnode_protocol::resp::{Protocol, write};
 use crate::client::Task;
 use crate::pubsub::{Received, Subscription, Topic};
 
-/// The commands that a subscribed RESP2 client may send. It cannot tell replies from messages.
+/// The commands that a subscribed RESP2 client may send. Others are refused, because the client
+/// could not distinguish their replies from published messages.
 const ALLOWED: [&str; 6] = [
     "subscribe",
     "psubscribe",
@@ -20,7 +21,7 @@ const ALLOWED: [&str; 6] = [
 ];
 
 impl Task {
-    /// The client's subscription, while it has any topic.
+    /// The client's subscription, if the client is subscribed to any channel or pattern.
     pub(super) fn subscription(&self) -> Option<Rc<Subscription>> {
         self.subscription.borrow().clone()
     }
@@ -95,7 +96,8 @@ impl Task {
             .replace(is_subscribed.then_some(subscription));
     }
 
-    /// Waits for publications and writes them. It never returns without a subscription.
+    /// Waits for publications and writes them to the client. If the client has no subscription,
+    /// this never returns.
     pub(super) async fn forward_publications(&self) {
         let Some(subscription) = self.subscription() else {
             return std::future::pending().await;

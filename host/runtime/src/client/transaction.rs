@@ -49,7 +49,7 @@ pub(super) struct Queue {
     has_failed: bool,
     watches: Vec<Watch>,
     watched_keys: usize,
-    /// A `WATCH` has failed, and its client may not have noticed.
+    /// Whether a `WATCH` command returned an error, which the client may not have noticed.
     has_missed_watch: bool,
 }
 
@@ -250,7 +250,7 @@ impl Task {
         }
     }
 
-    /// Runs the guest's commands of a queue; see [`transaction::execute`].
+    /// Runs the queued guest commands of a transaction; see [`transaction::execute`].
     async fn commit(
         &self,
         queue: &Queue,
@@ -273,7 +273,8 @@ impl Task {
         let mut all = commands.iter();
         let write = all.find(|(target, _)| table.spec(*target).is_some_and(CommandSpec::writes));
         if let Some((target, words)) = write {
-            // All keys are in one range, so one command stands for all in `WAIT`.
+            // Record the write for `WAIT`. One command suffices, since all keys of a transaction
+            // are in one range.
             self.note_writes(&WithOptions {
                 target: *target,
                 words: words.clone(),

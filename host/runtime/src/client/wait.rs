@@ -1,4 +1,4 @@
-//! The connection's side of `WAIT`: notes its writes, and blocks until enough replicas have them.
+//! The connection's side of `WAIT`: records its writes, and blocks until enough replicas have them.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::router::options::WithOptions;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 impl Task {
-    /// Notes a write to one range.
+    /// Records a write to one range, for a later `WAIT`.
     pub(crate) fn note_write(
         &self,
         target: GuestCommand,
@@ -32,7 +32,7 @@ impl Task {
         }
     }
 
-    /// Notes every range that a command writes to.
+    /// Records every range that a command writes to, for a later `WAIT`.
     pub(crate) fn note_writes(&self, command: &WithOptions) {
         let WithOptions { target, words, .. } = command;
         let command_table = self.executor.borrow().command_table();

@@ -4,20 +4,21 @@
 
 use std::iter::once;
 
-/// Clocks that differ by no more than this agree.
+/// Two clocks agree if they differ by no more than this.
 pub(super) const TOLERANCE_MS: u64 = 2_000;
-/// A step in a majority of system clocks is followed once it has lasted as long as the previous
-/// time was in use, clamped to these bounds.
+/// Bounds on the delay before a node follows a jump in a majority of the system clocks. Within
+/// these bounds, the delay equals how long the previous time had been in use.
 const STEP_DELAY_MIN_MS: u64 = 10_000;
 const STEP_DELAY_MAX_MS: u64 = 300_000;
-/// How long a new time stays provisional, as between a boot and the first NTP reply.
+/// How long a newly adopted time stays provisional. It covers the gap between a boot and the first
+/// NTP reply.
 const PROBATION_MS: u64 = 60_000;
 
 /// The clocks of another member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) system: i64,
-    /// The time that the member uses, if that is trusted.
+    /// The time that the member uses; `None` if the member does not trust its time yet.
     pub(super) time: Option<i64>,
 }
 
@@ -27,7 +28,8 @@ enum Basis {
     /// Nothing is known but the system clock.
     #[default]
     Unchecked,
-    /// No majority agrees on a time. The node took a peer's time, or kept its own after a timeout.
+    /// No majority agrees on a time. The node adopted a peer's time, or kept its own time after a
+    /// timeout.
     Assumed,
     /// A majority of system clocks agreed on this time.
     Confirmed,
@@ -41,7 +43,8 @@ pub(super) struct Discipline {
     since_ms: u64,
     /// The confirmed time before the last jump.
     previous: Option<i64>,
-    /// A different time that a majority agrees on, and the uptime at which it first did.
+    /// A pending clock jump: the new time that a majority agrees on, and the uptime at which that
+    /// agreement was first seen.
     step: Option<(i64, u64)>,
 }
 
@@ -58,7 +61,8 @@ impl Discipline {
         self.basis != Basis::Unchecked
     }
 
-    /// Forgets what the members of another cluster have confirmed.
+    /// Marks the time as unchecked after the node has changed clusters, since only the previous
+    /// cluster had confirmed it.
     pub(super) fn distrust(&mut self, uptime_ms: u64) {
         *self = Discipline {
             time: self.time,
@@ -67,15 +71,16 @@ impl Discipline {
         };
     }
 
-    /// Follows a step that is explained by a suspend, during which the monotonic clock stood still.
+    /// Adopts the system clock if its jump matches a machine suspend of `slept_ms`. The monotonic
+    /// clock does not advance during a suspend.
     pub(super) fn note_sleep(&mut self, slept_ms: i64, system: i64) {
         if agree(self.time.saturating_add(slept_ms), system) {
             self.time = system;
         }
     }
 
-    /// Updates the time from this node's system clock and the `peers` that answered, out of
-    /// `others`.
+    /// Updates the time from this node's system clock and the clocks of the `peers` that responded.
+    /// `others` is the total number of other members.
     pub(super) fn update(&mut self, uptime_ms: u64, system: i64, peers: &[Sample], others: usize) {
         let systems = || once(system).chain(peers.iter().map(|peer| peer.system));
         let has_majority =
@@ -90,7 +95,8 @@ impl Discipline {
         }
     }
 
-    /// Follows the time that a majority agrees on, unless that may be a transient error.
+    /// Adopts `shown`, the time that a majority of system clocks agree on, unless that time may be
+    /// a transient error.
     fn consider(&mut self, shown: i64, uptime_ms: u64, peers: &[Sample], others: usize) {
         if !agree(shown, self.time) {
             let earlier = self.step.filter(|(step, _)| agree(*step, shown));
@@ -111,14 +117,16 @@ impl Discipline {
 
     fn step_delay_ms(&self, shown: i64, began_ms: u64) -> u64 {
         let age_ms = began_ms.saturating_sub(self.since_ms);
-        // A step backwards is safer to follow, since it expires no rows.
+        // A backward jump expires no rows, so it is followed at once if the current time is still
+        // provisional.
         match shown < self.time && age_ms < PROBATION_MS {
             true => 0,
             false => age_ms.clamp(STEP_DELAY_MIN_MS, STEP_DELAY_MAX_MS),
         }
     }
 
-    /// Without a majority, a node keeps the time that it trusts, or takes that of a peer.
+    /// Chooses a time when no majority of clocks agrees. The node keeps its time if it already
+    /// trusts it. Otherwise it adopts a peer's time, or trusts its own after a timeout.
     fn assume(&mut self, uptime_ms: u64, peers: &[Sample]) {
         if self.is_trusted() {
             return;
@@ -198,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_a_new_node_takes_the_time_of_a_peer_or_waits() {
+    fn without_a_clock_majority_a_new_node_adopts_a_peers_time_or_waits() {
         let mut node = Discipline::default();
         let peer = |time| [Sample { system: YEAR, time }];
         node.update(1000, 0, &peer(None), 2);
@@ -214,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn step_of_all_clocks_is_followed_after_a_delay_but_undone_immediately() {
+    fn jump_of_all_clocks_is_followed_after_a_delay_and_a_jump_back_is_followed_at_once() {
         for (count, step) in [(1, YEAR), (1, -YEAR), (3, YEAR), (3, -YEAR)] {
             let (right, wrong) = (vec![0; count], vec![step; count]);
             let mut cluster = Cluster::start(&right);

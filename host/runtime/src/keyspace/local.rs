@@ -17,9 +17,11 @@ use super::{Answer, Query};
 use crate::Runtime;
 use crate::blocking::run_blocking;
 
-/// How long an answer waits for the scans that it has started. They run without pauses meanwhile.
+/// How long a key count request waits for the scans that it has started. During this time the scans
+/// run at full speed.
 const SCAN_WAIT: Duration = Duration::from_millis(300);
-/// After `SCAN_WAIT`, the pause after a step as a multiple of its duration: at most 20% of a core.
+/// After `SCAN_WAIT`, a scan pauses after each step for this multiple of the step's duration. This
+/// limits scans to 20% of a core.
 const PAUSE_FACTOR: u32 = 4;
 /// The pause after a round in which every vnode was busy.
 const RETRY_AFTER: Duration = Duration::from_millis(1);
@@ -72,7 +74,8 @@ fn read_all(runtime: &Runtime, queries: &[Query]) -> (Answer, Vec<Place>) {
     (answer, missing)
 }
 
-/// `None` unless this node has a complete replica of `range` in `partition`.
+/// The key count of the local replica of `range` in `partition`; `None` unless that replica is
+/// complete.
 fn read(
     runtime: &Runtime,
     service: &Service,

@@ -65,7 +65,7 @@ impl ReplicaOutcome {
     ];
 }
 
-/// One executor's requests to replicas, by role and outcome. On a cache line of its own.
+/// Counts one executor's requests to replicas, by role and outcome. It has its own cache line.
 #[derive(Default)]
 #[repr(align(64))]
 pub struct ReplicaRequests([[AtomicU64; 3]; 2]);

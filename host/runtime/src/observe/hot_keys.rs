@@ -1,8 +1,8 @@
 //! Estimates which keys the clients of this node use most.
 //!
-//! A random sample of the commands goes into a Misra-Gries summary of fixed size. It never
-//! overcounts, and undercounts a key by at most one in [`KEYS_MAX`] of all samples. Two summaries
-//! take turns, so that rates cover the last one or two windows.
+//! A random sample of the commands goes into a Misra-Gries summary of fixed size. The summary never
+//! overcounts. It undercounts a key by at most the number of samples divided by [`KEYS_MAX`]. Two
+//! summaries alternate, so that rates cover the last one or two time windows.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,7 +46,7 @@ pub struct HotKey {
 #[derive(Default)]
 pub struct HotKeys {
     windows: Mutex<Windows>,
-    /// Numbers the commands that have no id yet.
+    /// A counter that supplies sampling ids for commands that have no id yet.
     calls: AtomicU64,
 }
 
@@ -57,7 +57,8 @@ impl HotKeys {
     }
 }
 
-/// Offers a command for sampling. All but the sampled ones cost one hash of `id`.
+/// Samples a command with a small probability. A command that is not sampled costs only one hash of
+/// `id`.
 #[inline]
 pub(crate) fn offer(
     runtime: &Runtime,

@@ -16,16 +16,16 @@ use vnode_protocol::resp::value::Value;
 
 use crate::Runtime;
 
-/// The limits of an entry, as in Redis.
+/// Limits on the arguments that one slow log entry keeps, as in Redis.
 pub(crate) const WORDS_MAX: usize = 32;
 const WORD_BYTES_MAX: usize = 128;
-/// How many entries `SLOWLOG GET` returns without a count.
+/// How many entries `SLOWLOG GET` returns if the client gives no count.
 const GET_DEFAULT: usize = 10;
 
 /// One slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowEntry {
-    /// Counts up from 0, also across resets.
+    /// The entry's id. Ids count up from 0, and `SLOWLOG RESET` does not restart them.
     pub id: u64,
     /// When the command was answered, in milliseconds since 1970.
     pub time_ms: u64,
@@ -47,7 +47,7 @@ pub struct SlowLog {
 
 #[derive(Default)]
 struct Kept {
-    /// Newest first.
+    /// The logged commands, newest first.
     entries: VecDeque<SlowEntry>,
     entries_max: usize,
     next_id: u64,
@@ -197,14 +197,14 @@ pub(crate) fn shorten<'a>(mut words: impl Iterator<Item = &'a [u8]>, count: usiz
     kept
 }
 
-/// Where the arguments of a command may hold credentials. A guest may have any of the commands
-/// that Redis redacts.
+/// Which arguments of a command may contain credentials. It covers the commands that Redis redacts,
+/// since a guest may implement any of them.
 #[derive(Clone, Copy)]
 enum Secrets {
     None,
-    /// After the argument at this position.
+    /// The arguments after the one at this position are secret.
     After(usize),
-    /// After the option `AUTH` or `AUTH2`.
+    /// The arguments after the option `AUTH` or `AUTH2` are secret.
     InOption,
 }
 
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_never_kept() {
+    fn credentials_are_redacted_from_slow_log_entries() {
         for name in ["AUTH", "hello", "shop.Auth"] {
             assert_eq!(shortened(&[name, "ann", "secret"]), [name, "(redacted)"]);
         }

@@ -43,9 +43,10 @@ const REPLY: u8 = 2;
 const STALE: u8 = 3;
 
 const TRACED: u8 = 1;
-/// Users exist only from feature level 2, so release 0.1.0 never gets this flag.
+/// Flag: the frame names the calling user. Users exist only from feature level 2, so release 0.1.0
+/// never receives this flag.
 const HAS_CALLER: u8 = 2;
-/// Sent only from feature level 2.
+/// Flag: the frame carries the sender's digest of the key. It is sent only from feature level 2.
 const HAS_WITNESS: u8 = 4;
 
 /// A malformed frame, with the reason.
@@ -60,14 +61,15 @@ pub(crate) type ServiceNames = (String, Vec<String>);
 #[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) id: u64,
-    /// The epoch at which the sender chose this node.
+    /// The epoch of the cluster map by which the sender routed the command to this node.
     pub(crate) epoch: u64,
     /// The request. Its service and command indexes are the sender's, and `reply_to` is not set
     /// yet.
     pub(crate) request: Box<Request>,
     /// The sender's digest of the command's key; see `router::witness`.
     pub(crate) witness: Option<u64>,
-    /// Delegated replies: the receiver passes them to its own clients once this command is done.
+    /// Replies to commands that the receiver forwarded earlier. The receiver sends them to its own
+    /// clients once this command is done.
     pub(crate) entrusted: Vec<Entrusted>,
 }
 
@@ -83,7 +85,8 @@ pub(crate) enum RequestFrame {
 pub(crate) enum Answer<'a> {
     /// The reply to a command.
     Reply(u64, &'a [u8]),
-    /// The command id and the node's epoch, at which it does not have that role for the partition.
+    /// The command was misrouted: the node does not have the requested role for the partition. The
+    /// fields are the command id and the node's epoch.
     Stale(u64, u64),
 }
 
@@ -245,7 +248,8 @@ impl<'a> Reader<'a> {
             words: self.words(flags)?,
             now_ms,
             id: request,
-            // Run it alone: a batched guest call does not report which version ran it.
+            // A traced command runs unbatched, because a batched guest call does not report which
+            // guest version ran it.
             alone: traced,
             role,
             trace: traced.then(Box::default),
@@ -427,7 +431,7 @@ pub(crate) fn place(id: u64) -> (usize, u32) {
     ((id & 0xffff) as usize, (id >> 16) as u32)
 }
 
-/// How many commands were pending at the sender when it sent this one.
+/// Extracts from a command id how many commands the sender had pending when it sent the command.
 pub(crate) fn waiting(id: u64) -> usize {
     usize::from((id >> 48) as u16 & 0x7fff)
 }
@@ -514,7 +518,7 @@ pub(crate) fn put_reply(out: &mut Vec<u8>, id: u64, reply: &[u8]) {
     });
 }
 
-/// Appends the answer that the command with this id went to the wrong node.
+/// Appends a response saying that the command with this id went to the wrong node.
 pub(crate) fn put_stale(out: &mut Vec<u8>, id: u64, epoch: u64) {
     frame(out, STALE, |out| {
         out.extend(id.to_le_bytes());
@@ -590,7 +594,7 @@ mod tests {
     proptest! {
         /// Frames survive a round trip, however the input is split.
         #[test]
-        fn frames_are_read_as_they_were_written(
+        fn frames_round_trip_however_the_input_is_split(
             words in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..50), 0..10),
             reply in prop::collection::vec(any::<u8>(), 0..100),
             numbers in any::<[u64; 3]>(),

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use vnode_ring::{Holder, NodeName, PartitionId, View};
 use vnode_store::{Engine, Health, MemoryBudget};
 
-/// Older reports are ignored: either the problems are over, or liveness shows that the node is
-/// down.
+/// Reports older than this are ignored. Either the node's problems are over, or the node is down,
+/// which failure detection reports separately.
 const FRESH: Duration = Duration::from_secs(4);
 
 /// The problems of one node.
@@ -54,7 +54,7 @@ impl PeerHealth {
         self.reports.lock().insert(node, (Instant::now(), report));
     }
 
-    /// The fresh reports of the current members.
+    /// The recent reports of the current members.
     pub fn reports(&self, view: &View) -> Vec<PeerReport> {
         let mut reports = self.reports.lock();
         reports.retain(|node, (at, _)| at.elapsed() < FRESH && view.nodes().contains(node));

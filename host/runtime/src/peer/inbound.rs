@@ -40,7 +40,8 @@ const EARLY_MAX: usize = 1024;
 /// How often commands that wait for their service are retried.
 const EARLY_RETRY: Duration = Duration::from_millis(10);
 
-/// How long reading may pause for a link to move. Short, since a link carries many clients.
+/// How long reading from a link may pause while the link moves to another executor. It is short,
+/// since one link carries the commands of many clients.
 const MOVES_WITHIN: Duration = Duration::from_millis(10);
 
 /// An incoming data link that is being handed to an executor.
@@ -83,14 +84,14 @@ pub(crate) struct Inbound {
     writer: PeerStream<OwnedWriteHalf>,
     out: RefCell<Outbox>,
     in_flight: Cell<usize>,
-    /// The link's task has paused reading until the backlog shrinks.
+    /// Whether the link's task has paused reading until the backlog shrinks.
     waits: Cell<bool>,
     blocked: Cell<bool>,
     dead: Cell<bool>,
     dirty: Cell<bool>,
-    /// Since when replies have been held for batching.
+    /// When the buffered replies started to wait for batching.
     held_since: Cell<Option<Instant>>,
-    /// Some buffered reply must be sent without delay.
+    /// Whether some buffered reply must be sent without delay.
     is_urgent: Cell<bool>,
     /// The executor that the link should move to, and the deadline for the move.
     moves_to: Cell<Option<(usize, Instant)>>,
@@ -231,7 +232,7 @@ impl InboundLinks {
         }
     }
 
-    /// Flushes every link with new replies, unless they are all held for batching.
+    /// Flushes every link that has new replies, unless all of its replies are delayed for batching.
     pub(crate) fn flush(&mut self, now: Instant) {
         self.dirty.retain(|link| {
             if link.holds(now) {
@@ -262,8 +263,8 @@ impl InboundLinks {
         self.live.len()
     }
 
-    /// Moves the links whose position `which` selects to another executor, each once it is idle. A
-    /// link that is not idle within `MOVES_WITHIN` stays.
+    /// Marks links for a move to `executor`. `which` selects them by their index in the list of
+    /// links. Each link moves once it is idle, and stays if it is not idle within `MOVES_WITHIN`.
     pub(crate) fn move_to(&mut self, executor: usize, which: impl Fn(usize) -> bool) {
         let live = self.live.iter().enumerate();
         for (_, (_, link)) in live.filter(|(nth, _)| which(*nth)) {
@@ -326,7 +327,8 @@ struct Task {
     runtime: Arc<Runtime>,
     link: Rc<Inbound>,
     names: RefCell<PeerNames>,
-    /// Commands for services that this node is about to run, with the epochs of their senders.
+    /// Commands that wait for their service to be installed on this node, each with its sender's
+    /// epoch.
     early: RefCell<VecDeque<(Box<Request>, u64)>>,
     /// When the commands in `early` are next retried.
     retry_at: Cell<Instant>,
@@ -416,8 +418,9 @@ impl Task {
                     *self.names.borrow_mut() = PeerNames::new(names);
                 }
                 RequestFrame::Command(mut command) => {
-                    // Late rows are harmless, but a command that its sender has timed out must not
-                    // overwrite later writes. So its timeout starts at its earliest arrival.
+                    // Start a command's timeout at its earliest possible arrival. A command that
+                    // has timed out at its sender must not run and overwrite later writes.
+                    // Replicated rows are exempt, since merging them late is harmless.
                     if command.request.work.is_named() {
                         command.request.arrived = arrived;
                     }
@@ -453,8 +456,9 @@ impl Task {
             && link.member.get().is_none()
             && epoch <= executor.view.map().epoch()
         {
-            // The sender was removed without knowing it. Its rows may include keys deleted since.
-            let failure = Failure::Usage(format!("{} is no member of this cluster", link.node));
+            // The sender does not know yet that it was removed from the cluster. Reject its rows,
+            // which may include keys that were deleted since.
+            let failure = Failure::Usage(format!("{} is not a member of the cluster", link.node));
             return executor.replies.fail(reply_to, &failure);
         }
         request.reply_to = reply_to;
@@ -499,7 +503,8 @@ impl Task {
         None
     }
 
-    /// Serves the commands whose service has been installed. Returns whether others still wait.
+    /// Runs the waiting commands whose service has been installed by now. Returns whether any
+    /// commands still wait.
     fn retry_early(&self) -> bool {
         let mut early = self.early.borrow_mut();
         if !early.is_empty() && Instant::now() >= self.retry_at.get() {
@@ -536,8 +541,8 @@ fn refuse_early(executor: &mut Executor, request: Box<Request>) {
     executor.replies.fail(request.reply_to, &failure);
 }
 
-/// Reads all available input, and returns whether the peer has closed the link. If so, the peer has
-/// abandoned its commands and keeps its rows as hints.
+/// Reads all available input, and returns whether the peer has closed the link. A peer that closes
+/// the link has abandoned the commands that it sent, and keeps the rows that it sent as hints.
 async fn has_ended(reader: &mut PeerStream<OwnedReadHalf>, buffer: &mut BytesMut) -> bool {
     loop {
         buffer.reserve(READ_BYTES);
@@ -590,7 +595,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn delayable_reply_is_held_until_an_urgent_reply_or_a_timeout() {
+    async fn delayable_reply_is_buffered_until_an_urgent_reply_or_a_timeout() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         link.writer.socket().writable().await.unwrap();

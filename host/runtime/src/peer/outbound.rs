@@ -36,7 +36,7 @@ const COMMANDS_MAX: usize = frame::PLACES;
 const OUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
-/// How long after a link failure its commands are refused, before the next attempt to connect.
+/// How long a failed link refuses commands before it tries to connect again.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// A forwarded command that waits for its reply.
@@ -59,7 +59,7 @@ pub(crate) struct Outbound {
     running: Cell<bool>,
     /// When the link last broke or failed to connect; `None` once it is connected again.
     broken_at: Cell<Option<Instant>>,
-    /// Until when commands for the node are held, because it is shutting down gracefully.
+    /// Set while the peer shuts down gracefully. Commands for the peer are delayed until this time.
     stopping_until: Cell<Option<Instant>>,
     blocked: Cell<bool>,
     dirty: Cell<bool>,
@@ -67,7 +67,8 @@ pub(crate) struct Outbound {
     over: Cell<bool>,
     /// When data last arrived from the node.
     last_received: Cell<Instant>,
-    /// The node has overdue replies and sends nothing, so the connection is being dropped.
+    /// Whether the connection is being dropped because the peer has overdue replies and sends no
+    /// data.
     silent: Cell<bool>,
     progress: Signal,
 }
@@ -100,7 +101,8 @@ impl Outbound {
             .is_some_and(|at| at.elapsed() < RECONNECT_BACKOFF)
     }
 
-    /// Buffers a command, and flushes if the buffer is large. Returns the number of pending ones.
+    /// Buffers a command, and flushes if the buffer is large. Returns the number of pending
+    /// commands.
     fn push(&self, request: Box<Request>, epoch: u64, options: &SendOptions) -> usize {
         let nth = self.sent.get().wrapping_add(1);
         self.sent.set(nth);
@@ -174,13 +176,13 @@ pub(crate) struct OutboundLinks {
     /// The links, indexed by the node's position in the current view.
     by_node: Vec<Option<Rc<Outbound>>>,
     dirty: Vec<Rc<Outbound>>,
-    /// Links whose task is to be started.
+    /// Links whose task still has to be started.
     wanted: Vec<Rc<Outbound>>,
 }
 
 impl OutboundLinks {
-    /// Keeps a link for each other member that is up. Returns the pending commands of the nodes
-    /// that were removed or are down.
+    /// Updates the links for a new view, keeping one for each other member that is up. Returns the
+    /// pending commands of the nodes that were removed or are down.
     pub(crate) fn adopt(&mut self, view: &View) -> Vec<(NodeName, Box<Request>)> {
         let mut lost = Vec::new();
         self.links.retain(|node, link| {
@@ -221,7 +223,8 @@ impl OutboundLinks {
         link.is_some_and(|link| link.stopping_until.get().is_some())
     }
 
-    /// Clears the stopping mark of nodes that have not stopped in time, so they get commands again.
+    /// Stops treating nodes as shutting down if they have not stopped in time, so that they get
+    /// commands again.
     pub(crate) fn expire_stopping(&self, now: Instant) {
         for link in self.links.values() {
             link.stopping_until
@@ -238,7 +241,7 @@ impl OutboundLinks {
         })
     }
 
-    /// Treats the link to a node as broken, ahead of that node closing it.
+    /// Treats the link to a stopping node as broken, before that node actually closes the link.
     pub(crate) fn mark_stopped(&self, node: &NodeName, until: Instant) {
         if let Some(link) = self.links.get(node) {
             link.stopping_until.set(Some(until));
@@ -335,7 +338,7 @@ impl OutboundLinks {
         }
     }
 
-    /// Links that need a task; see [`start`].
+    /// Takes the links whose task has not been started yet; see [`start`].
     pub(crate) fn wanted(&mut self) -> Vec<Rc<Outbound>> {
         std::mem::take(&mut self.wanted)
     }
@@ -371,8 +374,9 @@ impl OutboundLinks {
                 .filter(|(_, pending)| pending.request.is_late(before))
                 .map(|(place, _)| place)
                 .collect();
-            // No timeout error and no other data came back, so the network may be partitioned. Drop
-            // the connection, so that stale commands do not arrive when it heals.
+            // A command is overdue and the peer has sent nothing, not even a timeout error, so the
+            // network may be partitioned. Drop the connection, so that stale commands are not
+            // delivered when the partition heals.
             if !places.is_empty() && link.last_received.get().elapsed() >= REPLY_GRACE {
                 link.silent.set(true);
                 link.progress.give();
@@ -407,7 +411,8 @@ pub(crate) fn start(
     tokio::task::spawn_local(async move {
         let runtime = Arc::clone(&executor.borrow().runtime);
         let happened = match connect(&runtime, &greeter, &link.node).await {
-            // Some buffered commands were abandoned while connecting, and must not be sent.
+            // Drop the new connection if buffered commands were abandoned while it was being
+            // opened, since they must not be sent.
             Ok(_) if link.over.get() || link.silent.get() || link.has_late() => Happened::No,
             Ok(stream) => {
                 serve(&executor, &inbox, &link, stream).await;

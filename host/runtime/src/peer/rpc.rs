@@ -44,7 +44,8 @@ pub enum Rpc {
     Samples(String, [String; 2]),
     /// Requests the claimant's verdict on the rollout of a service.
     Gate(String),
-    /// Requests the comparison of the old and new guest versions in a service's rollout, by its id.
+    /// Requests the results of comparing the old and new guest versions during a rollout. The
+    /// fields are the service name and the rollout id.
     Compared(String, u64),
     /// Requests the node's transfers in progress.
     Transfers,
@@ -52,23 +53,27 @@ pub enum Rpc {
     Vnodes,
     /// Reports the sender's health problems.
     Hear(PeerReport),
-    /// Requests the list of complete replicas. Release 0.1.0 knows no variant from here on.
+    /// Requests the list of complete replicas. Release 0.1.0 does not know this variant or any
+    /// later one.
     Report,
     /// Compares the lineages of the two nodes' stores.
     Lineage(lineage::Summary, lineage::Action),
-    /// Announces an incoming partition, and which of its replicas are complete.
+    /// Announces a partition that is being handed off to the receiver, and lists which of its
+    /// replicas are complete.
     Manifest(Manifest),
-    /// Checks which rows of a restored copy the node holds unchanged.
+    /// Sent by a node whose store was restored from an older copy. Checks which of the given rows
+    /// the receiver stores unchanged.
     Verify(Verify),
     /// Makes the node fetch and compile a component that is about to be deployed.
     Prepare(Release),
     /// Checks whether the node runs a service as the cluster map of this epoch specifies.
     Applied(String, u64),
-    /// Requests the findings of the guard of a service's rollout, by the rollout's id.
+    /// Requests what a rollout's guard found when it ran commands in both guest versions. The
+    /// fields are the service name and the rollout id.
     Findings(String, u64),
     /// Requests the keys that a rolled-back guest version wrote.
     Undo(UndoRpc),
-    /// Announces a stage in the handover of the sender's ranges.
+    /// Announces the stage that the sender has reached in a graceful stop or restart.
     Handover(NodeName, handover::Stage),
     /// Delivers notices to the node's subscribers and waiting commands.
     Notices(Vec<Notice>),
@@ -91,7 +96,7 @@ pub async fn query<T: for<'a> Deserialize<'a>>(
     from_bytes(&answer.await.ok()?).ok()
 }
 
-/// Makes an RPC that an older release does not know; `None` if the node runs such a release.
+/// Makes an RPC that older releases do not support. Returns `None` if the peer runs such a release.
 pub async fn call_optional<T: for<'a> Deserialize<'a>>(
     runtime: &Runtime,
     node: &NodeName,
@@ -140,7 +145,8 @@ pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
 
 /// Decodes an RPC request or response.
 pub fn from_bytes<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, Failure> {
-    /// Far above any page. It keeps a bogus length in the input from causing a huge allocation.
+    /// A decoding limit far above the size of any real message. It keeps a bogus length in the
+    /// input from causing a huge allocation.
     const BYTES_MAX: usize = 64 * 1024 * 1024;
     let config = bincode::config::standard().with_limit::<BYTES_MAX>();
     match bincode::serde::decode_from_slice(bytes, config) {

@@ -70,7 +70,7 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Returns once any item has been dropped.
+    /// Waits until an item has been dropped because the queue was full.
     pub(super) async fn overflowed(&self) {
         while !self.state.lock().has_overflowed {
             self.has_overflowed.notified().await;

@@ -103,8 +103,9 @@ impl Subscription {
         self.topics.lock().len()
     }
 
-    /// Waits for the next publications, or for ever unless the client `has_room`. `None` means that
-    /// the client was too slow and has missed one, so it must be disconnected.
+    /// Waits for the next publications. If `has_room` is false, it takes none and waits only for
+    /// the queue to overflow. Returns `None` after an overflow: the client was too slow and has
+    /// missed a publication, so it must be disconnected.
     pub async fn receive(&self, has_room: bool) -> Option<Vec<Received>> {
         tokio::select! {
             biased;

@@ -1,8 +1,9 @@
 //! An immutable snapshot of the commands that clients may call, from each service's active version.
 //!
 //! During a rollout, the old guest version stays active until every partition is assigned the new
-//! one. A command that only the new version has is known from the start, but is refused for a range
-//! until all its replicas run that version, since any of them may have to serve it next.
+//! version. A command that exists only in the new version is in the table from the start. It is
+//! refused for a range until all replicas of the range run the new version, since any replica may
+//! have to serve it next.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -73,11 +74,14 @@ impl CommandTable {
         }
         let may_shorten = |service: &Descriptor, spec: &CommandSpec| {
             let (service, name) = (service.name.as_str(), spec.name.as_str());
-            // Until the cluster has adopted services, a short name goes to the first that has it.
+            // While the cluster map does not list services yet, an unprefixed command name goes to
+            // the first service that has the command.
             let is_unadopted = map.services().get(service).is_none();
             match owners.get(name) {
                 Some(owner) => *owner == service,
-                // A second service of one guest has no short names, and inherits none of these.
+                // The guest lets other services take this unprefixed name. Its service gets the
+                // name only if no other guest claims it, and only if the service already has other
+                // unprefixed names. A second service of the same guest has none.
                 None if yielded.contains(&(service, name)) => {
                     !claimed.contains(name) && (is_unadopted || owning.contains(service))
                 }
@@ -121,7 +125,8 @@ impl CommandTable {
         guest_version.command(number(target))
     }
 
-    /// A command's counted keys and RESP2 forms.
+    /// Extra details of a command: which arguments are keys given with a count, and how its replies
+    /// convert to RESP2.
     #[inline]
     pub fn details(&self, target: GuestCommand) -> Details {
         let mut versions = self
@@ -237,8 +242,9 @@ impl Offer {
         std::iter::once(&self.guest_version).chain(next)
     }
 
-    /// The service's descriptor, with each command at the index of its number. Commands that
-    /// neither version has keep their index, but cannot be looked up.
+    /// The service's descriptor, in which each command's index equals its command number. A command
+    /// that is in neither the active nor the new guest version keeps its index, but cannot be
+    /// looked up.
     fn descriptor(&self, service: &Service) -> Arc<Descriptor> {
         let own = self.guest_version.guest.descriptor();
         let known = service.commands();

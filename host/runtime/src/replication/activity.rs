@@ -1,7 +1,8 @@
-//! Decides which services anti-entropy compares, so that idle ones cost next to nothing.
+//! Decides which services anti-entropy compares, so that idle services cost almost nothing.
 //!
-//! Replicas diverge through writes and through changes of the cluster. A service is compared for a
-//! while after either, and otherwise only rarely, to detect disk corruption.
+//! Replicas diverge through writes and through cluster changes. Anti-entropy compares a service for
+//! a while after either event. Otherwise it compares the service only rarely, to detect disk
+//! corruption.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,14 +12,15 @@ use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_ring::View;
 
-/// How long a service is compared after its last activity: several rounds.
+/// How long anti-entropy keeps comparing a service after its last activity. This spans several
+/// rounds.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
-/// The interval at which all services count as active.
+/// The interval at which anti-entropy compares all services, even idle ones.
 const ALL_EVERY: Duration = Duration::from_secs(30 * 60);
 
 pub(super) struct Activity {
     view: Option<Arc<View>>,
-    /// When all services last counted as active.
+    /// When all services were last marked as active.
     all_at: Instant,
     /// When each service was last active, by service index.
     services: BTreeMap<u16, Instant>,
@@ -33,7 +35,7 @@ impl Activity {
         }
     }
 
-    /// Notes the current view. Any change of it makes all services active.
+    /// Records the current view. If the view has changed, all services are marked as active.
     pub(super) fn follow(&mut self, view: &Arc<View>, now: Instant) {
         let before = self.view.replace(Arc::clone(view));
         if now >= self.all_at + ALL_EVERY || before.is_none_or(|old| !Arc::ptr_eq(&old, view)) {

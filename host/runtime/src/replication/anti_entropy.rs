@@ -33,20 +33,22 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// The delay before a failed comparison is retried, once. A dead link may be noticed only when it
 /// is used, and takes a moment to reconnect.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Ranges that are compared at the same time.
+/// The number of ranges that are compared concurrently.
 const CONCURRENT_RANGES: usize = 8;
-/// How often a tree that is still being built is polled before the exchange is left to the next
-/// round.
+/// Maximum number of polls for a hash tree that is still being built. After that, the exchange is
+/// left to the next round.
 const POLLS_MAX: usize = 16_000;
-/// Consecutive failures after which a leaf of several pages is left to the next round.
+/// After this many consecutive failures, the repair of a multi-page leaf is left to the next round.
 const PAGE_FAILURES_MAX: u32 = 3;
-/// After this many pages of a leaf, the trees are compared again to see whether it still differs.
+/// After this many pages of a leaf, the trees are compared again to see whether the leaf still
+/// differs.
 const RECHECK_PAGES: u32 = 8;
 
 /// Compares the ranges of this node with their other replicas, some at a time, for as long as the
 /// node runs.
 pub async fn exchange(runtime: Arc<Runtime>) {
-    // The last range compared. Not an index, since ownership may change between turns.
+    // The last range compared. It is not stored as a list index, since the list changes with
+    // ownership.
     let mut last = None;
     let mut due = Instant::now();
     let mut activity = Activity::new(Instant::now());
@@ -55,7 +57,8 @@ pub async fn exchange(runtime: Arc<Runtime>) {
             .len()
             .div_ceil(CONCURRENT_RANGES)
             .max(1);
-        // Keep to the schedule even if a turn was slow because a peer did not answer.
+        // Keep to the schedule even if the last group of comparisons was slow because a peer did
+        // not respond.
         due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
         tokio::time::sleep_until(due).await;
         // List the ranges again, to include those that this node gained while sleeping.
@@ -134,7 +137,8 @@ pub(crate) async fn compare(
     };
     let learned = join_all(pairs.iter().map(exchange).collect()).await;
     if learned.into_iter().any(|rows| rows > 0) {
-        // The first replica gained rows, so a second pass spreads them to the other replicas.
+        // The first replica gained rows, so a second round of exchanges spreads them to the other
+        // replicas.
         join_all(pairs.iter().map(exchange).collect()).await;
     }
 }
@@ -158,8 +162,8 @@ impl Pair<'_> {
         replicas::request(self.runtime, self.service, self.range, of, work, words).await
     }
 
-    /// Starts the hash trees of both replicas. Later reads and merges keep the trees up to date, so
-    /// that a later comparison need not read all rows again.
+    /// Starts building the hash trees of both replicas. Later reads and merges keep the trees up to
+    /// date, so that a later comparison need not read all rows again.
     pub async fn begin(&self) -> Result<(), Failure> {
         for of in [self.first, self.other] {
             let no_root = CommandArgs::one(Bytes::new());
@@ -196,7 +200,7 @@ impl Pair<'_> {
         Ok(learned)
     }
 
-    /// The leaves in which the two replicas differ.
+    /// The hash tree leaves in which the two replicas differ.
     async fn differing(&self) -> Result<Vec<u16>, Failure> {
         let Some(own) = self.fetch_leaves(self.first, b"").await? else {
             return Ok(Vec::new());
@@ -217,7 +221,8 @@ impl Pair<'_> {
             match leaves(&answer) {
                 Some(Summed::Leaves(leaves)) => return Ok(Some(leaves)),
                 Some(Summed::Same) => return Ok(None),
-                // Each request builds more of the tree.
+                // The tree is not finished yet. Poll again, since each request builds another part
+                // of it.
                 Some(Summed::NotYet) => turns.after(begun.elapsed()).await,
                 None => return Err(Failure::of_answer(&answer)),
             }
@@ -239,7 +244,8 @@ impl Pair<'_> {
             match self.repair_page(leaf, &from).await {
                 Ok((rows, None)) => return Ok(learned + rows),
                 Ok((rows, Some(next))) => (learned, from, failures) = (learned + rows, next, 0),
-                // Starting over after each timeout might never reach the end of a large leaf.
+                // Retry the same page. If each timeout restarted the leaf, a large leaf might never
+                // be finished.
                 Err(_) if pages > 0 && failures < PAGE_FAILURES_MAX => {
                     failures += 1;
                     tokio::time::sleep(RETRY_AFTER).await;
@@ -275,7 +281,8 @@ impl Pair<'_> {
         Ok((learned, next))
     }
 
-    /// One page of a leaf's row digests from each replica, and the next cursor, if there is more.
+    /// Fetches one page of a leaf's row digests from both replicas. Also returns the cursor of the
+    /// next page, if there is one.
     async fn rows(
         &self,
         number: u16,

@@ -1,13 +1,13 @@
 //! Passes the coordination of causal ranges between a node and the replicas that substitute for it,
 //! so that no range has two coordinating replicas during a graceful restart.
 //!
-//! To [`stop`], a node has its peers hold their commands for it, waits until all earlier commands
-//! are answered, and then has the peers route around it.
+//! To [`stop`], a node makes its peers delay new commands for it. It waits until all earlier
+//! commands are answered, and then makes the peers route around it.
 //!
 //! To [`resume`], a node forwards its commands to the substitutes until it has caught up and every
-//! peer routes through it. It then holds new commands until the forwarded ones are answered.
+//! peer routes through it. It then delays new commands until the forwarded commands are answered.
 //!
-//! Failures skip these steps, and peers of release 0.1.0 take no part in them.
+//! A node that crashes skips these steps, and peers of release 0.1.0 take no part in them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,25 +24,26 @@ use super::state::peers_up;
 use crate::peer::rpc::{self, Rpc};
 use crate::{Runtime, join_all};
 
-/// The longest that a node holds commands for one attempt to resume, after several have failed.
+/// Upper limit on how long a restarted node delays commands during one attempt to resume
+/// coordinating. The delay doubles after each failed attempt.
 const HOLD_MAX: Duration = Duration::from_secs(60);
-/// How often a node checks whether held commands can proceed.
+/// How often a node checks whether the commands that a handover has delayed can proceed.
 const HOLD_POLL: Duration = Duration::from_millis(2);
-/// How often a returning node polls its peers.
+/// How often a restarted node polls its peers to see whether it may resume coordinating.
 const RESUME_POLL: Duration = Duration::from_millis(50);
-/// The longest that a peer whose links do not open can delay this node's readiness.
+/// How long this node waits for its data links to open before it reports ready without them.
 const LINKS_WITHIN: Duration = Duration::from_secs(10);
 
 /// The handover stage that a node announces to its peers. Variant order is wire format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
-    /// The node is back. The peer answers true once it has links to the node, and all commands that
-    /// it routed around the node are answered.
+    /// The sender has restarted. The peer responds with true once it has links to the sender, and
+    /// all commands that it routed around the sender are answered.
     Returned,
-    /// The peer must hold its commands for the node. It answers true once earlier ones are
-    /// answered.
+    /// The sender is about to stop, so the peer must delay new commands for it. The peer responds
+    /// with true once its earlier commands are answered.
     Stopping,
-    /// The peer must route around the node.
+    /// The sender has stopped coordinating, so the peer must route around it.
     Stopped,
 }
 
@@ -50,9 +51,10 @@ pub enum Stage {
 pub struct Handover {
     has_resumed: AtomicBool,
     has_stopped: AtomicBool,
-    /// See [`check_links`].
+    /// Whether the data links to and from the peers have opened; see [`check_links`].
     is_linked: AtomicBool,
-    /// The peer that blocks this caught-up node from resuming, and since when it has been blocked.
+    /// The peer that keeps this node from resuming coordination after it has caught up, and the
+    /// time at which the wait began.
     blocked: Mutex<Option<(NodeName, Instant)>>,
 }
 
@@ -71,7 +73,7 @@ impl Handover {
         self.has_resumed.load(Ordering::Acquire)
     }
 
-    /// Whether the data links to and from its peers have opened since it last caught up.
+    /// Whether the data links to and from all peers have opened since this node last caught up.
     #[doc(hidden)]
     pub fn is_linked(&self) -> bool {
         self.is_linked.load(Ordering::Acquire)
@@ -94,7 +96,7 @@ impl Handover {
         self.has_stopped.load(Ordering::Acquire)
     }
 
-    /// The duty with which an executor starts.
+    /// The coordination mode in which an executor starts.
     pub(crate) fn first_duty(&self) -> Duty {
         match self.has_resumed() {
             true => Duty::Coordinating,
@@ -103,12 +105,14 @@ impl Handover {
     }
 }
 
-/// Whether other replicas may have coordinated for a node that starts with this view.
+/// Whether other replicas may have coordinated this node's ranges while it was down, judging by the
+/// view at its start.
 pub(crate) fn is_returning(view: &View) -> bool {
     view.nodes().len() > 1 && view.ring().owners().contains(view.me())
 }
 
-/// How long a handover may hold commands. It leaves them time to run afterwards.
+/// How long a handover may delay commands. It is a third of the request timeout, so that they still
+/// have time to run.
 fn hold_for(runtime: &Runtime) -> Duration {
     runtime.limits.request_timeout / 3
 }
@@ -126,9 +130,11 @@ pub async fn resume(runtime: Arc<Runtime>) {
             continue;
         }
         set_duty(&runtime, Duty::Resuming).await;
-        // Two nodes that resume at once may hold each other's forwarded commands.
+        // The wait needs a timeout, since two nodes that resume at the same time may each delay the
+        // commands that the other forwarded.
         let drained = timeout(hold_for, await_forwarded(&runtime)).await.is_ok();
-        // The last forwarded commands may have left hints.
+        // Check the peers again, since the last forwarded commands may have left hints for this
+        // node.
         if drained && timeout(hold_for, peers_let_resume(&runtime)).await == Ok(true) {
             set_duty(&runtime, Duty::Coordinating).await;
             runtime.handover.has_resumed.store(true, Ordering::Release);
@@ -156,8 +162,8 @@ async fn await_links(runtime: &Runtime) {
 
 /// Opens the data links in both directions each time that the node has caught up.
 ///
-/// A link that has failed refuses requests until it is tried again. Links fail while a node starts,
-/// and for as long as it is quarantined, which may begin after it has resumed.
+/// A failed link refuses requests until it is reconnected. Links fail while a node starts and while
+/// it is quarantined. A quarantine may begin even after the node has resumed coordinating.
 #[doc(hidden)]
 pub async fn check_links(runtime: Arc<Runtime>) {
     let (state, is_linked) = (&runtime.replica_state, &runtime.handover.is_linked);
@@ -259,9 +265,9 @@ async fn announce_stage(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Res
     Ok(answer.unwrap_or(true))
 }
 
-/// Answers a peer that has reached a [`Stage`].
+/// Handles a peer's announcement that it has reached a handover [`Stage`].
 pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
-    // The peer may hang at any stage.
+    // The peer may hang at any stage, so its announcement expires after a timeout.
     let until = Instant::now() + 2 * hold_for(runtime);
     let answers = runtime
         .scheduler

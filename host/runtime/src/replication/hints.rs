@@ -1,6 +1,7 @@
-//! Lists the rows that this node holds for partitions it does not own.
+//! Lists the rows that this node stores for partitions it does not own.
 //!
-//! Nothing is recorded besides the rows: a hint is a partition that is neither owned nor empty.
+//! Hints have no separate bookkeeping: any non-empty local partition that the node does not own
+//! counts as a hint.
 
 use std::cell::LazyCell;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use vnode_ring::{MemberStatus, PartitionId};
 use crate::Runtime;
 use crate::replication::transfer::{Kind, TransferKey};
 
-/// The rows that this node holds of a partition that another node owns.
+/// The rows that this node stores for a partition that another node owns.
 #[derive(Clone)]
 pub struct Hint {
     /// The number of its vnode's cell.
@@ -62,8 +63,8 @@ fn kept_and_due(runtime: &Runtime) -> (Vec<Hint>, Vec<Hint>) {
     not_owned(runtime).into_iter().partition(kept)
 }
 
-/// Whether this node may become standalone again and need its data: its join is not committed, or
-/// was cancelled.
+/// Whether this node may become a standalone node again, and would then need its data. That is the
+/// case while its join is uncommitted, or after the join was cancelled.
 pub fn may_go_back(runtime: &Runtime) -> bool {
     matches!(status(runtime), None | Some(MemberStatus::Joining))
 }

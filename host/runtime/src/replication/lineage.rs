@@ -1,8 +1,8 @@
-//! Exchanges lineages with peers, so that a restored data directory is noticed before its rows
-//! spread. See [`Lineage`].
+//! Exchanges lineages with peers, so that a data directory restored from an older copy is detected
+//! before its rows spread. See [`Lineage`].
 //!
-//! There are three occasions: the start of a node, each new data link, and the removal of
-//! tombstones.
+//! Lineages are exchanged when a node starts, when a data link opens, and before tombstones are
+//! removed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,24 +18,25 @@ use crate::replication::state::persist::save;
 use crate::replication::state::{Lineage, member_number, peers_up};
 use crate::{Runtime, join_all};
 
-/// Delay before this run is announced again to the peers that do not know it yet.
+/// The delay before the node's lineage is sent again to the peers that have not received it since
+/// this start.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 /// How long a data link waits for the control link, which comes up at about the same time.
 const CONTROL_LINK_WITHIN: Duration = Duration::from_millis(500);
 const CONTROL_LINK_POLL: Duration = Duration::from_millis(5);
 
-/// One side of an exchange.
+/// What one node sends in a lineage exchange.
 #[derive(Serialize, Deserialize)]
 pub struct Summary {
     node: NodeName,
     member: u64,
     lineage: Lineage,
     quarantined: bool,
-    /// The services for which the sender holds hints for the other side.
+    /// The services for which the sender has hints for the receiver.
     hinted: BTreeSet<String>,
 }
 
-/// What the receiver does before it answers, besides comparing.
+/// What the receiver of a lineage does before it responds, in addition to comparing lineages.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Only compares the lineages.
@@ -46,7 +47,8 @@ pub enum Action {
     Save,
 }
 
-/// Announces this run to every member and polls those with hints, for as long as the node runs.
+/// Sends this node's lineage to every member after a start, and polls the members that have hints
+/// for this node. Runs for as long as the node does.
 pub async fn announce(runtime: Arc<Runtime>) {
     let mut changes = runtime.replica_state.changes();
     let mut informed = BTreeSet::new();
@@ -103,8 +105,9 @@ pub(crate) async fn is_quarantined(runtime: &Runtime, peer: &NodeName) -> Result
     Ok(theirs.is_some_and(|theirs| theirs.quarantined))
 }
 
-/// Makes every existing copy of every member's store detectably stale, before tombstones older than
-/// `before_ms` are removed: each member takes a checkpoint, then all of them store all checkpoints.
+/// Prepares the removal of tombstones older than `before_ms`. Each member takes a checkpoint, and
+/// then all members store all checkpoints. Afterwards, a store restored from any earlier copy is
+/// detected as stale.
 pub(crate) async fn fence(runtime: &Runtime, view: &View, before_ms: u64) -> Result<(), String> {
     if view.nodes().len() == 1 {
         return Ok(());
@@ -138,7 +141,7 @@ async fn broadcast(runtime: &Runtime, view: &View, action: Action) -> Result<(),
     Ok(())
 }
 
-/// Answers a peer's exchange.
+/// Handles a lineage exchange that a peer has started.
 pub async fn answer(
     runtime: &Runtime,
     theirs: &Summary,
@@ -153,7 +156,8 @@ pub async fn answer(
     summary(runtime, &theirs.node)
 }
 
-/// Exchanges summaries with a peer. Returns the peer's, or `None` if its release keeps no lineage.
+/// Exchanges summaries with a peer. Returns the peer's summary, or `None` if the peer's release
+/// keeps no lineage.
 async fn exchange(
     runtime: &Runtime,
     peer: &NodeName,
@@ -181,7 +185,7 @@ fn compare(runtime: &Runtime, peer: &NodeName, theirs: Option<&Summary>) {
     runtime.replica_state.heard_from(peer, has_hints);
 }
 
-/// Whether a peer holds hints of a service that this node runs or is about to.
+/// Whether a peer has hints for a service that this node runs or is about to run.
 fn is_hinted(runtime: &Runtime, theirs: &Summary) -> bool {
     theirs.hinted.iter().any(|name| {
         runtime.view().map().services().stored_as(name).is_some()
@@ -202,7 +206,8 @@ fn summary(runtime: &Runtime, peer: &NodeName) -> Result<Summary, String> {
     let view = runtime.view();
     let name = view.me();
     let mut hints = hints::due(runtime);
-    // A full disk cannot remove the hints that it has delivered.
+    // A read-only node reports no hints, because it cannot delete the hints that it has already
+    // delivered.
     hints.retain(|hint| {
         view.ring().is_owner(peer, hint.partition) && !runtime.peer_health.is_read_only()
     });
@@ -218,8 +223,8 @@ fn summary(runtime: &Runtime, peer: &NodeName) -> Result<Summary, String> {
     })
 }
 
-/// Refuses a data directory from before its member was replaced. The checkpoints that would show
-/// how old it is were forgotten along with its member number.
+/// Rejects a peer whose data directory belongs to a member that has since been replaced. The age of
+/// that directory cannot be checked, because the old member's checkpoints were discarded.
 fn require_current_member(view: &View, theirs: &Summary) -> Result<(), String> {
     match view.map().members().get(&theirs.node) {
         Some(member) if member.card.number != theirs.member => Err(format!(

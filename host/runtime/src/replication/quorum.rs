@@ -75,9 +75,9 @@ pub(crate) struct Replicator {
     /// The executor's index, which is part of the address that replicas answer to.
     executor: usize,
     requests: InFlight,
-    /// Answers that are not counted yet, in order of arrival.
+    /// Replica responses that are not counted yet, in order of arrival.
     answers: Vec<ReplicaAnswer>,
-    /// Oldest first.
+    /// The read repairs that wait for their second fetch, oldest first.
     pending_repairs: VecDeque<PendingReadRepair>,
     pulled: Pulled,
     fanout: Fanout,
@@ -85,7 +85,8 @@ pub(crate) struct Replicator {
     duty: Duty,
     detours: Detours,
     handed_on: HandedOn,
-    /// Whether this thread has just stalled, so that it may have missed writes.
+    /// Whether this thread has just stalled, in which case the local replicas may have missed
+    /// writes.
     has_stalled: bool,
     /// Whether the local store refused writes when it was last checked.
     read_only: bool,
@@ -127,14 +128,15 @@ impl Replicator {
         }
     }
 
-    /// Opens the rejoin window for the members that have come back.
+    /// Records the members that have come back up. For a while, writes to their ranges read from a
+    /// quorum first.
     pub(crate) fn on_view_changed(&mut self, old: &View, new: &View) {
         self.rejoin_window.open_for_rejoined(old, new);
         self.fanout.on_view_changed(old, new);
     }
 
-    /// A request is being routed again, perhaps through other nodes. If it is a replica's copy of
-    /// a write, that replica no longer sends the replies that were delegated to it.
+    /// Called when a request is routed again, perhaps through other nodes. If the request carries a
+    /// write to a replica, the client replies that were delegated to that replica are taken back.
     pub(crate) fn on_resubmitted(&mut self, reply_to: &ReplyTo) {
         if let Some((request, replica)) = self.waiting_at(reply_to)
             && let Purpose::Write(written) = &mut request.purpose
@@ -143,8 +145,8 @@ impl Replicator {
         }
     }
 
-    /// A request was routed to `holder`. If it is a replica's copy, `holder` takes that replica's
-    /// place in the quorum.
+    /// Called when a request was routed to `holder`. If the request was meant for a replica of a
+    /// quorum request, `holder` takes that replica's place in the quorum.
     pub(crate) fn on_routed(&mut self, reply_to: &ReplyTo, holder: Holder, view: &View) {
         if let Some((request, replica)) = self.waiting_at(reply_to) {
             request.replace_replica(replica, holder, view);
@@ -161,8 +163,8 @@ impl Replicator {
         self.has_stalled = has_stalled;
     }
 
-    /// Finishes the requests whose deadline has passed. Replicas that have not answered count as
-    /// failed. The caller retries its held commands afterwards.
+    /// Finishes the requests whose deadline has passed. Replicas that have not responded count as
+    /// failed. Afterwards, the caller must retry its deferred commands.
     pub(crate) fn expire_requests(port: &mut impl Port, now: Instant) {
         port.replicator_mut().handed_on.forget_answered();
         for id in port.replicator().requests.expired(now) {
@@ -217,7 +219,8 @@ impl Replicator {
         }
     }
 
-    /// The inverse of [`Replicator::address`], for requests that are still in flight here.
+    /// Finds the quorum request and the replica position that a reply address refers to, if the
+    /// request is still in flight here. The inverse of [`Replicator::address`].
     fn waiting_at(&mut self, address: &ReplyTo) -> Option<(&mut QuorumRequest, usize)> {
         match address {
             ReplyTo::Flight {

@@ -15,7 +15,8 @@ use vnode_ring::{Holder, KeyHash, NodeName, Object, PartitionId, ReplicaKind, Ro
 use crate::scheduler::inbox::Message;
 use crate::{REPLY_GRACE, Runtime};
 
-/// A try count high enough that the request is never rerouted to another replica.
+/// A value for a request's retry counter that is so high that the request is never rerouted to
+/// another replica.
 const TRIED: u8 = u8::MAX - 1;
 
 /// The vnode that a request is sent to.
@@ -58,7 +59,7 @@ pub struct Replica {
     pub partition: PartitionId,
     /// Whether the replica is an owner or a fallback.
     pub role: Role,
-    /// The live values, oldest dot first.
+    /// The key's live values (siblings), ordered by dot, oldest first.
     pub values: Result<Vec<Vec<u8>>, Failure>,
     /// The guest version of the replica's vnode, if it answered.
     pub version: Option<String>,
@@ -83,7 +84,7 @@ pub fn holders(view: &View, service: &Service, range: PartitionId) -> Vec<Holder
         .collect()
 }
 
-/// The replicas of a key as users see them, in the same order.
+/// The preference list of a key, in the form that is shown to users.
 pub fn preflist(
     view: &View,
     service: &Service,

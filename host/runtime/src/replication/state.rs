@@ -1,9 +1,13 @@
-//! The node's one record of how far its replicas can be trusted.
+//! The node's single record of which of its replicas are complete and safe to serve.
 //!
-//! Reads, readiness, status and `settled` all follow from it. [`completeness`] says which replicas
-//! hold all their rows, [`keepers`] which need none, [`lineage`] detects a store that was restored
-//! from an older copy, and [`survey`] decides where missing rows come from. The loops that act on
-//! it are `vnode_handoff::{aliases, refill, restore}`.
+//! Reads, readiness, status and `settled` are all derived from this record.
+//!
+//! - [`completeness`] tracks which replicas have all their rows.
+//! - [`keepers`] decides which replicas need no rows of their own.
+//! - [`lineage`] detects a store that was restored from an older copy.
+//! - [`survey`] decides where missing rows come from.
+//!
+//! The background tasks that act on the record are in `vnode_handoff::{aliases, refill, restore}`.
 //!
 //! Changes are saved in the background. That is safe because rows are durable before their replica
 //! is marked complete, and peers only ever receive the saved lineage.
@@ -44,8 +48,8 @@ pub use self::survey::Report;
 pub use self::survey::ServiceReport;
 pub use self::survey::Survey;
 
-/// The list of complete replicas that a partition's owner sends to the next owner with the last
-/// rows.
+/// Lists which replicas in a partition are complete. During a handoff, the old owner sends it to
+/// the new owner together with the last rows.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Manifest {
     from: NodeName,
@@ -59,7 +63,8 @@ pub struct ReplicaState {
     /// The record's file, locked during a write. `None` for a memory store.
     file: Mutex<Option<RecordFile>>,
     state: Mutex<State>,
-    /// Mirrors `suspect_before_ms` for the data threads.
+    /// Whether `suspect_before_ms` is set. It is copied here, so that executors can read it without
+    /// a lock.
     quarantined: AtomicBool,
     changes: watch::Sender<()>,
 }
@@ -69,24 +74,25 @@ struct State {
     view: Arc<View>,
     record: Record,
     saved: Record,
-    /// The completeness that the latest save has begun to write.
+    /// The set of complete replicas that the most recent save has started to write to disk.
     saving: Completeness,
-    /// See [`Report::era`].
+    /// The recovery epoch; see [`Report::era`].
     era: u64,
     /// Partitions that are being handed to this node. Not saved, as a restart may lose their rows.
     arriving: BTreeMap<PartitionId, Manifest>,
     readiness: Readiness,
     /// Why the refill is blocked.
     obstacle: Option<String>,
-    /// The store had rows of an earlier run when this one began.
+    /// Whether the store already had rows when this process started.
     reopened: bool,
-    /// Aliases are allowed, because no release without alias support can open the store any more.
+    /// Whether aliases are allowed. They are allowed once no release without alias support can open
+    /// the store any more.
     may_alias: bool,
 }
 
 impl ReplicaState {
-    /// Reads the record and begins a run with the random id `run`. To be called before any
-    /// partition of the store is opened.
+    /// Reads the replica record from disk, and adds this process start to the lineage under the
+    /// random id `run`. Call this before any partition of the store is opened.
     pub(crate) fn open(
         engine: &Engine,
         services: Vec<Arc<Service>>,
@@ -141,13 +147,15 @@ impl ReplicaState {
             let before = std::mem::replace(&mut state.view, Arc::clone(view));
             if !state.record.complete.is_of_cluster(view) {
                 state.distrust();
-                // A new member begins without partitions, a replacement with those of the old one.
+                // A node that joins as a new member owns no partitions yet. A node that replaces a
+                // member owns that member's partitions from the start.
                 let replaces = view.nodes().len() > 1 && state.owns_any();
                 state.record.unverified = replaces && state.reopened;
                 state.record.has_joined = view.nodes().len() > 1 && !replaces;
                 state.may_alias = false;
             }
-            // Only level 2 has services in the map.
+            // The cluster map lists services only from feature level 2, which also supports
+            // aliases.
             state.may_alias |= !view.map().services().is_empty();
             state.services.retain(|service| !service.is_retired());
             state
@@ -157,7 +165,8 @@ impl ReplicaState {
             state.complete_new_services(&before);
             let (members, transfers) = (view.map().members(), view.map().transfers());
             state.arriving.retain(|partition, manifest| {
-                // A sender that was removed by force may not have finished.
+                // Trust the manifest only if its sender is still a member. A sender that was
+                // removed by force may not have finished the handoff.
                 let arrived = view.owns(*partition)
                     && before.ring().is_owner(&manifest.from, *partition)
                     && members.contains_key(&manifest.from);
@@ -176,7 +185,7 @@ impl ReplicaState {
         });
     }
 
-    /// Includes a service that is about to be served.
+    /// Starts tracking the replicas of a service that is about to be served.
     pub(crate) fn add_service(&self, service: Arc<Service>) {
         self.change(|state| state.services.push(service));
     }
@@ -186,7 +195,7 @@ impl ReplicaState {
         Arc::clone(&self.lock().view)
     }
 
-    /// The manifest of a partition that this node hands off.
+    /// Lists the complete replicas of a partition that this node hands off.
     pub fn manifest(&self, partition: PartitionId) -> Manifest {
         let state = self.lock();
         let names = state.services.iter().map(|service| service.storage_name());
@@ -198,7 +207,8 @@ impl ReplicaState {
         }
     }
 
-    /// Keeps a manifest until its partition arrives. False if this node does not expect it yet.
+    /// Stores a manifest until the handoff of its partition finishes. Returns false if this node's
+    /// cluster map shows no such incoming handoff yet.
     pub fn expect(&self, manifest: Manifest) -> bool {
         let mut state = self.lock();
         let transfer = state.view.map().transfers().get(&manifest.partition);
@@ -234,11 +244,12 @@ impl ReplicaState {
         gaps.map(|replica| replica.partition).collect()
     }
 
-    /// Whether the node has all the rows that it should have had at its start: its replicas
-    /// are complete, and no peer that is up still holds hints for it.
+    /// Whether the node has caught up since its start: its replicas are complete, and no peer that
+    /// is up still has hints for it.
     ///
-    /// Partitions that a serving node takes over from a lost member do not count: all survivors
-    /// get some at once, and a load balancer would be left without a node.
+    /// Partitions that a serving node takes over from a lost member are ignored. All surviving
+    /// nodes get such partitions at once, so a load balancer would otherwise have no ready node
+    /// left.
     pub fn is_ready(&self) -> bool {
         let state = self.lock();
         state.readiness.has_caught_up()
@@ -288,7 +299,7 @@ impl ReplicaState {
         self.change(|state| change(&mut state.record.lineage));
     }
 
-    /// Notes that a peer has answered, and whether it holds writes that this node missed.
+    /// Records that a peer has responded, and whether the peer has hints for this node.
     pub(crate) fn heard_from(&self, peer: &NodeName, has_hints: bool) {
         self.change(|state| {
             state.readiness.heard_from(peer, has_hints);
@@ -296,7 +307,8 @@ impl ReplicaState {
         });
     }
 
-    /// Whether a peer has passed on the writes that it accepted before this node's start.
+    /// Whether a peer has delivered its hints for the writes that this node missed before its
+    /// start.
     pub fn has_caught_up_with(&self, peer: &NodeName) -> bool {
         self.lock().readiness.has_caught_up_with(peer)
     }
@@ -307,8 +319,9 @@ impl ReplicaState {
         state.readiness.awaited(&state.view).cloned().collect()
     }
 
-    /// Merges the lineage of the peer with that member number, and checks it for lost data. Rows
-    /// written since `started_ms` are never suspected.
+    /// Merges the lineage of the peer with member number `number`, and checks whether it shows that
+    /// this node's store has lost data. Rows written since `started_ms` are never suspected of
+    /// being deleted keys.
     pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
         self.change(|state| {
             let Some(me) = member_number(&state.view) else {
@@ -330,23 +343,26 @@ impl ReplicaState {
         });
     }
 
-    /// Whether the store may hold deleted keys, so that no row may leave this node.
+    /// Whether the store is quarantined: it was restored from an older copy and may contain deleted
+    /// keys, so no row may leave this node.
     pub fn is_quarantined(&self) -> bool {
         self.quarantined.load(Ordering::Acquire)
     }
 
-    /// Whether the peers that are up have all answered, and this store needs no purge.
+    /// Whether this node has compared lineages with all peers that are up, and its store is not
+    /// quarantined.
     pub fn is_trusted(&self) -> bool {
         let state = self.lock();
         state.readiness.has_heard_all(&state.view) && !self.is_quarantined()
     }
 
-    /// During a quarantine: rows older than this may be deleted keys.
+    /// While the store is quarantined, the time before which its rows may belong to keys that were
+    /// deleted since. `None` otherwise.
     pub fn suspect_before_ms(&self) -> Option<u64> {
         self.lock().record.suspect_before_ms
     }
 
-    /// Ends the quarantine, unless another loss was detected since `era`.
+    /// Ends the quarantine, unless more data loss was detected since the recovery epoch `era`.
     pub fn lift_quarantine(&self, era: u64) {
         self.change(|state| {
             if state.era == era {
@@ -403,8 +419,9 @@ impl State {
         self.readiness.reset();
     }
 
-    /// Marks the replicas of newly deployed services as complete: there were no rows to miss. Only
-    /// a node that has caught up knows that a service is new, and not just new to it.
+    /// Marks the replicas of newly deployed services as complete, since a new service has no rows
+    /// to miss. A node that is still catching up skips this, because a service that is new to that
+    /// node may already have rows elsewhere.
     fn complete_new_services(&mut self, before: &View) {
         if !self.readiness.has_caught_up() {
             return;
@@ -439,13 +456,14 @@ impl State {
     }
 }
 
-/// The record of a store that has none.
+/// Creates the initial replica record for a store that has no record file yet.
 fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Record {
     let mut record = Record::default();
     record.complete.follow(view, &replication(view, services));
     for service in services {
         let complete = match (reopened, view.nodes().len()) {
-            // An older release wrote the store, most likely with the cluster's initial `n`.
+            // An older release wrote this store, most likely with the cluster's initial `n`. Assume
+            // that this many replicas are complete.
             (true, _) => view.map().n(),
             // A new single-node cluster has no rows to miss.
             (false, 1) => service.n(),

@@ -10,7 +10,8 @@ const BURST_MS: u64 = 100;
 /// A transfer rate in bytes per second, as an exponentially weighted moving average.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Rate {
-    /// The sum of the bytes sent, each decayed by its age at `last_ms`.
+    /// The sum of the bytes sent, with each send weighted down exponentially by its age at
+    /// `last_ms`.
     weight: f64,
     first_ms: Option<u64>,
     last_ms: u64,
@@ -51,7 +52,7 @@ fn decay(ms: u64) -> f64 {
 /// Limits the bytes sent per second: a token bucket that may go into debt for one page.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Throttle {
-    /// The time at which the debt is paid off, in milliseconds.
+    /// The time, in milliseconds, at which the token bucket is out of debt again.
     paid_ms: u64,
     /// The limit for which `paid_ms` was computed.
     per_second: u64,
@@ -61,7 +62,8 @@ impl Throttle {
     /// Charges for `bytes` that were sent. A `per_second` of 0 means no limit.
     pub fn take(&mut self, bytes: u64, per_second: u64, now: u64) {
         if per_second != self.per_second {
-            // Drop the debt, which was computed for the old limit.
+            // The limit has changed, so drop the token bucket's debt, which was computed for the
+            // old limit.
             *self = Throttle {
                 paid_ms: 0,
                 per_second,
@@ -136,11 +138,11 @@ mod tests {
             sent += 1_000;
         }
         assert!((200_000..=203_000).contains(&sent), "{sent}");
-        // A debt of one page is paid before the next.
+        // After a page larger than the burst, the sender must wait until the rate is met again.
         let mut throttle = Throttle::default();
         throttle.take(100_000, 20_000, 1_000);
         assert_eq!(throttle.owes(20_000, 1_000), 5_000 - BURST_MS);
-        // Changing the limit clears the debt.
+        // Changing the limit cancels the remaining wait.
         assert_eq!(throttle.owes(200_000, 1_000), 0);
         throttle.take(100_000, 200_000, 1_000);
         assert_eq!(throttle.owes(200_000, 1_000), 500 - BURST_MS);

@@ -34,21 +34,22 @@ use crate::replication::lineage;
 use crate::replication::replicas::{self, To};
 use crate::{Runtime, join_all};
 
-/// Minimum time between two passes over the same range.
+/// Minimum time between two tombstone GC passes over the same range.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
-/// Maximum time between two passes over the same range.
+/// Maximum time between two tombstone GC passes over the same range.
 const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 /// How soon a change of a service's grace period is noticed.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Maximum tombstones that are checked in one request.
 const PER_REQUEST: usize = 512;
-/// Maximum tombstones per checkpoint, which bounds the memory of a pass.
+/// Maximum tombstones that are removed after one lineage checkpoint. This bounds the memory of a GC
+/// pass.
 const PER_CHECKPOINT: usize = 16 * 1024;
 
 /// Removes the tombstones of this node's ranges when they are old enough, for as long as the node
 /// runs.
 pub async fn reap(runtime: Arc<Runtime>) {
-    // When the last pass over each service ended, by its index.
+    // When the last GC pass over each service ended, by service index.
     let mut passed: BTreeMap<u16, Instant> = BTreeMap::new();
     loop {
         let most = runtime.limits.tombstone_grace;
@@ -84,7 +85,7 @@ fn pause(grace: Duration) -> Duration {
 struct Pass<'a> {
     runtime: &'a Runtime,
     service: &'a Arc<Service>,
-    /// The view in which `agreed` was established.
+    /// The view in which the tombstones in `agreed` were checked against all replicas.
     view: Arc<View>,
     before_ms: u64,
     /// Tombstones that may be removed after the next checkpoint, with their ranges.
@@ -221,11 +222,12 @@ fn may_collect(view: &View, range: PartitionId) -> bool {
 /// What a vnode must hold under a key before the key's tombstone can be removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Holds {
-    /// The first replica on a node.
+    /// The vnode is the range's first replica on its node, so it must have the tombstone.
     Tombstone,
-    /// A later replica on the same node, which may be an alias.
+    /// The vnode is a later replica on its node and may be an alias, so it must have the tombstone
+    /// or nothing.
     TombstoneOrNothing,
-    /// A vnode that is not a replica of the range.
+    /// The vnode is not a replica of the range, so it must have nothing under the key.
     Nothing,
 }
 
@@ -248,7 +250,8 @@ fn candidate_vnodes(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Hol
             let owns = |step| ring.is_owner(node, ring.size().after(range, step));
             let (role, holds) = match owns(step) && step < n {
                 true if !(0..step).any(owns) => (Role::Primary, Holds::Tombstone),
-                // As a fallback, an alias answers for its own rows, which may not be trimmed yet.
+                // Address a possible alias in the fallback role, so that it reports its own
+                // leftover rows and does not redirect to its backing replica.
                 true => (Role::Fallback, Holds::TombstoneOrNothing),
                 false => (Role::Fallback, Holds::Nothing),
             };

@@ -1,9 +1,9 @@
-//! `WAIT`: brings a connection's writes to more replicas, and counts those that have them.
+//! `WAIT`: brings a connection's writes to more replicas, and counts the replicas that have them.
 //!
-//! A write only notes its range and the vnode that runs it. `WAIT` then runs an anti-entropy
-//! exchange between that vnode and each other owner of the range. An owner that completes one has
-//! everything the vnode had at its start, whichever keys the guest wrote and whatever other clients
-//! write meanwhile.
+//! A write records only its range and the vnode that runs it. `WAIT` then runs an anti-entropy
+//! exchange between that vnode and each other owner of the range. After an exchange, the owner has
+//! every row that the vnode had when the exchange began. This holds whichever keys the guest wrote,
+//! and whatever other clients write meanwhile.
 
 mod range;
 
@@ -22,7 +22,7 @@ use crate::replication::replicas::To;
 use crate::replication::wait::range::{Origin, RangeWrites};
 use crate::{Runtime, join_all};
 
-/// Ranges that are exchanged at the same time.
+/// The number of ranges that `WAIT` synchronizes concurrently.
 const RANGES_AT_ONCE: usize = 32;
 /// Pause before replicas that failed are tried again.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
@@ -71,7 +71,7 @@ impl WriteSet {
         writes.add(origin, copies.max(consistency.pw.into()));
     }
 
-    /// Whether there is nothing that a replica could confirm.
+    /// Whether the connection has made no write that a replica could confirm.
     pub(crate) fn is_empty(&self) -> bool {
         self.unreplicated || self.ranges.is_empty() && self.followers.is_none()
     }
@@ -141,7 +141,8 @@ impl WriteSet {
         })
     }
 
-    /// Treats a write to an earlier ring as a write to every range of its service.
+    /// After a resize, treats each write made on the previous ring as a write to every range of its
+    /// service.
     fn follow_resize(&mut self, size: RingSize) {
         let mut earlier: BTreeMap<u16, RangeWrites> = BTreeMap::new();
         let outdated = self
@@ -177,7 +178,8 @@ impl Replicas<'_> {
         owners.collect::<BTreeSet<_>>().len()
     }
 
-    /// Confirms owners until there are `wanted` replicas or all have been tried.
+    /// Copies the writes to more owners, until `wanted` replicas have them or all owners have been
+    /// tried.
     async fn extend(self, writes: &mut RangeWrites, wanted: usize) {
         let Some(source) = self.gather(writes).await else {
             return;
@@ -205,7 +207,8 @@ impl Replicas<'_> {
         .await;
     }
 
-    /// Collects all the writes on one owner. Usually that owner ran them, and nothing is sent.
+    /// Brings all the connection's writes to this range onto one owner, and returns that owner.
+    /// Usually one owner ran all the writes, so nothing has to be sent.
     async fn gather(&self, writes: &RangeWrites) -> Option<Holder> {
         let sources = writes.sources(&self.up, self.service.n().into())?;
         let (first, others) = sources.split_first()?;
@@ -230,7 +233,8 @@ impl Replicas<'_> {
         Some(To::Vnode(node, owner.partition, owner.role))
     }
 
-    /// Merges both ways, since a write is rerouted to the next owner if its vnode cannot take it.
+    /// Merges the rows of two replicas in both directions. Either may have a write, since a write
+    /// is rerouted to the next owner if its vnode cannot take it.
     async fn exchange(&self, first: To<'_>, other: To<'_>) -> Option<()> {
         let exchanged = self.pair(first, other).exchange(Duration::ZERO).await;
         exchanged.ok().map(drop)

@@ -10,7 +10,8 @@ use vnode_wasm::CoveragePage;
 use crate::Limits;
 use crate::router::reply::{Items, Reply};
 
-/// Items are added to a piece of an array as long as it stays below this size.
+/// A long array reply is stored in pieces. Items are appended to a piece until it would exceed this
+/// size.
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// The accumulator that combines several replies into one.
@@ -20,7 +21,7 @@ pub(crate) struct Aggregation<'a> {
     sum: i64,
     items: usize,
     bytes: usize,
-    /// `None` if the items are only measured.
+    /// The collected items; `None` if only their number and size are tracked.
     pieces: Option<Vec<Items>>,
     first: Option<Value>,
 }
@@ -38,7 +39,8 @@ impl<'a> Aggregation<'a> {
         }
     }
 
-    /// A copy that continues from the current size and checks the limits, but keeps no items.
+    /// A copy of this accumulator that keeps counting items and bytes against the limits, but
+    /// stores no items.
     pub(crate) fn measuring(&self) -> Aggregation<'a> {
         Aggregation {
             pieces: None,
@@ -114,7 +116,7 @@ impl<'a> Aggregation<'a> {
             || self.bytes > self.limits.coverage_bytes_max
         {
             return Err(Failure::TooBig(format!(
-                "the reply passes {} items or {} bytes (coverage_items_max, coverage_bytes_max); \
+                "the reply exceeds {} items or {} bytes (coverage_items_max, coverage_bytes_max); \
                  ask for fewer keys, or use SCAN, or HTTP with \"stream\": true",
                 self.limits.coverage_items_max, self.limits.coverage_bytes_max
             )));

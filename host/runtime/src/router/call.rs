@@ -1,4 +1,5 @@
-//! Runs a client's command as a task: HTTP, `VNODE.WITH`, several keys, coverage.
+//! Runs a client's command as an async task. This path serves HTTP requests, `VNODE.WITH`,
+//! multi-key commands and coverage commands.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -186,7 +187,8 @@ async fn dispatch(
             let command = (target, words);
             match transaction::plan(runtime, &command_table, std::slice::from_ref(&command), &[]) {
                 Ok(plan) => Box::pin(running.on_all_keys(plan, &command.1)).await,
-                // The service is causal, or the keys cannot change atomically.
+                // The keys cannot form one transaction, for example in a causal service, so run the
+                // command once for each key.
                 Err(_) => running.on_each_key(&command.1).await,
             }
         }
@@ -206,7 +208,8 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// Reserves a token for this command. Succeeds too if it is already reserved for the same one.
+    /// Reserves an idempotency token for this command. Also succeeds if the token is already
+    /// reserved for an identical command.
     async fn reserve_token(&self, token: Token, words: &CommandArgs) -> Result<(), Failure> {
         let (hash, own) = (token.hash(), once::fingerprint(self.spec, words));
         let place = (self.command_table.ring_size().range_of(hash), hash);
@@ -239,7 +242,8 @@ impl Running<'_> {
                 calls,
             )));
         }
-        // One vnode's reply has a lower limit than a joined one.
+        // A single vnode's reply has a lower size limit than a combined reply, so retry an
+        // oversized read key by key.
         match !self.spec.writes() && reply.starts_with(b"-TOOBIG") {
             true => self.on_each_key(words).await,
             false => Ok(Reply::Whole(reply)),
@@ -287,8 +291,8 @@ impl Running<'_> {
         Ok(())
     }
 
-    /// Runs as many of the keys after `done` as fit in half an output buffer; returns their
-    /// replies.
+    /// Runs the command for the next group of keys, skipping the first `done`, and returns their
+    /// replies. The group is sized so that its replies should fit in half an output buffer.
     async fn on_next_keys(&self, words: &CommandArgs, done: &mut usize) -> Option<Vec<Vec<u8>>> {
         let room = self.runtime.limits.output_buffer_bytes_max / 2;
         let window = (room / self.traffic.reply_reservation()).clamp(1, KEYS_AT_ONCE);
@@ -394,6 +398,7 @@ pub(crate) struct Call {
 pub(crate) struct Client {
     /// The executor that runs the command's task; `None` if it runs elsewhere.
     pub(crate) executor: Option<usize>,
-    /// The client sends a coverage read to every node, and expects only each node's own slots.
+    /// Whether the client is a Redis Cluster client. Such a client sends a coverage read to every
+    /// node, and expects each node to cover only its own slots.
     pub(crate) is_slot_aware: bool,
 }

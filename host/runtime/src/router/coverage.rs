@@ -34,7 +34,7 @@ use crate::scheduler::blocking_pool::PageRequest;
 use crate::scheduler::inbox::{Inbox, Message};
 use crate::{Runtime, join_all};
 
-/// A page of a client's scan continues into the next range while it has fewer items than this.
+/// A `SCAN` page continues into the next range while it has fewer items than this.
 const PAGE_ITEMS_MIN: usize = 10;
 /// How long a page is retried while its range is moving, before the command fails.
 const MOVES_WITHIN: Duration = Duration::from_secs(5);
@@ -42,10 +42,11 @@ const MOVES_WITHIN: Duration = Duration::from_secs(5);
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// The number of ranges that are read concurrently.
 const WINDOW: usize = 8;
-/// The suffix of an incomplete replica's error. It is matched as text, since it crosses nodes.
+/// The suffix of the error that an incomplete replica returns. It is matched as text, since the
+/// error may come from another node.
 const REFILLING: &str = "is being refilled from its other replicas";
 
-/// A range, and the vnode that answers for it.
+/// A range, and the vnode that a coverage command reads it from.
 #[derive(Clone)]
 pub struct Covered {
     range: PartitionId,
@@ -70,7 +71,7 @@ impl Covered {
 pub struct Part {
     /// The node that produced the page.
     pub node: NodeName,
-    /// The range, named by its first replica.
+    /// The range, identified by the partition of its first replica.
     pub range: PartitionId,
     /// RESP3 values back to back.
     pub items: Vec<u8>,
@@ -253,7 +254,7 @@ pub(crate) fn count_coverage(
     }
 }
 
-/// The vnode that answers for a range, if an owner of it is up.
+/// The vnode that a coverage command reads a range from; `None` if no owner of the range is up.
 fn replica_for(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -262,7 +263,8 @@ fn replica_for(
     let view = runtime.view();
     let service = runtime.service_at(target.service)?;
     if service.is_strong() {
-        // While a range has no primary, any vnode refuses its pages until they are retried.
+        // While a strong range has no primary, any vnode will do: it refuses the page, which is
+        // then retried.
         let primary = replicas::holders(&view, service, range).first().copied();
         let here = Holder {
             partition: range,
@@ -279,7 +281,7 @@ fn replica_for(
     Covered::new(&view, range, &holder)
 }
 
-/// The owner to try after an incomplete one, wrapping around to the first.
+/// The next owner to try after an incomplete replica, wrapping around to the first owner.
 fn covered_after(runtime: &Arc<Runtime>, target: GuestCommand, tried: &Covered) -> Option<Covered> {
     let (view, n) = (runtime.view(), runtime.service_at(target.service)?.n());
     let primaries = view
@@ -336,8 +338,8 @@ fn plan(
     Ok(covered)
 }
 
-/// If the command has a read quorum, runs anti-entropy on the planned ranges first. A vnode that
-/// was down may lack writes that the other replicas have.
+/// Runs anti-entropy on the planned ranges if the command has a read quorum. A vnode that was down
+/// may lack writes that the other replicas have.
 async fn sync_replicas(runtime: &Arc<Runtime>, target: GuestCommand, plan: &[Covered]) {
     let Some(service) = runtime.service_at(target.service) else {
         return;
@@ -379,8 +381,8 @@ fn command(
     }
 }
 
-/// Reads all pages of a range from a cursor, buffering at most one. If the receiver is dropped or
-/// the deadline passes, a page request that is still queued is never run.
+/// Reads all pages of a range, starting at a cursor and buffering at most one page. If the receiver
+/// is dropped or the deadline passes, a page request that is still queued is never run.
 fn pages(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -542,7 +544,8 @@ async fn scan_page(
                     next = hash;
                     break;
                 }
-                // No cursor can name this place, for example among many keys with one tag.
+                // This position cannot be encoded as a `SCAN` cursor, for example because it lies
+                // between keys with the same tag. Keep reading.
                 _ => position = Some(place),
             }
         }
@@ -551,7 +554,7 @@ async fn scan_page(
             break;
         }
     }
-    // The first hash of a range has a cursor in either form.
+    // The first hash of a range can always be encoded, as a short or a long cursor.
     let next = scan_cursor::encode(next, short).unwrap_or(next);
     let mut out = Vec::new();
     write::array(&mut out, 2);
@@ -560,12 +563,12 @@ async fn scan_page(
     Ok(out)
 }
 
-/// The result of a command or page during which the ring was resized; `None` means that it must be
-/// retried on the new ring.
+/// Adjusts the result of a command or page during which the ring was resized. `None` means that it
+/// must be retried on the new ring.
 ///
-/// Reads are always retried: parts from two rings do not fit together, and a vnode that had not
-/// seen the new ring may lack writes made on it. Writes never run twice, so one that did not
-/// certainly succeed fails.
+/// Reads are always retried: pages from two rings do not fit together, and a vnode that had not
+/// seen the new ring may lack writes made on that ring. Writes are never run twice, so a write
+/// fails unless it certainly succeeded.
 fn after_resize<T>(ended: Result<T, Failure>, writes: bool) -> Option<Result<T, Failure>> {
     match (writes, ended) {
         (false, _) => None,
@@ -587,7 +590,7 @@ fn uncovered(ranges: &[PartitionId]) -> Failure {
     let names: Vec<String> = ranges.iter().map(PartitionId::to_string).collect();
     let names = names.join(", ");
     Failure::Incomplete(format!(
-        "no replica is up of the keys of partitions {names}"
+        "no replica is up for the keys of partitions {names}"
     ))
 }
 
@@ -709,7 +712,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn page_that_may_have_written_is_not_retried() {
+    fn failed_page_of_a_coverage_write_is_not_retried_if_it_may_have_been_applied() {
         let node = || "node2@test".to_owned();
         for (failure, reads, writes) in [
             (Failure::PeerGone { node: node() }, true, false),

@@ -22,7 +22,7 @@ use crate::registry::command_table::CommandTable;
 use crate::replication::quorum::{Replicator, SendOptions};
 use crate::scheduler::executor::Executor;
 
-/// How often a command is rerouted after reaching the wrong node.
+/// Maximum number of times that a command is rerouted after reaching the wrong node.
 const TRIES_MAX: u8 = 3;
 /// Maximum commands that wait for a newer view.
 const HELD_MAX: usize = 64 * 1024;
@@ -58,13 +58,14 @@ impl Routes {
 impl Executor {
     /// Routes a request from a local client, or from this node itself, to its vnode.
     pub fn submit(&mut self, request: Box<Request>) {
-        // A task waits for each command before it sends another on the same key.
+        // A request from a task cannot reorder commands, because a task waits for each command
+        // before it sends another on the same key.
         let may_overtake = matches!(request.reply_to, ReplyTo::Task(_));
         self.submit_with(request, may_overtake);
     }
 
-    /// Like [`Executor::submit`]. Only a command that `may_overtake` earlier reads of its key gets
-    /// a forwarded digest.
+    /// Like [`Executor::submit`]. `may_overtake` says that the command may safely run before
+    /// earlier reads of its key. Only then is it forwarded with this node's digest of the key.
     pub(crate) fn submit_with(&mut self, mut request: Box<Request>, may_overtake: bool) {
         request.end_detours();
         self.replicator.on_resubmitted(&request.reply_to);
@@ -98,7 +99,8 @@ impl Executor {
         }
     }
 
-    /// Records a detour around the owner of each replica that the command skips.
+    /// Records that the command was routed around the owner of each replica that it skips. A
+    /// graceful restart of that owner waits for such commands.
     fn begin_detours(&mut self, request: &mut Request) {
         let (ring, range, chosen) = (self.view.ring(), request.range, request.partition);
         let replicas = (0..request.consistency.n).map(|nth| ring.size().after(range, nth.into()));
@@ -107,7 +109,8 @@ impl Executor {
         }
     }
 
-    /// The vnode that runs the commands of a range: the first whose node is up and can be reached.
+    /// The vnode that runs the commands of a range: the first replica whose node is up and
+    /// reachable.
     pub(crate) fn runner_of(&self, range: PartitionId, n: u16) -> Option<Holder> {
         let reached = |holder: &&Holder| {
             self.view.is_here(holder) || !self.outbound.is_broken(holder.node.into())
@@ -118,8 +121,8 @@ impl Executor {
         first.or_else(|| self.view.coordinator(range, n))
     }
 
-    /// Whether a range is being handed off or resized, so that a command may be forwarded after a
-    /// later one has run.
+    /// Whether a range is being handed off or resized. During that time, a command may be forwarded
+    /// after a later command has already run.
     pub(crate) fn is_moving(&self, range: PartitionId, n: u16) -> bool {
         let map = self.view.map();
         let moves = |holder: &Holder| map.transfers().contains_key(&holder.partition);
@@ -203,8 +206,9 @@ impl Executor {
         }
     }
 
-    /// Refuses a request while this store may hold deleted keys. Local ones too: a key could spread
-    /// to a replica on this node that has been purged already.
+    /// Refuses a request while this node's store may contain deleted keys. Local requests are
+    /// refused too, since they could copy a deleted key to a local replica that was already
+    /// cleaned.
     pub(crate) fn refuse_quarantined(&mut self, request: Box<Request>) {
         let node = self.view.me().to_string();
         self.replies
@@ -251,7 +255,8 @@ impl Executor {
         if request.role == Role::Primary && !self.view.owns(request.partition) {
             return self.reject(request);
         }
-        // At another epoch, the sender may not be a replica.
+        // Ignore the sender's digest if the epochs differ, since the sender may not be a replica at
+        // this node's epoch.
         let witness = witness.filter(|_| epoch == self.view.map().epoch());
         Replicator::on_witnessed(self, request, witness);
     }
@@ -288,7 +293,7 @@ impl Executor {
     pub(crate) fn stale(&mut self, request: Box<Request>, epoch: u64) {
         self.adopt_newest();
         if self.needs_primary(&request) {
-            // One failover may take several epochs, so only the timeout limits the tries.
+            // One failover may take several epochs, so the retries are limited only by the timeout.
             return self.take_back(request, epoch);
         }
         match self.count_try(request) {
@@ -342,12 +347,12 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    /// Holds a command until the next [`Executor::retry_held`].
+    /// Defers a command until the next call of [`Executor::retry_held`].
     pub(crate) fn hold_until_retried(&mut self, request: Box<Request>) {
         self.hold_until(request, 0);
     }
 
-    /// Holds a command at least until the map is at `epoch`.
+    /// Defers a command at least until the cluster map has reached `epoch`.
     pub(crate) fn hold_until(&mut self, mut request: Box<Request>, epoch: u64) {
         request.end_detours();
         if self.held.len() >= HELD_MAX {
@@ -372,13 +377,14 @@ impl Executor {
         }
         self.retry_held();
         self.retry_primaries();
-        // Reschedule staged commands, so that cells which lost their ownership reject them.
+        // Reschedule the queued commands, so that vnodes whose partition now has another owner
+        // reject them.
         for number in self.staged.waiting() {
             self.schedule(number);
         }
     }
 
-    /// Routes the held commands again. Those that must still wait are held again.
+    /// Routes the deferred commands again. Commands that must still wait are deferred again.
     pub(crate) fn retry_held(&mut self) {
         for held in std::mem::take(&mut self.held) {
             match held.request.reply_to.sender() {
@@ -389,7 +395,7 @@ impl Executor {
         }
     }
 
-    /// Periodic upkeep: fails requests that have timed out, reconnects links and retries held
+    /// Periodic upkeep: fails requests that have timed out, reconnects links and retries deferred
     /// commands.
     pub(crate) fn refuse_overdue(&mut self) {
         let now = Instant::now();

@@ -56,7 +56,8 @@ impl Token {
         self.0.prefix()
     }
 
-    /// The request id of the token reservation, for `None`, or of the nth part of the command.
+    /// Derives a request id from the token. `None` gives the id of the token reservation, and
+    /// `Some(n)` the id of the command's nth part.
     pub(super) fn id(self, part: Option<usize>) -> u64 {
         let part = part.map_or(0, |nth| nth as u64 + 1);
         digest(&self.0.0, &part.to_le_bytes()).prefix()

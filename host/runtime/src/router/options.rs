@@ -11,19 +11,19 @@ use crate::router::once::Token;
 /// A client's overrides of the service's settings, for one command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestOptions {
-    /// Replicas to involve; at most the service's `n`.
+    /// The number of replicas to involve; at most the service's `n`.
     pub n: Option<u8>,
-    /// Replicas that a read waits for.
+    /// The number of replicas that a read waits for.
     pub r: Option<u8>,
-    /// Replicas that a write waits for.
+    /// The number of replicas that a write waits for.
     pub w: Option<u8>,
     /// How many of a read's replicas must be owners rather than fallbacks.
     pub pr: Option<u8>,
     /// How many of a write's replicas must be owners rather than fallbacks.
     pub pw: Option<u8>,
-    /// Replicas that must have a write on disk.
+    /// The number of replicas that must have a write on disk.
     pub dw: Option<u8>,
-    /// Distinct nodes that must answer.
+    /// The number of distinct nodes that must respond.
     pub node_confirms: Option<u8>,
     /// The reply timeout in milliseconds, in place of the service's.
     pub timeout_ms: Option<u32>,

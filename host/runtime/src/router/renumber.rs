@@ -56,8 +56,8 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    /// The mapping from the previous ring to this one, while requests may still use the old
-    /// numbers.
+    /// The mapping from the previous ring's partitions to the current ring's. It exists while
+    /// requests may still use the old partition numbers.
     fn split(&self) -> Option<Split> {
         let resize = self.view.map().resize()?;
         let split = resize.split();
@@ -88,7 +88,8 @@ impl Executor {
         }
     }
 
-    /// Splits a request among the resize targets of its vnode.
+    /// Splits a request for a partition of the previous ring among the new vnodes that received its
+    /// rows.
     fn divide(&mut self, request: Box<Request>, split: &Split, size: RingSize) {
         let mut parts = match request.work {
             Work::Each => self
@@ -129,8 +130,8 @@ impl Executor {
         }
     }
 
-    /// The vnodes that need a copy of a request from the previous ring: each as a holder on the
-    /// current ring, with its source partition on the previous one.
+    /// The vnodes that must receive a request that was created on the previous ring. Each is a
+    /// replica on the current ring, paired with the old partition that its rows came from.
     pub(crate) fn resize_targets(&self, request: &Request) -> Vec<(Holder, PartitionId)> {
         let size = self.view.ring().size();
         let range = rows_by_range(&request.words, size);

@@ -1,7 +1,8 @@
-//! Keeps error codes that client libraries retry away from writes that may have been applied.
+//! Ensures that a write which may have been applied never fails with an error code that client
+//! libraries retry.
 //!
-//! The node that answers the client decides, from the error itself, so it makes no difference which
-//! node or host version produced it. An error that is not known to be harmless becomes `TIMEOUT`.
+//! The receiving node decides from the error text alone, so it does not matter which node or host
+//! version produced the error. An error that is not known to be harmless becomes `TIMEOUT`.
 
 use vnode_protocol::descriptor::CommandKind;
 
@@ -25,7 +26,8 @@ pub(crate) fn invites_retry(reply: &[u8]) -> bool {
     is_retried(reply) || reply.starts_with(b"-BUSY ")
 }
 
-/// The `TIMEOUT` that replaces `reply` if it invites a retry that could apply the command twice.
+/// Returns a `TIMEOUT` error to send in place of `reply`, if `reply` would cause a retry that could
+/// apply the command twice.
 pub(crate) fn correct(kind: CommandKind, reply: &[u8]) -> Option<Vec<u8>> {
     (invites_retry(reply) && !had_no_effect(kind, reply)).then(|| uncertain(reply))
 }
@@ -43,7 +45,8 @@ fn had_no_effect(kind: CommandKind, error: &[u8]) -> bool {
     let refused_up_front = error.ends_with(b"; nothing was written\r\n");
     match kind {
         CommandKind::Read | CommandKind::Coverage | CommandKind::Any => true,
-        // One vnode runs it after the read quorum; only the write quorum can fail later.
+        // A write runs on one vnode after its read quorum is met. The only error that can follow
+        // the write is a missed write quorum.
         CommandKind::Write => {
             refused_up_front
                 || error.starts_with(b"-NOREPLICAS wanted r=")
@@ -63,7 +66,7 @@ mod tests {
     use CommandKind::{CoverageWrite, Each, Read, Write};
 
     #[test]
-    fn errors_of_commands_without_effect_keep_their_code() {
+    fn error_keeps_its_code_if_the_command_certainly_wrote_nothing() {
         for (kind, error) in [
             (Read, "-NOREPLICAS no answer in 9ms\r\n"),
             (Write, "-NOREPLICAS wanted r=2, got 1 in 9ms\r\n"),
@@ -76,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_may_have_been_applied_times_out() {
+    fn error_of_a_write_that_may_have_been_applied_becomes_timeout() {
         for (kind, word, cause, advice) in [
             (Write, "NOREPLICAS", "wanted w=2, got 1 in 9ms", ""),
             (Write, "NOREPLICAS", "no answer in 9ms", ""),

@@ -24,7 +24,7 @@ pub enum Route {
         /// Hash prefix of the first key as it is stored.
         hash: u64,
     },
-    /// To one vnode for each key, the replies joined.
+    /// The command runs on one vnode for each key, and the replies are combined.
     EachKey,
     /// To a set of vnodes that covers the ring.
     Coverage,
@@ -114,7 +114,8 @@ fn route_any(
     Ok(Route::One { partition, hash })
 }
 
-/// The declared and the counted keys of a call.
+/// All keys of a command: those at fixed argument positions, and those whose number is given by a
+/// count argument.
 #[inline]
 pub(crate) fn keys<'a>(
     command_table: &CommandTable,

@@ -1,7 +1,8 @@
 //! The cursor of a client's `SCAN`: the hash at which the next page starts, as a number.
 //!
-//! Many clients keep a cursor in a float or a signed integer, so the short form has only the top 48
-//! bits of the hash. Release 0.1.0 sends and expects all 64. The two forms differ by their size.
+//! Many clients keep a cursor in a float or a signed integer, so the *short form* has only the top
+//! 48 bits of the hash. Release 0.1.0 sends and expects the *long form*, which has all 64 bits. The
+//! forms are told apart by the magnitude of the number.
 
 use vnode_replica::cursor::PAGE_ALIGNMENT;
 

@@ -33,8 +33,8 @@ pub(crate) async fn submit(
     submit_on(runtime, None, submission, writes).await
 }
 
-/// Like [`submit`], for a task that may run on an executor. Its requests then stay on that thread,
-/// where those for several keys share guest calls, fetches and writes to peers.
+/// Like [`submit`], for a task that may run on an executor. The task's requests then stay on that
+/// thread, so requests for several keys can share guest calls, fetches and writes to peers.
 pub(crate) async fn submit_on(
     runtime: &Runtime,
     executor: Option<usize>,

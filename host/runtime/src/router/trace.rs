@@ -19,7 +19,7 @@ impl Recorder {
         steps.push(step);
     }
 
-    /// The steps, in the order of their answers.
+    /// The trace steps, in the order in which their responses arrived.
     pub(crate) fn into_steps(self) -> Vec<Step> {
         self.0.into_inner()
     }

@@ -69,7 +69,8 @@ pub(super) fn plan(
     watches: &[Watch],
 ) -> Result<Plan, Failure> {
     let unknown = || Failure::Usage("no such command".into());
-    // The lead command decides how a lost reply is reported, so pick a write if there is one.
+    // One command represents the transaction and decides how a lost reply is reported. Pick a write
+    // if there is one.
     let rank = |(target, _): &&Command| {
         table
             .spec(*target)
@@ -127,7 +128,8 @@ pub(super) fn plan(
     })
 }
 
-/// The arguments by which a command is rerouted after a resize.
+/// The arguments that determine a command's route if it is rerouted after a resize. For a per-key
+/// command, these are the arguments for its first key.
 fn first_call(spec: &CommandSpec, words: &CommandArgs) -> CommandArgs {
     match spec
         .calls(words.len())
@@ -211,7 +213,8 @@ pub(crate) async fn execute(
     ))
 }
 
-/// The reply to one command, from its error or the array of the replies of its calls.
+/// Builds the reply to one command of a transaction. `calls` is either an error, or an array with
+/// one reply for each guest call that the command needed.
 pub(super) fn join(runtime: &Runtime, spec: &CommandSpec, calls: &[u8]) -> Vec<u8> {
     match wire::each_member(calls).collect::<Vec<_>>().as_slice() {
         [] => calls.to_vec(),
@@ -226,7 +229,7 @@ pub(super) fn join(runtime: &Runtime, spec: &CommandSpec, calls: &[u8]) -> Vec<u
     }
 }
 
-/// Gets the watch versions of keys in every strong service, since `WATCH` does not name one.
+/// Gets the watch versions of keys in every strong service, since `WATCH` does not name a service.
 pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<Watch>, Failure> {
     let _guard = runtime.router.begin_call();
     check_serving(runtime)?;

@@ -1,8 +1,8 @@
-//! Runs a command that may wait for its tag to change.
+//! Runs a blocking command, such as `BLPOP`, which waits for its tag to change.
 //!
 //! The wait happens on the receiving node. The vnode only remembers to announce the tag's next
-//! change, so a failover or a resize has nothing to move, and a disconnected client consumes no
-//! data.
+//! change. A failover or a resize therefore has no waiters to move, and no data is consumed for a
+//! client that has disconnected.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -57,7 +57,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
                 () = &mut recheck => Some(false),
                 () = sleep(CHECK_CLIENT_EVERY) => None,
             };
-            // Check before each run, which could otherwise consume data for a departed client.
+            // Check before each run that the client is still connected. The run could otherwise
+            // consume data that no client receives.
             if has_left() {
                 return reply::encode(&Failure::Usage("the connection is being closed".into()));
             }

@@ -9,8 +9,9 @@ use vnode_ring::{Holder, PartitionId};
 
 use crate::scheduler::executor::Executor;
 
-/// With more commands than this in flight, a write gets no forwarded digest. Many writes then share
-/// one fetch and one commit, which measured an eighth faster.
+/// With more commands than this in flight to a peer, a write is forwarded without this node's
+/// digest. The peer then batches many writes into one fetch and one commit, which was about 12%
+/// faster in measurements.
 const PEER_BACKLOG_MAX: usize = 64;
 
 impl Executor {

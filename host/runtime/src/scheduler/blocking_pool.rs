@@ -1,10 +1,11 @@
 //! Threads for long-running work: coverage pages, and commands of a guest that recently overran its
 //! time budget.
 //!
-//! A vnode is lent to the pool for one job (a [`PoolJob`]), and then returns to its cell. Meanwhile
-//! new commands queue in its mailbox, so they stay serial and no executor is blocked.
+//! A vnode moves to the pool for one job (a [`PoolJob`]), and then returns to its cell. Meanwhile
+//! new commands queue in its mailbox, so they still run serially and no executor is blocked.
 //!
-//! Jobs that [wait for the disk](vnode::cold) have their own threads, more than there are cores.
+//! Jobs that [wait for the disk](vnode::cold) have a separate set of threads, which may outnumber
+//! the cores.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -45,10 +46,10 @@ pub struct PageRequest {
 
 /// The work of a job on the blocking pool.
 pub enum Work {
-    /// Run these commands, each with the full budget. Those that do not fit in the job are
-    /// requeued.
+    /// Run these commands, each with the guest's full time budget. Commands that have not started
+    /// when the job's time is up are requeued.
     Commands(Vec<Box<Request>>),
-    /// Run one page.
+    /// Run one page of a coverage command.
     Page(Box<PageRequest>),
 }
 
@@ -92,7 +93,8 @@ impl Drop for ThreadGroup {
 struct Shared {
     queues: Mutex<Queues>,
     more: Condvar,
-    /// Maximum threads that one service may use at once. One is always left for other services.
+    /// Maximum threads that one service may use at once. One thread is always left for other
+    /// services.
     threads_per_service: usize,
 }
 
@@ -263,7 +265,8 @@ fn run(loan: PoolJob) {
         }
     }
     let number = loan.cell;
-    // The vnode returns only after its replies are sent, so that later ones cannot overtake them.
+    // Put the vnode back only after its replies are sent, so that later replies cannot overtake
+    // them.
     let give_back = move |lender: &mut Executor| {
         lender.settle(&mut replies);
         if let Some(mut cell) = lender.runtime.scheduler.cells().lock(number) {

@@ -34,15 +34,15 @@ const LOAN_COMMANDS_MAX: usize = 64;
 pub struct VnodeCell {
     /// The vnode, unless a thread has taken it.
     vnode: Option<Box<Vnode>>,
-    /// Whether the cell has a vnode at all, here or taken.
+    /// Whether the cell has a vnode at all, even if a thread has currently taken it out.
     placed: bool,
     /// Commands for the next thread that takes the vnode.
     mailbox: VecDeque<Box<Request>>,
-    /// How many requests at the front of the mailbox are known to need no cold row.
+    /// How many requests at the front of the mailbox are known to need no row from disk.
     checked: usize,
-    /// How many requests in the mailbox wait for a [load](vnode::cold).
+    /// How many requests in the mailbox wait for rows to be [loaded from disk](vnode::cold).
     cold: usize,
-    /// A load has finished since the vnode was last taken.
+    /// Whether a load of rows from disk has finished since the vnode was last taken.
     has_loaded: bool,
     pages: VecDeque<Box<PageRequest>>,
     /// Whether the last job was a coverage page.
@@ -53,27 +53,28 @@ pub struct VnodeCell {
     lent: bool,
     /// Whether the node owns the partition. If not, the vnode serves as a fallback only.
     owned: bool,
-    /// Commands wait, because the partition is being handed off.
+    /// Whether commands must wait, because the partition is being handed off.
     frozen: bool,
-    /// The vnode is not scheduled, because its guest version is being swapped.
+    /// Whether the vnode must not be scheduled, because its guest version is being swapped.
     held: bool,
-    /// Until when the rows are retained as a safeguard, after they were all handed off to a new
-    /// owner.
+    /// The time until which the vnode keeps its rows as a safeguard, after handing them all off to
+    /// a new owner.
     kept_until: Option<Instant>,
     /// The partition's new owner, until the guest has been notified.
     unannounced_owner: Option<NodeName>,
-    /// The vnode is not scheduled, because it is still receiving its rows.
+    /// Whether the vnode must not be scheduled, because it is still receiving its rows.
     filling: bool,
     /// The ring has been resized, so the cell accepts no more requests.
     closed: bool,
     figures: Figures,
-    /// The vnode holds rows of ranges that it does not replicate.
+    /// Whether the vnode stores rows of ranges that it does not replicate.
     surplus: bool,
     idle_positions: u8,
-    /// The vnode's guard state when it last returned to the cell.
+    /// The state of the vnode's rollout guard, recorded when the vnode last returned to the cell.
     guard: GuardState,
-    /// Set if the vnode was strong when it last returned. Its range does not follow the partition,
-    /// so the cell ignores the partition's owner.
+    /// The vnode's strong status when it last returned to the cell; `None` for a causal vnode. A
+    /// strong range is placed independently of the partition's owner, so the cell then ignores
+    /// ownership.
     strong: Option<Status>,
 }
 
@@ -91,7 +92,7 @@ pub(crate) enum CellJob {
     /// Run these commands on the executor now.
     Run {
         commands: VecDeque<Box<Request>>,
-        /// How many leading commands need no check for cold rows.
+        /// How many leading commands are already known to need no row from disk.
         checked: usize,
     },
     /// Run this work on the blocking pool.
@@ -114,11 +115,13 @@ impl VnodeCell {
             (_, false) => take_owner_commands(commands),
         };
         if self.owned {
-            // An owner must not drop rows; such a request dates from when another node owned them.
+            // Ignore requests to drop the partition's rows. They date from before this node became
+            // the owner.
             commands.retain(|request| request.work != RequestWork::Forget);
         }
         if commands.iter().any(|request| request.work.brings()) {
-            // The vnode will now hold rows that the partition's owner lacks.
+            // These requests add rows that the partition's owner lacks, so the vnode's rows no
+            // longer count as handed off.
             self.kept_until = None;
         }
         if self.mailbox.is_empty() {
@@ -142,7 +145,8 @@ impl VnodeCell {
         self.owned || self.strong.is_some()
     }
 
-    /// The test for requests that may run while commands are paused; `None` if they are not paused.
+    /// If commands are paused, returns a predicate for the requests that may still run. Otherwise
+    /// returns `None`.
     fn exempt(&self) -> Option<fn(RequestWork) -> bool> {
         match self.strong {
             Some(status) => status.is_paused.then_some(|work: RequestWork| !work.runs()),
@@ -222,20 +226,22 @@ impl VnodeCell {
         self.closed
     }
 
-    /// Retains the handed-off rows until `until`, unless a queued request will add more rows.
+    /// Retains the handed-off rows until `until`. Does nothing if a queued request will add rows
+    /// that the new owner lacks.
     pub fn keep_until(&mut self, until: Instant) {
         if !self.mailbox.iter().any(|request| request.work.brings()) {
             self.kept_until = Some(until);
         }
     }
 
-    /// Until when the handed-off rows are retained; `None` if the owner may lack some of them.
+    /// The time until which the handed-off rows are retained; `None` if the new owner may lack some
+    /// of them.
     pub fn kept_until(&self) -> Option<Instant> {
         self.kept_until
     }
 
-    /// Queues a page of a coverage command. Returns it if this node is not the owner, since the
-    /// local rows may be incomplete.
+    /// Queues a page request of a coverage command. Returns the request as an error if this node is
+    /// not the owner, since the local rows may be incomplete.
     pub(crate) fn add_page(&mut self, page: Box<PageRequest>) -> Result<(), Box<PageRequest>> {
         match self.takes_commands() && !self.closed {
             true => self.pages.push_back(page),
@@ -274,7 +280,7 @@ impl VnodeCell {
         self.vnode.is_none()
     }
 
-    /// Whether a swap or a resize has exclusive use of the vnode.
+    /// Whether a guest version swap or a resize has exclusive use of the vnode.
     pub(crate) fn is_reserved(&self) -> bool {
         self.held || self.filling || self.closed
     }
@@ -289,17 +295,20 @@ impl VnodeCell {
         &self.figures
     }
 
-    /// Whether the vnode held rows of ranges that it does not replicate when it last returned.
+    /// Whether the vnode stored rows of ranges that it does not replicate, as of its last return to
+    /// the cell.
     pub fn has_surplus(&self) -> bool {
         self.surplus
     }
 
-    /// The idle aliases that [`has_surplus`](Self::has_surplus) took into account.
+    /// The preference list positions at which the vnode was an idle alias when
+    /// [`has_surplus`](Self::has_surplus) was last computed, as a bit set.
     pub fn idle_positions(&self) -> u8 {
         self.idle_positions
     }
 
-    /// Whether the vnode had this assignment when it last returned to the cell.
+    /// Whether the vnode ran the guest version and guard in `assignment` when it last returned to
+    /// the cell.
     pub fn runs(&self, assignment: &Assignment) -> bool {
         self.figures.runs(&assignment.version) && self.guard == assignment.guard_state()
     }
@@ -309,13 +318,14 @@ impl VnodeCell {
         self.vnode.as_mut().is_some_and(|vnode| vnode.check_idle())
     }
 
-    /// False only if the vnode is certain to be empty.
+    /// Whether the vnode may have rows. False only if it is certain to be empty.
     pub fn may_have_rows(&self) -> bool {
         self.figures.store.bytes > 0 || self.filling || self.is_taken()
     }
 
-    /// While the cell is paused or filling, which may last indefinitely, removes and returns the
-    /// requests that have timed out at `now`. Also drops pages whose callers are gone.
+    /// Removes and returns the requests that have timed out at `now`, if the cell is paused or
+    /// still receiving its rows. Either state may last indefinitely. Also drops page requests whose
+    /// callers are gone.
     pub(crate) fn take_late(&mut self, now: Instant) -> VecDeque<Box<Request>> {
         if self.exempt().is_none() && !self.filling {
             return VecDeque::new();
@@ -376,29 +386,32 @@ impl VnodeCell {
         let (commands, rest) = all.partition(|request| exempt(request.work));
         self.mailbox = rest;
         (self.cold, self.checked) = (0, 0);
-        // Skip the cold-row check: requeueing these for a load would make the executor spin.
+        // Do not check whether these requests need rows from disk. Requeueing them during a pause
+        // would make the executor spin.
         let checked = usize::MAX;
         Some((vnode, CellJob::Run { commands, checked }))
     }
 
-    /// Requeues requests that wait for a load. They do not count as work until a load finishes.
+    /// Requeues requests that wait for rows to be loaded from disk. The cell is not scheduled for
+    /// them until a load finishes.
     pub(crate) fn requeue_cold(&mut self, requests: &mut VecDeque<Box<Request>>) {
         self.cold = requests.len();
         self.requeue(requests);
     }
 
-    /// Requeues requests that need no cold row.
+    /// Requeues requests that are known to need no row from disk.
     pub(crate) fn requeue_checked(&mut self, requests: &mut VecDeque<Box<Request>>) {
         self.checked = requests.len();
         self.requeue(requests);
     }
 
-    /// Records that a load has finished.
+    /// Records that a load of rows from disk has finished.
     pub(crate) fn note_load(&mut self) {
         self.has_loaded = true;
     }
 
-    /// See [`Vnode::peek_digest`]. `None` also unless the vnode is here and serves as the owner.
+    /// The result of [`Vnode::peek_digest`]. Returns `None` if the vnode is not in the cell, or
+    /// does not serve as the owner.
     pub(crate) fn peek_digest(&mut self, request: &Request) -> Option<u64> {
         let serves = self.serves() && !self.held && self.strong.is_none();
         self.vnode.as_mut().filter(|_| serves)?.peek_digest(request)
@@ -417,7 +430,8 @@ impl VnodeCell {
         self.lent = true;
     }
 
-    /// Moves the vnode to the blocking pool for a while, because its guest overran on an executor.
+    /// Makes the vnode run on the blocking pool for a while, because its guest exceeded its time
+    /// budget on an executor.
     pub(crate) fn offload(&mut self) {
         self.offloaded_until = Some(Instant::now() + OFFLOAD_FOR);
     }
@@ -548,12 +562,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn commands_of_a_held_cell_wait_in_order() {
+    fn commands_stay_queued_in_order_while_the_cell_is_reserved_for_a_guest_swap() {
         let mut cell = cell();
         cell.set_held(true);
         cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
         cell.enqueue_commands(&mut VecDeque::from([request(2)]), 10);
-        assert!(!cell.has_work(), "a held cell must not be scheduled");
+        assert!(!cell.has_work(), "a reserved cell must not be scheduled");
         assert!(cell.take().is_none());
         cell.set_held(false);
         assert!(cell.has_work());
@@ -561,7 +575,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn requests_time_out_while_the_cell_is_filling_or_frozen() {
+    fn queued_requests_time_out_while_the_vnode_is_receiving_rows_or_frozen_for_handoff() {
         let states: [fn(&mut VnodeCell); 2] =
             [|cell| cell.set_filling(true), |cell| cell.set_frozen(true)];
         for wait in states {
@@ -584,7 +598,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn abandoned_page_request_is_dropped_while_the_cell_is_filling() {
+    fn abandoned_page_request_is_dropped_while_the_vnode_is_still_receiving_its_rows() {
         let mut cell = cell();
         let page = || {
             let (reply, answer) = tokio::sync::oneshot::channel();
@@ -660,7 +674,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn new_write_cancels_retention_and_an_owner_ignores_forget_requests() {
+    fn new_write_cancels_retention_of_handed_off_rows_and_an_owner_never_drops_its_rows() {
         let of = |work| {
             Box::new(Request {
                 work,
@@ -684,6 +698,6 @@ pub(crate) mod tests {
         cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Merge)]), 10);
         assert_eq!(cell.kept_until(), None);
         cell.keep_until(later);
-        assert_eq!(cell.kept_until(), None, "the owner lacks the queued merge");
+        assert_eq!(cell.kept_until(), None, "a queued merge must prevent retention");
     }
 }

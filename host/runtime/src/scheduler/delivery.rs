@@ -65,7 +65,8 @@ impl Delivery<'_> {
         }
     }
 
-    /// Delivers the delegated reply to a forwarded command, unless that is already answered.
+    /// Delivers a reply that arrived together with replicated rows to the client of a forwarded
+    /// command. Does nothing if that command is already answered.
     fn deliver_delegated(&mut self, entrusted: Entrusted) {
         let Entrusted { end, id, reply } = entrusted;
         match usize::from(end.executor) {

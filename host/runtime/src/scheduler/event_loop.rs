@@ -15,13 +15,15 @@ use crate::peer::{inbound, outbound};
 use crate::scheduler::executor::{Arrival, Executor};
 use crate::scheduler::inbox::Inbox;
 
-/// How often a thread yields before it sleeps. A client on the same core often sends just then,
-/// which saves a wake-up. Measured: 10% more commands per second with 50 unpipelined clients.
+/// How many times an executor thread yields before it sleeps. A client on the same core often sends
+/// a request during a yield, which saves a wake-up. Measured: 10% more commands per second with 50
+/// unpipelined clients.
 const YIELDS: u32 = 3;
-/// The yields (about 50 us) while few clients are active, when latency is mostly wake-up time. With
-/// many clients it would shrink batches. Not used in the simulator, which wakes up instantly.
+/// How many times an executor thread yields before it sleeps while few clients are active (about 50
+/// us in total). Latency is then mostly wake-up time. With many clients, so many yields would
+/// shrink batches. The simulator wakes up instantly and does not use this.
 const YIELDS_FOR_FEW: u32 = 50;
-/// How often an executor checks for timed-out commands, while any wait for another node.
+/// How often an executor checks for timed-out commands, while some command waits for another node.
 const OVERDUE_EVERY: Duration = Duration::from_millis(100);
 /// How often an idle executor wakes up, to check timeouts and to detect its own stalls.
 const TICK_EVERY: Duration = Duration::from_millis(250);
@@ -124,7 +126,7 @@ pub(crate) async fn drive(
                 }
                 () = acknowledge.changed() => {}
                 () = disk.disk_changed(), if waits_for_disk => {}
-                // The sender of the views lives as long as the executors.
+                // This cannot fail, since the sender of the view channel outlives the executors.
                 _ = views.changed() => {}
                 _ = overdue.tick(), if waits_for_others => executor.borrow_mut().refuse_overdue(),
                 _ = held.tick(), if holds => {}

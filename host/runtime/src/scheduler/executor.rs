@@ -56,8 +56,8 @@ pub(crate) const INLINE_BUDGET: Duration = Duration::from_millis(20);
 
 /// Time for all guests of an executor to terminate gracefully.
 const TERMINATE_WITHIN: Duration = Duration::from_secs(2);
-/// How often a pass rechecks for vnodes that it has given more work, such as a replica's merge or a
-/// command whose read quorum is met.
+/// Maximum rounds of running vnodes in one pass. A round can create more work for local vnodes,
+/// such as a replica's merge or a command whose read quorum is now met.
 const ROUNDS: usize = 4;
 /// The threshold up to which a number of vnodes, clients or commands counts as light load.
 const LIGHT_LOAD_MAX: usize = 4;
@@ -69,7 +69,8 @@ struct Parked {
     after: Commit,
     /// Wait for the disk, regardless of the `sync` setting.
     on_disk: bool,
-    /// The command only read data of this commit; if the commit fails, the reply is sent unchanged.
+    /// Whether the command only read data that this commit wrote. If so, the reply is sent
+    /// unchanged even if the commit fails.
     is_seen: bool,
     to: ReplyTo,
     reply: Vec<u8>,
@@ -106,7 +107,7 @@ pub struct Executor {
     pub(crate) outbound: OutboundLinks,
     pub(crate) held: VecDeque<HeldCommand>,
     pub(crate) replicator: Replicator,
-    /// All members understand forwarded digests (`router::witness`).
+    /// Whether all members accept a key digest along with a forwarded command (`router::witness`).
     pub(crate) sends_witnesses: bool,
     pub(crate) strong: Waiting,
     /// The recent peak of commands in flight between this node and a peer.
@@ -348,7 +349,8 @@ impl Executor {
             self.settle_own();
             self.release();
             Replicator::process_answers(self);
-            // A request to an unreachable node fails at once, and that failure is an answer too.
+            // Deliver replies again, since a request to an unreachable node fails at once and
+            // produces a reply.
             self.settle_own();
             self.stage_answers();
             self.stage_postponed();
@@ -369,12 +371,14 @@ impl Executor {
         self.outbound.flush();
         self.inbound.flush(now);
         self.connections.flush(now);
-        // Decay slowly, since one pass shows little of a busy peer's real backlog.
+        // Let the backlog estimate decay slowly, since one pass sees only a small part of a busy
+        // peer's real backlog.
         self.peer_backlog = self.peer_backlog * 7 / 8;
         self.share(now);
     }
 
-    /// Stages the postponed commands that no longer wait for an earlier one.
+    /// Queues the postponed commands for their vnodes, once the earlier commands that they waited
+    /// for are done.
     fn stage_postponed(&mut self) {
         if !self.postponed.is_empty() {
             for request in self.postponed.take_due() {
@@ -414,8 +418,9 @@ impl Executor {
         few.iter().all(|count| *count <= LIGHT_LOAD_MAX)
     }
 
-    /// Whether the executor must poll again soon: output is held for batching, a hedged read is
-    /// pending, or a command waits for one that may finish on another executor.
+    /// Whether the executor must poll again soon. That is the case if output is delayed for
+    /// batching, a hedged read is pending, or a command waits for an earlier command that may
+    /// finish on another executor.
     pub(super) fn holds(&self) -> bool {
         self.connections.count_dirty() > 0
             || self.inbound.has_dirty()
@@ -465,7 +470,8 @@ impl Executor {
             _ => delivery.deliver(reply.to, bytes),
         });
         self.postponed.append(&mut replies.postponed);
-        // Send fetches before writes, as the vnode ran them, so that replica digests still match.
+        // Send fetches before writes, in the order in which the vnode ran them. A write that
+        // arrived first would change the replicas' digests.
         if !replies.looked.is_empty() {
             Replicator::on_keys_looked_up(self, replies.take_looked());
         }
@@ -500,7 +506,7 @@ impl Executor {
             strong: &mut self.strong,
             reply_batches: &mut self.reply_batches,
         };
-        // Parked commits are not always in commit order, so check all of them.
+        // Waiting replies are not always in commit order, so check all of them.
         let (mut rest, mut hurry) = (VecDeque::new(), false);
         for parked in self.parked.drain(..) {
             match self.acknowledge.verdict_for(parked.after, parked.on_disk) {
@@ -562,8 +568,8 @@ impl Executor {
         if (rebalance.clients || rebalance.links)
             && let Some(other) = load::underloaded_executor(inboxes, self.index)
         {
-            // Move every second one, since neighbouring connections are often active at the same
-            // time.
+            // Move every second connection, since neighbouring connections are often active at the
+            // same time.
             let odd = |nth: usize| nth % 2 == 1;
             if rebalance.clients {
                 self.connections.move_to(other, odd);

@@ -155,7 +155,8 @@ impl Inbox {
 
     /// Makes the executor run a pass, which sees everything submitted so far.
     pub(crate) fn wake(&self) {
-        // A stale `CALLED` is harmless: the message, if any, was queued before the executor looks.
+        // Reading a stale `CALLED` is harmless: any message was queued before the executor next
+        // checks its queue.
         if self.state.load(Ordering::Relaxed) != CALLED
             && self.state.swap(CALLED, Ordering::AcqRel) == ASLEEP
         {
@@ -210,7 +211,7 @@ pub struct ReplyBatch {
 }
 
 impl ReplyBatch {
-    /// An empty batch with enough capacity for this one's contents.
+    /// Creates an empty batch with enough capacity for the contents of `self`.
     pub(crate) fn alike(&self) -> ReplyBatch {
         ReplyBatch {
             bytes: Vec::with_capacity(self.bytes.len()),

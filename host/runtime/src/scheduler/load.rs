@@ -32,22 +32,23 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(60);
 const FRESH: Duration = Duration::from_millis(300);
 /// The load, in thousandths, at which an executor counts as saturated.
 const SATURATED: u32 = 900;
-/// The part of a core, in thousandths, that has to be idle for another busy thread to be worth its
-/// cost.
+/// How much of a core, in thousandths, must be idle before load is spread to another executor
+/// thread.
 const IDLE: u32 = 330;
-/// A saturated executor moves either clients or links at once, and both after this many consecutive
-/// saturated samples.
+/// After this many consecutive saturated samples, an executor moves both clients and peer links to
+/// another executor. Before that, it moves only one of the two kinds.
 const SATURATED_SAMPLES_LONG: u32 = 3;
 /// The load, in thousandths, below which an executor can take over clients.
 const HALF: u32 = 500;
 /// An executor that has not read its messages for this long gets no more clients.
 const STUCK: Duration = Duration::from_millis(50);
 
-/// The share of time in which an executor's thread ran or waited for a core, for other threads.
+/// The fraction of time in which an executor's thread ran or waited for a core. Other threads read
+/// it to balance the load.
 #[derive(Default)]
 pub(crate) struct Load {
     thousandths: AtomicU32,
-    /// The thread was saturated while a core was idle.
+    /// Whether the thread was saturated while a core was idle.
     needs_help: AtomicBool,
     /// When the load was measured, in milliseconds of the monotonic clock.
     at: AtomicU64,
@@ -123,9 +124,11 @@ impl Meter {
     }
 }
 
-/// Picks the executor for a new client or link: the first responsive one that has clients and is
-/// not saturated. Failing that, an unused one, if the machine has a core for it; otherwise the one
-/// with the fewest clients.
+/// Picks the executor for a new client or link. In order of preference:
+///
+/// 1. the first responsive executor that has clients and is not saturated;
+/// 2. an unused executor, if the machine has an idle core;
+/// 3. the executor with the fewest clients.
 pub fn first_with_time(inboxes: &[Arc<Inbox>]) -> Option<&Arc<Inbox>> {
     let now = monotonic_now();
     let answers = || inboxes.iter().filter(|inbox| !inbox.is_stuck(STUCK));
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn links_move_before_clients_but_move_late_if_there_are_no_clients() {
+    fn saturated_executor_sheds_links_before_clients_but_waits_longer_if_it_has_only_links() {
         let gives = |saturated_samples, clients, links| {
             let rebalance = Rebalance::of(saturated_samples, clients, links);
             (rebalance.clients, rebalance.links)

@@ -1,7 +1,7 @@
-//! Retries vnodes whose guest failed to start.
+//! Periodically restarts vnodes whose guest failed to start.
 //!
-//! A command retries its own vnode, but a node with failed vnodes is not ready, and a load balancer
-//! sends it no commands.
+//! A command for such a vnode would also restart it. But a node with failed vnodes is not ready, so
+//! a load balancer sends it no commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,8 @@ use vnode::Vnode;
 use crate::Runtime;
 use crate::blocking::run_blocking;
 
-/// Pause after each round and each failure, so that a broken guest costs little.
+/// The pause after each round of restarts and after each failed restart, so that a broken guest
+/// uses little CPU.
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// Periodically restarts the guests that failed to start, for as long as the node runs.
@@ -30,8 +31,8 @@ pub async fn restart_failed(runtime: Arc<Runtime>) {
     }
 }
 
-/// The owned cells whose guest is down. Those that wait for another version are left to the
-/// rollout.
+/// The cells of owned partitions whose guest is down. Cells that wait for another guest version are
+/// left out, since the rollout handles them.
 fn failed_cells(runtime: &Runtime) -> Vec<usize> {
     let cells = runtime.scheduler.cells().views(runtime.ring_size());
     cells

@@ -17,8 +17,9 @@ pub const LOADS_MAX: usize = 16;
 /// How long a load takes in the simulator.
 const SIMULATED_LOAD: Duration = Duration::from_millis(1);
 
-/// Runs a load, and then wakes the executor to run the requests in `cell` that waited for it.
-#[allow(clippy::disallowed_methods, reason = "not in the simulator")]
+/// Loads rows from disk, and then wakes the executor to run the requests in `cell` that waited for
+/// them.
+#[allow(clippy::disallowed_methods, reason = "the simulator never spawns a thread")]
 pub(super) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), load: Load) {
     let runtime = Arc::clone(runtime);
     let run = move || {

@@ -23,10 +23,12 @@ use crate::scheduler::row_loads;
 
 /// Maximum vnodes in one guest call.
 const MEMBERS_MAX: usize = 16;
-/// A vnode's turn makes no further guest call after this many commands, or after `TURN_FOR`.
+/// Limits on how long one vnode keeps an executor. After this many commands, or after `TURN_FOR`,
+/// the executor moves on to the next vnode.
 const TURN_COMMANDS_MAX: usize = 32;
 const TURN_FOR: Duration = Duration::from_millis(1);
-/// Replies are sent in the middle of a turn once they have this size.
+/// Once a running vnode has produced this many bytes of replies, they are sent without waiting for
+/// its remaining commands.
 const TURN_BYTES_MAX: usize = 64 * 1024;
 
 impl Executor {
@@ -94,7 +96,7 @@ impl Executor {
         }
     }
 
-    /// Requeues the requests that need cold rows, and starts to load those rows.
+    /// Requeues the requests that need rows from disk, and starts to load those rows.
     fn set_aside_cold(&self, runtime: &Arc<Runtime>, member: &mut BatchMember, checked: usize) {
         let mut waiting = member.vnode.set_aside_cold(&mut member.mailbox, checked);
         if !waiting.requests.is_empty()
@@ -158,8 +160,9 @@ impl Executor {
         self.members = members;
     }
 
-    /// Runs more of a vnode's commands that each need a call of their own: typed ones, and those
-    /// that read one key. Their writes then reach the other replicas in one request.
+    /// Runs more of a vnode's commands that cannot share a guest call: those that use the typed
+    /// interface, and those that read one key. Running them back to back lets their writes reach
+    /// the other replicas in one request.
     fn finish_turn(&mut self, member: &mut BatchMember, stats: &[CommandStats]) {
         if member.mailbox.is_empty() {
             return;

@@ -92,8 +92,8 @@ pub fn assigned(
     }
 }
 
-/// The [`assigned`] version with its guard. A new version never runs without the old one that
-/// guards it.
+/// The [`assigned`] guest version, together with its rollout guard if there is one. Fails if the
+/// guard needs the old version and that version is not on this node.
 pub fn assignment(
     map: &ClusterMap,
     service: &Service,
@@ -119,8 +119,9 @@ fn version_here(service: &Service, release: &Release) -> Result<Arc<GuestVersion
     version.ok_or_else(|| not_here(release))
 }
 
-/// Whether a node was started without some guest version that a partition runs. If so, the node
-/// must confirm that it has that version before the partition moves there.
+/// Whether `node` was started with a different guest version than the one assigned to `partition`,
+/// for any service. If so, the node must confirm that it has the assigned version before the
+/// partition moves there.
 pub fn came_with_other_versions(
     runtime: &Runtime,
     node: &NodeName,

@@ -17,7 +17,7 @@ use crate::peer::rpc::{self, Rpc};
 use crate::replication::state::{member_number, peers_up};
 use crate::{Runtime, join_all};
 
-/// The interval of the vnodes' timers.
+/// The interval at which the timers of strong vnodes tick.
 const TICK: Duration = Duration::from_millis(100);
 /// How long a node stays out of the in-sync sets after its disk was too slow.
 const SIT_OUT_FOR: Duration = Duration::from_secs(5);
@@ -28,7 +28,8 @@ const CATCH_UP_PAUSE: Duration = Duration::from_secs(15);
 const CHANGES_MAX: usize = 4096;
 /// How long proposals are batched, since those caused by one failure arrive close together.
 const COLLECT_FOR: Duration = Duration::from_millis(2);
-/// Time for a stopping node to hand its ranges over, and how often it checks.
+/// How long a stopping node tries to hand its strong ranges over to other nodes, and how often it
+/// checks the progress.
 const RESIGN_WITHIN: Duration = Duration::from_secs(5);
 const RESIGN_POLL: Duration = Duration::from_millis(5);
 
@@ -49,7 +50,7 @@ fn strong_services(runtime: &Runtime) -> impl Iterator<Item = &Arc<Service>> {
         .filter(|service| service.is_strong() && !service.is_retired())
 }
 
-/// Changes the node's state and passes that on to the vnodes.
+/// Applies `change` to the node's strong state, and notifies the strong vnodes.
 pub(super) fn update(runtime: &Runtime, change: impl FnOnce(&mut State)) {
     let _topology = runtime.scheduler.topology();
     change(&mut runtime.strong.state.lock());
@@ -102,7 +103,7 @@ fn tick_vnodes(runtime: &Runtime) {
                 .scheduler
                 .cells()
                 .lock(runtime.scheduler.cell(service.index.into(), range));
-            // The status of a vnode that is running may be outdated.
+            // Tick a running vnode too, since the status recorded in its cell may be outdated.
             if cell.is_some_and(|cell| {
                 cell.is_taken() || cell.strong_status().is_some_and(|one| one.is_busy)
             }) {
@@ -112,8 +113,8 @@ fn tick_vnodes(runtime: &Runtime) {
     }
 }
 
-/// Records, once, that the node is in sync in every range placed on it. A range with a member that
-/// is down may have to wait for that member, so it does not count.
+/// Marks the node as caught up once it is in sync in every strong range placed on it. Ranges with a
+/// member that is down are ignored, since they may have to wait for that member.
 fn check_caught_up(runtime: &Runtime, view: &View) {
     let has_caught_up = &runtime.strong.has_caught_up;
     let is_done = |service: &Arc<Service>| {
@@ -144,7 +145,8 @@ fn check_caught_up(runtime: &Runtime, view: &View) {
     }
 }
 
-/// Records when no in-sync set depends on a copy from a restored data directory any more.
+/// If the node was restored from an older data directory, records that its rows are current again
+/// once it is in sync in all its in-sync sets.
 fn check_restored_rows(runtime: &Runtime) {
     let is_current = |service: &Arc<Service>| {
         service.coordination.layout().is_some_and(|layout| {
@@ -168,7 +170,7 @@ struct DiskWatch {
     /// A commit that is not durable yet, and for how many ticks it has been pending.
     awaited: Option<(Commit, u16)>,
     unhealthy_until: Option<Instant>,
-    /// Since when the store is exhausted and the node is missing from an in-sync set.
+    /// The time since which the store has been full while the node was missing from an in-sync set.
     excluded_since: Option<Instant>,
 }
 
@@ -236,7 +238,8 @@ async fn propose(runtime: &Runtime, proposed: &tokio::sync::Notify) {
     }
 }
 
-/// Registers the node or commits the vnodes' proposals. `None` if there is nothing to do.
+/// Registers the node's start in the cluster map, or commits the reconfigurations that the vnodes
+/// have proposed. Returns `None` if there is nothing to do.
 async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     let view = runtime.view();
     let me = member_number(&view).filter(|_| !view.map().groups().is_empty())?;
@@ -321,11 +324,12 @@ fn warn_of_lost_sets(view: &View, proposals: &[Proposal]) {
     }
 }
 
-/// Keeps strong commands from running on this node until it is dropped.
+/// A guard that keeps strong commands from running on this node until the guard is dropped.
 pub struct Suspension(Arc<Runtime>);
 
-/// Takes a lone node out of the protocol as a restart does, and waits for the running commands. A
-/// node with peers cannot join another cluster, so it is not suspended.
+/// Suspends strong services on a standalone node, as a restart would, before it joins a cluster.
+/// Waits for running commands to finish. A node with peers cannot join another cluster, so it is
+/// not suspended.
 pub async fn suspend_if_alone(runtime: &Arc<Runtime>) -> Option<Suspension> {
     if runtime.view().nodes().len() > 1 {
         return None;
@@ -337,7 +341,7 @@ pub async fn suspend_if_alone(runtime: &Arc<Runtime>) -> Option<Suspension> {
     for service in strong_services(runtime) {
         for range in runtime.ring_size().partitions() {
             let cell = runtime.scheduler.cell(service.index.into(), range);
-            // This fails only if the vnode runs no more commands anyway.
+            // Ignore the error: it only occurs if the vnode runs no more commands anyway.
             drop(super::retire_in_place(runtime, cell).await);
         }
     }
@@ -351,8 +355,9 @@ impl Drop for Suspension {
     }
 }
 
-/// Hands this node's ranges to other members before it stops, and waits until they route
-/// accordingly. It gives up after a few seconds, and at once if the map cannot change.
+/// Hands this node's strong ranges to other members before the node stops, and waits until those
+/// members route to the new primaries. Gives up after a few seconds, or at once if the cluster map
+/// cannot change.
 pub async fn resign(runtime: &Runtime) {
     update(runtime, |state| state.is_stopping = true);
     let can_leave = |view: &View| {

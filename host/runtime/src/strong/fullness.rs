@@ -1,8 +1,9 @@
 //! Keeps strong ranges serving deletes, and other writes where possible, when stores are full.
 //!
-//! A full node stays in its in-sync sets, because only there does it learn of deletes. It stops
-//! being their primary, unless the range needs its copy: then it must be the primary, to refuse new
-//! data before its own store would.
+//! A full node stays in its in-sync sets, because it would otherwise miss the deletes that free its
+//! space. Normally it stops being the primary. If a range cannot continue without the full node's
+//! copy, that node becomes the primary instead, so that it can refuse new data before its own store
+//! fails the write.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use vnode_ring::strong::MemberId;
 use crate::Runtime;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// The number of copies with which a range can continue without the others.
+/// A range can continue without its full nodes if at least this many of its other nodes are up and
+/// have space.
 const ENOUGH: usize = 2;
 
 /// Keeps the strong services' list of full members up to date, for as long as the node runs.
@@ -38,7 +40,8 @@ fn full_members(runtime: &Runtime, view: &View) -> Vec<MemberId> {
     members.map(|member| member.card.number).collect()
 }
 
-/// Reorders the wanted nodes of a range, whose first is its preferred primary.
+/// Reorders the nodes on which a range is placed; the first node is the preferred primary. Full
+/// nodes go last if the range can continue without them, and first otherwise.
 pub(super) fn prefer(wanted: &mut [MemberId], full: &[MemberId], down: &[MemberId]) {
     let has_room = |id: &&MemberId| !full.contains(id) && !down.contains(id);
     let can_do_without = wanted.iter().filter(has_room).count() >= ENOUGH;
@@ -50,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn full_node_is_primary_only_where_its_copy_is_needed() {
+    fn node_with_a_full_store_is_primary_only_if_the_range_cannot_continue_without_it() {
         let order = |full: &[MemberId], down: &[MemberId]| {
             let mut wanted = [1, 2, 3];
             prefer(&mut wanted, full, down);

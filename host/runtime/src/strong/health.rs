@@ -1,4 +1,4 @@
-//! Sums up the in-sync sets of strong services, from a view alone.
+//! Summarizes the state of the in-sync sets of strong services, using only a view.
 
 use vnode_ring::View;
 
@@ -7,18 +7,18 @@ use crate::replication::state::member_number;
 /// Counts of the ranges of one strong service, by state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeCounts {
-    /// All ranges.
+    /// The total number of ranges.
     pub total: usize,
-    /// Ranges that refuse commands, because too few of their members are up.
+    /// The number of ranges that refuse commands, because too few of their members are up.
     pub unavailable: usize,
-    /// Ranges whose in-sync set lacks a node that should hold them.
+    /// The number of ranges whose in-sync set lacks a node on which the range is placed.
     pub degraded: usize,
-    /// Ranges that are being copied to a node that is up, removed from one, or about to return to
-    /// their preferred primary.
+    /// The number of ranges that are being reconfigured: a node that is up is being added, a node
+    /// is being removed, or the preferred primary is about to take over again.
     pub moving: usize,
-    /// Ranges of which this node is the primary.
+    /// The number of ranges of which this node is the primary.
     pub primary_here: usize,
-    /// Ranges whose in-sync set includes this node.
+    /// The number of ranges whose in-sync set includes this node.
     pub in_sync_here: usize,
 }
 
@@ -35,7 +35,8 @@ pub fn counts(view: &View) -> Vec<(&str, RangeCounts)> {
             let up = group.members.iter().filter(|id| !down.contains(id)).count();
             let is_missing = |id| !group.members.contains(id) && !down.contains(id);
             let has_extra = group.has_all(&wanted) && group.members.len() > wanted.len();
-            // A primary hands over only to a node that it can reach, with the whole set in sync.
+            // The preferred primary takes over again only if all members are up and every node on
+            // which the range is placed is in sync.
             let is_returning = up == group.members.len()
                 && group.has_all(&wanted)
                 && group.primary() != wanted.first().copied();

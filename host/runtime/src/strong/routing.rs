@@ -1,7 +1,8 @@
 //! An executor's part in strong services: it routes commands to their range's primary, and carries
 //! the messages between a primary and its followers.
 //!
-//! A command whose primary cannot be reached has not run, so it waits here for the next one.
+//! A command whose primary cannot be reached has not run, so it waits here until the range has a
+//! new primary.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,8 +19,8 @@ use vnode_ring::{PartitionId, View};
 use crate::replication::quorum::SendOptions;
 use crate::scheduler::executor::Executor;
 
-/// Timeout for a follower's answer. The follower counts as too slow much earlier, but its answer
-/// may still be needed.
+/// Timeout for a follower's response. The primary treats the follower as too slow much earlier, but
+/// may still need its response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// The strong commands and answers that wait on one executor.
@@ -27,9 +28,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) struct Waiting {
     /// Commands without a primary, by service and range.
     commands: BTreeMap<(u16, PartitionId), VecDeque<Box<Request>>>,
-    /// Some waiting commands can be routed by the current view.
+    /// Whether some waiting commands can be routed by the current view.
     is_due: bool,
-    /// Answers that have not been staged for their local vnodes yet.
+    /// Responses from followers or the disk that have not been queued for their local vnodes yet.
     answers: Vec<Box<Request>>,
 }
 
@@ -56,7 +57,7 @@ impl Waiting {
     }
 }
 
-/// The position among the view's nodes of a member that is up.
+/// A member's index in the view's list of nodes; `None` if the member is down.
 fn position_of(view: &View, id: MemberId) -> Option<usize> {
     let mut members = view.map().members().iter();
     members.position(|(name, member)| member.card.number == id && view.is_up(name))
@@ -70,7 +71,7 @@ impl Executor {
         service.is_some_and(|service| service.mode() != Mode::Causal) && request.work.runs()
     }
 
-    /// The position of the primary of a command's range, if that is up.
+    /// The view index of the primary of a command's range; `None` if the primary is down.
     fn primary_of(&self, request: &Request) -> Option<usize> {
         let service = self.runtime.service_at(request.service.into())?;
         let group = self
@@ -86,12 +87,13 @@ impl Executor {
         self.view.my_position().map(usize::from) == Some(node)
     }
 
-    /// Runs a command here or forwards it. Another node's command goes back to its sender instead,
-    /// because this node may be about to stop.
+    /// Runs a strong command if this node is its primary, and forwards it otherwise. A command that
+    /// came from another node is returned to that node instead of being forwarded, because this
+    /// node may be about to stop.
     pub(crate) fn send_to_primary(&mut self, mut request: Box<Request>) {
         if request.work == Work::Each {
-            // This is one replica's copy of a command from before the conversion to strong. All
-            // copies would run on the same primary.
+            // This request was meant to run once on each replica, and was sent before the service
+            // became strong. Refuse it, since all its copies would now run on the same primary.
             let failure = Failure::Unconfirmed {
                 partition: request.range,
             };
@@ -127,8 +129,8 @@ impl Executor {
         }
     }
 
-    /// Reroutes a command that the local vnode has rejected, perhaps by a map that is not published
-    /// yet.
+    /// Reroutes a command that the local vnode has rejected. The vnode may have acted on a cluster
+    /// map that is not published yet.
     pub(crate) fn redirect(&mut self, request: Box<Request>) {
         self.adopt_newest();
         match self
@@ -140,7 +142,8 @@ impl Executor {
         }
     }
 
-    /// Takes a command back from a node that is not its primary at `epoch`.
+    /// Requeues a command that another node has returned because it is not the range's primary at
+    /// `epoch`.
     pub(crate) fn take_back(&mut self, request: Box<Request>, epoch: u64) {
         self.strong.is_due |= epoch <= self.view.map().epoch();
         self.await_primary(request);
@@ -154,7 +157,8 @@ impl Executor {
             .entry((request.service, request.range))
             .or_default();
         if queue.len() < max {
-            // A connection's commands have increasing ids, and may come back in any order.
+            // Keep the queue sorted by id. That restores each connection's command order, since
+            // commands may be returned in any order.
             let at = queue.partition_point(|earlier| earlier.id <= request.id);
             return queue.insert(at, request);
         }
@@ -166,8 +170,8 @@ impl Executor {
         self.replies.fail(request.reply_to, &failure);
     }
 
-    /// Routes the waiting commands again, unless earlier ones may still come back from a former
-    /// primary of their range.
+    /// Routes the waiting commands again. A range's commands keep waiting while earlier commands
+    /// are still pending at its former primary, which may return them.
     pub(crate) fn retry_primaries(&mut self) {
         self.strong.is_due = false;
         if !self.strong.has_commands() {
@@ -214,7 +218,8 @@ impl Executor {
             ANSWER_WITHIN,
         );
         request.reply_to = ReplyTo::Primary(Box::new(exchange));
-        // The follower must know the term, even if this executor has not seen its map yet.
+        // Send an epoch that is at least the primary's term, so that the follower waits until it
+        // knows that term. This executor's view may still be older.
         let epoch = self.view.map().epoch().max(exchange.term);
         if self
             .outbound
@@ -225,7 +230,8 @@ impl Executor {
         }
     }
 
-    /// Hands the queued answers to their vnodes, and routes the commands that have come back.
+    /// Queues the followers' responses for their vnodes, and reroutes the commands that other nodes
+    /// have returned.
     pub(crate) fn stage_answers(&mut self) {
         if self.strong.is_due {
             self.retry_primaries();

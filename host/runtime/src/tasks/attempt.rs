@@ -19,8 +19,8 @@ use crate::Runtime;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit};
 
-/// The default number of rejections after which a task becomes a dead letter. With the backoff
-/// between them they take about three minutes.
+/// The default number of failed attempts after which a task becomes a dead letter. With backoff,
+/// these attempts take about three minutes.
 const ATTEMPTS_DEFAULT: u32 = 12;
 /// Maximum length of the error message that is stored with a task.
 const ERROR_CHARS_MAX: usize = 512;
@@ -58,7 +58,8 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask
         let failed = Settlement::Failed(why, Some(attempts_max));
         (TaskOutcome::Rejected, Some(failed), delay_ms)
     };
-    // A 409 may mean that an earlier attempt is still running. On the last attempt it is final.
+    // On a repeat attempt, HTTP 409 may mean that an earlier attempt is still running, so it is
+    // retried. On the last attempt, a 409 is final.
     let attempted = attempt(runtime, service, &stored, is_repeat && !is_last).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
@@ -78,8 +79,8 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask
     }
 }
 
-/// Runs the task, and returns the settlement that remains to be recorded. There is none for a
-/// command on the task's own tag, which completes the task itself.
+/// Runs the task, and returns the outcome that the caller must still record. Returns `None` if the
+/// task ran a command on its own tag, since that command completes the task in the same commit.
 async fn attempt(
     runtime: &Runtime,
     service: &Service,

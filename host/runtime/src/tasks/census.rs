@@ -1,4 +1,5 @@
-//! Counts the pending tasks of a service, and finds those whose command is gone or about to go.
+//! Counts the pending tasks of a service, and finds the tasks whose command has been removed or is
+//! about to be.
 //!
 //! Every operation that changes code or data uses this to report its impact on pending effects.
 
@@ -19,13 +20,13 @@ use crate::{Runtime, join_all};
 /// Timeout for all ranges to answer. The count is advisory, so it must not delay an operation.
 const COUNT_WITHIN: Duration = Duration::from_secs(2);
 
-/// The tasks in the ranges that this node leads.
+/// Counts the tasks in the ranges whose commands this node runs.
 pub fn local(view: &View, service: &Service) -> Census {
     let ranges = led_ranges(view, service).into_iter();
     ranges.map(|range| service.agenda.census(range)).sum()
 }
 
-/// The tasks in the whole cluster, and whether every range has answered.
+/// Counts the tasks in the whole cluster. Also returns whether every range has responded.
 pub async fn total(runtime: &Runtime, service: &Service) -> (Census, bool) {
     let view = runtime.view();
     let entry = view.map().services().get(service.name());
@@ -40,7 +41,8 @@ pub async fn total(runtime: &Runtime, service: &Service) -> (Census, bool) {
     (counts.into_iter().flatten().sum(), is_complete)
 }
 
-/// Makes the leader of a range index its tasks, in steps, and returns their counts.
+/// Returns the task counts of a range. Repeats the request until the range's vnode has finished
+/// indexing its tasks.
 pub(super) async fn of_range(
     runtime: &Runtime,
     service: &Service,

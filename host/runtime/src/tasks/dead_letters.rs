@@ -1,4 +1,5 @@
-//! Operator actions on dead letters: tasks that have failed too often. Any node serves all ranges.
+//! Operator actions on dead letters: tasks that have failed too often. Any node can run these
+//! actions for all ranges.
 
 use vnode::failure::Failure;
 use vnode::service::Service;
@@ -8,7 +9,7 @@ pub use vnode_replica::tasks::{Settlement, StoredTask, TaskId};
 use super::request_listing;
 use crate::Runtime;
 
-/// Up to `limit` dead letters after the one with this id, in the order of their ids.
+/// Lists up to `limit` dead letters in id order, starting after the given id.
 pub async fn list(
     runtime: &Runtime,
     service: &Service,

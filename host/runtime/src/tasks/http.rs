@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retry_after_is_seconds_or_a_date_and_has_a_limit() {
+    fn retry_after_header_is_parsed_as_seconds_or_a_date_and_capped() {
         let date = "Thu, 01 Jan 1970 00:01:00 GMT";
         for (wait, sent, wait_ms) in [
             ("30", None, Some(30_000)),

@@ -1,9 +1,9 @@
 //! Decides whether the first reply of a pipeline may be an error that clients retry.
 //!
-//! go-redis resends a whole pipeline if its first reply is such an error, including the writes
-//! that succeeded. So the error is held until the rest of the pipeline has run, and becomes
-//! `TIMEOUT` if any of it may have written. RESP does not mark pipelines: one starts when input
-//! arrives on a connection with no outstanding replies.
+//! go-redis resends a whole pipeline if its first reply is such an error, including the writes that
+//! succeeded. So the error is delayed until the rest of the pipeline has run. It becomes `TIMEOUT`
+//! if any later command may have written. RESP does not mark pipelines, so a pipeline is assumed to
+//! start when input arrives on a connection with no outstanding replies.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use crate::router::retry;
 
-/// A shorter pipeline fits in one TCP segment, so it arrives at once.
+/// A pipeline of fewer bytes than this fits in one TCP segment, so it arrives in one piece.
 const SEGMENT_BYTES: usize = 1024;
-/// A longer pipeline counts as complete after this long without input.
+/// A pipeline that spans several TCP segments counts as complete after this long without input.
 const SILENCE: Duration = Duration::from_millis(50);
-/// Longest time that the error is held.
+/// Maximum time for which a retryable error is delayed while the rest of its pipeline runs.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// The prefix that turns a retryable error into one that clients do not retry.
@@ -45,7 +45,7 @@ impl Pipeline {
         self.silent_since = None;
     }
 
-    /// Notes the reply to a command that writes.
+    /// Records the reply to a write command, to track whether the pipeline may have written.
     pub(crate) fn write_answered(&mut self, reply: &[u8]) {
         self.may_have_written |= !retry::invites_retry(reply);
     }
@@ -94,7 +94,7 @@ mod tests {
     const REFUSED: &[u8] = b"-TRYAGAIN later\r\n";
 
     #[test]
-    fn first_error_becomes_timeout_if_a_later_write_succeeded() {
+    fn first_error_of_a_pipeline_becomes_timeout_if_a_later_write_succeeded() {
         let now = Instant::now();
         for (second, verdict) in [(REFUSED, Send), (b":1\r\n", SendAsTimeout)] {
             let mut pipeline = Pipeline::default();
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_pipeline_is_complete_only_after_a_silence() {
+    fn first_error_of_a_long_pipeline_is_delayed_until_input_has_stopped() {
         let (mut pipeline, now) = (Pipeline::default(), Instant::now());
         for at in [now, now + SILENCE] {
             pipeline.received(4096);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endless_pipeline_is_still_answered() {
+    fn first_error_is_sent_as_timeout_if_its_pipeline_does_not_end_in_time() {
         let (mut pipeline, now) = (Pipeline::default(), Instant::now());
         assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
         let verdict = pipeline.judge(REFUSED, false, || now + HOLD_MAX);

@@ -24,7 +24,8 @@ use crate::replication::wait::WriteSet;
 use crate::router::reply::Reply;
 use crate::router::retry;
 
-/// Replies are not held for the rest of their batch once this many bytes are buffered.
+/// Once this many bytes of replies are buffered, they are written without waiting for the rest of
+/// their batch.
 const HELD_BYTES_MAX: usize = 16 * 1024;
 /// Reading pauses while a connection has more than this many request bytes in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -32,7 +33,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 /// The assumed reply size of a new connection, until real replies arrive.
 const FIRST_REPLY_BYTES: usize = 1024 * 1024;
-/// An early reply of this size gets a buffer of its own, which moves to the outbox uncopied.
+/// A reply of at least this size that arrives out of order gets its own buffer, which later moves
+/// to the outbox without a copy.
 const LARGE_REPLY_BYTES: usize = 32 * 1024;
 
 /// A command that waits for its reply.
@@ -42,7 +44,7 @@ pub(crate) struct Pending {
     pub(crate) kind: CommandKind,
     pub(crate) writes: bool,
     pub(crate) request_bytes: usize,
-    /// Output buffer that is set aside for the reply.
+    /// Bytes of the output buffer that are reserved for this command's reply.
     pub(crate) reserved_bytes: usize,
     /// The client does not want the reply.
     pub(crate) silent: bool,
@@ -52,14 +54,14 @@ pub(crate) struct Pending {
 /// One position in the queue of replies.
 pub(crate) struct Slot {
     content: Content,
-    /// This is the last command of its batch.
+    /// Whether this slot belongs to the last command of its batch.
     is_last: bool,
 }
 
 enum Content {
     /// A pending command, with the protocol version that was in use when it was sent.
     Waiting(Pending, Protocol),
-    /// A range of `State::early`.
+    /// A small reply that arrived out of order, as a byte range of `State::early`.
     Small(Range<usize>),
     Large(Vec<u8>),
 }
@@ -76,23 +78,23 @@ pub(crate) struct State {
     first: u32,
     /// Replies that arrived before those of earlier requests.
     early: Vec<u8>,
-    /// Bytes of the early replies that have their own buffers.
+    /// Total size of the out-of-order replies that have their own buffers.
     large_bytes: usize,
     /// Bytes set aside for replies that have not come yet.
     reserved_bytes: usize,
-    /// The size of a recent large reply, used as the estimate for pending ones.
+    /// The estimated size of each pending reply, based on the largest recent reply.
     usual_reply: usize,
     in_flight_bytes: usize,
     pub(crate) key_order: KeyOrder,
     pub(crate) blocked_since: Option<Instant>,
     pub(crate) partial_since: Option<Instant>,
-    /// When replies were first held to wait for the rest of their batch.
+    /// When the buffered replies started to wait for the rest of their batch.
     held_since: Option<Instant>,
-    /// All replies of a batch have arrived.
+    /// Whether all replies of some batch have arrived.
     has_whole_batch: bool,
     /// Nothing more is read; the connection ends when everything is written.
     pub(crate) closing: bool,
-    /// The connection closes immediately.
+    /// Whether the connection must close immediately, without writing its replies.
     pub(crate) dead: bool,
 }
 
@@ -135,7 +137,8 @@ impl State {
         self.out.len() + self.early.len() + self.large_bytes
     }
 
-    /// Whether the next command has to wait.
+    /// Whether the connection has reached a limit on pending commands or buffered bytes, so that
+    /// the next command has to wait.
     pub(crate) fn is_full(&self, limits: &Limits) -> bool {
         let usual = self.slots.len().saturating_mul(self.usual_reply);
         let expected = usual.max(self.reserved_bytes);
@@ -145,7 +148,7 @@ impl State {
                 || self.buffered() + expected >= limits.output_buffer_bytes_max)
     }
 
-    /// Notes input from the client.
+    /// Records that `bytes` bytes were read from the client.
     pub(crate) fn received(&mut self, bytes: usize) {
         if self.slots.is_empty() && self.out.is_empty() && self.partial_since.is_none() {
             self.pipeline = Pipeline::default();
@@ -251,7 +254,7 @@ impl State {
         }
         let ended = outcome_of(reply);
         let reply = if command.silent { b"" } else { reply };
-        // The estimate rises at once and decays slowly, since overestimating is safer.
+        // The reply size estimate rises at once and decays slowly, since overestimating is safer.
         self.usual_reply = reply.len().max(self.usual_reply - self.usual_reply / 64);
         if nth == 0 {
             command.form.transcode(reply, proto, self.out.tail());
@@ -269,8 +272,8 @@ impl State {
         Some((command.target, ended))
     }
 
-    /// Removes the first slot, whose reply is in the outbox, and sends the replies that waited for
-    /// it.
+    /// Removes the first slot, whose reply is already in the outbox. Then moves the replies that
+    /// were queued behind that slot to the outbox.
     fn advance(&mut self) {
         let is_ready = |slot: &mut Slot| !matches!(slot.content, Content::Waiting(..));
         let mut next = self.slots.pop_front();
@@ -326,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_held_briefly_until_their_batch_is_complete() {
+    fn replies_are_delayed_briefly_until_their_batch_is_complete() {
         let now = Instant::now();
         let mut state = with_batches(&[3, 2]);
         assert!(!state.holds(now), "there is nothing to hold back");

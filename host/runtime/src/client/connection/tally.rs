@@ -7,7 +7,8 @@ use vnode::service::{Ended, Service};
 
 pub(crate) struct Tally {
     executor: usize,
-    /// Indexed by service and command number. Grows as services and commands are added.
+    /// The reply counters, indexed by service and command number. The table grows as services and
+    /// commands are added.
     counters: Vec<Vec<Arc<Outcomes>>>,
 }
 

@@ -1,7 +1,8 @@
-//! Remembers the commands that a connection has in flight, in case they turn out to be slow.
+//! Remembers a connection's in-flight commands, so that slow ones can be added to the slow log.
 //!
-//! The commands of one read share their buffer and arrival time, so this costs one reference count
-//! for each read and one clock read for each pass, however many commands there are.
+//! Commands that arrived in one socket read share their buffer and arrival time. Tracking therefore
+//! costs one reference count per socket read and one clock read per executor pass, regardless of
+//! the number of commands.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,13 +15,13 @@ use crate::observe::slow_log::{WORDS_MAX, shorten};
 
 #[derive(Default)]
 pub(crate) struct Timings {
-    /// Oldest first.
+    /// The batches of commands in flight, oldest first.
     batches: VecDeque<Batch>,
-    /// The reply numbers of the commands that were answered since the last check.
+    /// The sequence numbers of the commands that were answered since the last check.
     answered: SmallVec<[u32; 4]>,
 }
 
-/// Commands with consecutive reply numbers that arrived together.
+/// Commands with consecutive sequence numbers that arrived together.
 struct Batch {
     first_seq: u32,
     arrived: Instant,
@@ -45,7 +46,7 @@ impl Batch {
 }
 
 impl Timings {
-    /// Notes a command whose reply has the number `seq`.
+    /// Records a dispatched command whose reply has the sequence number `seq`.
     pub(crate) fn sent(&mut self, seq: u32, words: &CommandArgs, arrived: Instant) {
         let continues = self.batches.back().is_some_and(|last| {
             last.next_seq() == seq && last.arrived == arrived && last.words.shares_buffer(words)
@@ -107,7 +108,8 @@ impl Timings {
                 slow(now - batch.arrived, shorten(words, count));
             }
             if batch.unanswered == 0 {
-                // The read buffer must not stay alive behind an earlier batch that still waits.
+                // Release the read buffer now, since an earlier unanswered batch may keep this
+                // batch in the queue.
                 batch.words = CommandArgs::default();
             }
         }
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_late_commands_of_a_pipeline_are_slow() {
+    fn only_pipelined_commands_answered_after_the_threshold_are_reported_as_slow() {
         let (mut timings, start) = (Timings::default(), Instant::now());
         let read = Bytes::from_static(b"get a b c");
         // Sequence numbers wrap, and 0 was used by a built-in command.

@@ -10,7 +10,8 @@ use vnode_ring::NodeName;
 use super::{from_bytes, to_bytes};
 use crate::Runtime;
 
-/// The first byte of these requests. It names no variant of `Rpc`, so older hosts answer `Err`.
+/// The first byte of an extension request. No `Rpc` variant uses this value, so older hosts respond
+/// with an error.
 const TAG: u8 = 250;
 
 /// A request. Variant order is wire format.

@@ -12,11 +12,11 @@ pub struct Receive {
     pub from: NodeName,
     /// Why the rows move.
     pub kind: Kind,
-    /// The partition that holds the rows.
+    /// The partition whose rows are transferred.
     pub partition: PartitionId,
     /// The service's name, if the transfer covers only one service.
     pub service: Option<String>,
-    /// The transfer has finished.
+    /// Whether the transfer has finished, which releases the permit.
     pub over: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct ComponentRpc {
     pub from: u64,
 }
 
-/// A request to check which of these rows another replica holds unchanged.
+/// A request to check which of these rows another replica stores unchanged.
 #[derive(Serialize, Deserialize)]
 pub struct Verify {
     /// The name of the service.
@@ -42,7 +42,8 @@ pub struct Verify {
     pub rows: Vec<(u64, Vec<u8>, u64)>,
 }
 
-/// A request for the next keys in a node's undo record of a rollout.
+/// A request for the next page of a node's undo record, which lists the keys that a rolled-back
+/// guest version wrote.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct UndoRpc {
     /// The service.

@@ -13,7 +13,7 @@ pub enum Observe {
     Logs {
         /// The name of the service.
         service: String,
-        /// The id of the last line that the reader has; without it, the newest lines.
+        /// The id of the last line that the reader already has. `None` requests the newest lines.
         after: Option<u64>,
         /// The maximum number of lines.
         limit: u32,
@@ -36,9 +36,9 @@ pub struct KeyRate {
 pub struct LogLines {
     /// The id of the line just before the first one returned.
     pub after: u64,
-    /// How many of the wanted lines had already been dropped.
+    /// The number of requested lines that had already been dropped from the log.
     pub missed: u64,
-    /// Oldest first.
+    /// The lines, oldest first.
     pub lines: Vec<LogLine>,
 }
 
@@ -47,7 +47,7 @@ pub struct LogLines {
 pub struct LogLine {
     /// Milliseconds since 1970.
     pub time_ms: u64,
-    /// `None` if the call had commands of several vnodes.
+    /// The partition that logged the line; `None` if the guest call had commands of several vnodes.
     pub partition: Option<u16>,
     /// `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,

@@ -1,8 +1,8 @@
-//! Aliases: replicas that store no rows, because another replica on the same node answers for them.
+//! Aliases: replicas that store no rows, because another replica on the same node has them.
 //!
-//! That other one is the *backing replica* (`keeper` in the code). Only the local node knows its
-//! aliases. It sends them nothing, and counts the backing replica's answer for them. Requests from
-//! other nodes are redirected to the backing replica on arrival.
+//! The replica with the rows is the *backing replica* (`keeper` in the code). Only the local node
+//! knows its aliases. It sends no requests to an alias, and counts the backing replica's response
+//! for the alias too. Requests from other nodes are redirected to the backing replica on arrival.
 
 use vnode::request::{Consistency, Request, Work};
 use vnode_replica::AliasState;
@@ -10,11 +10,12 @@ use vnode_ring::{PartitionId, Role};
 
 use super::Port;
 
-/// The answer of an alias to a command that runs on every replica. The alias has no rows to run it
-/// on, and its backing replica receives the same command.
+/// An alias's response to a command that runs on every replica. The alias has no rows, and its
+/// backing replica receives the same command.
 pub(super) const SAME_AS_KEEPER: &[u8] = b"-ERR another replica on this node ran the command\r\n";
 
-/// The partition that takes a request in place of the local `partition`, if that is an alias.
+/// If the local `partition` is an alias, returns the backing partition that handles the request in
+/// its place.
 pub(super) fn keeper(
     port: &impl Port,
     request: &Request,
@@ -22,7 +23,8 @@ pub(super) fn keeper(
 ) -> Option<PartitionId> {
     let alias = port.alias(request.service, partition, request.range)?;
     let is_taken = match request.work {
-        // Only background tasks address an owner as a fallback; they want that vnode's own rows.
+        // Do not redirect. Only background tasks address an owner in the fallback role, and they do
+        // so to reach the alias's own rows.
         _ if role == Role::Fallback => false,
         Work::Merge => alias.state == AliasState::Idle,
         Work::Each => alias.state != AliasState::Retiring,

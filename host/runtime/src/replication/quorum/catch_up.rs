@@ -1,8 +1,9 @@
 //! Brings the local vnode up to date with a read quorum, and then runs the read's commands.
 //!
-//! Objects under declared keys come with the replicas' answers. If a replica's digest of a tag
-//! differs, its rows of that tag are pulled page by page. That digest is then remembered, so a
-//! replica that is merely behind costs one pull, and not one for each command.
+//! The replicas' responses contain the objects for the keys that the commands declare. If a
+//! replica's digest of a whole tag differs, the replica's rows of that tag are pulled page by page.
+//! That digest is then remembered, so a replica that is merely behind causes only one pull, not one
+//! for each command.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
 /// The set of pulled digests is cleared when it reaches this size.
 const PULLED_MAX: usize = 16 * 1024;
 
-/// The digests of tags whose rows a local vnode has merged. Each is specific to that vnode's actor.
+/// The digests of remote tags whose rows a local vnode has already merged. Each digest is specific
+/// to the actor of that vnode.
 #[derive(Default)]
 pub(super) struct Pulled(BTreeSet<u64>);
 
@@ -54,7 +56,7 @@ pub(super) struct Pull {
     pub(super) digest: u64,
     /// Where the next page starts.
     pub(super) cursor: Vec<u8>,
-    /// The read's request, which names the local vnode.
+    /// The fetch request of the quorum read. It identifies the local vnode.
     pub(super) fetch: Request,
 }
 
@@ -118,7 +120,7 @@ impl CatchUp {
     }
 }
 
-/// Continues after a page of a pull.
+/// Handles one page of a tag's rows from another replica, and continues the catch-up.
 pub(super) fn on_page(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     let Some(Purpose::Pull(mut pull, mut catch_up)) = in_flight(port).take_purpose(id) else {
         return;
@@ -142,7 +144,8 @@ pub(super) fn on_page(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     catch_up.advance(port);
 }
 
-/// Continues after a merge. If it failed, no command runs here, because the local data is stale.
+/// Continues the catch-up after a local merge. If the merge failed, no command runs here, because
+/// the local data is stale.
 pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     let Some(Purpose::Merge(catch_up)) = in_flight(port).take_purpose(id) else {
         return;
@@ -154,7 +157,7 @@ pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     // commands on the same key, and a second coordinating replica would race with it.
     let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
     for Looked { mut request, .. } in catch_up.commands {
-        // A trace is about this replica, so it does not fail over.
+        // A traced command does not fail over, because its trace must describe this replica.
         if store_refused && request.trace.is_none() {
             request.work = Work::Command;
             Replicator::on_store_refused(port, request, answer);

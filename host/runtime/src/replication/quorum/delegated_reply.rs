@@ -1,13 +1,14 @@
 //! Lets the receiving node reply to a forwarded write without waiting for the coordinating replica.
 //!
-//! The receiving node often holds a replica of the key. If its copy completes the quorum, the
-//! coordinating replica sends it the reply together with the rows, and it passes the reply on as
-//! soon as it has stored them. This saves a round trip. The coordinating replica does not rely on
-//! it: if another replica answers first, it sends the reply as usual, and the receiving node
-//! ignores whichever comes second.
+//! The receiving node often has a replica of the key. If that replica completes the write quorum,
+//! the coordinating replica sends the client's reply along with the rows. The receiving node passes
+//! the reply to the client as soon as it has stored the rows, which saves a round trip. If another
+//! replica responds first, the coordinating replica also sends the reply in the usual way, and the
+//! receiving node ignores the second copy.
 //!
-//! When all replies are delegated, no client waits for the replicas' answers, so these are batched.
-//! On two cores with 50 unpipelined clients, that halved the socket writes between three nodes.
+//! When all replies are delegated, no client waits for the replicas' acknowledgements, so the
+//! acknowledgements are batched. On two cores with 50 unpipelined clients, that halved the socket
+//! writes between three nodes.
 
 use smallvec::SmallVec;
 use vnode::request::ReplyTo;
@@ -19,8 +20,9 @@ use super::request::{Purpose, QuorumRequest};
 use super::{Port, REPLICAS, SendOptions};
 use crate::peer::frame;
 
-/// Delegates the replies of a write where possible, and returns the options for each replica's
-/// copy; none if the defaults apply. The local replica is at position `local` of `holders`.
+/// Delegates the client replies of a write to their receiving nodes where possible. Returns the
+/// send options for each replica, or an empty list if the defaults apply. The local replica is at
+/// position `local` of `holders`.
 pub(super) fn plan(
     port: &impl Port,
     request: &mut QuorumRequest,
@@ -62,14 +64,16 @@ pub(super) fn plan(
     options
 }
 
-/// Completes a delegated reply once the quorum is met. `answer` is the delegate's, if any.
+/// Finishes a delegated reply once the quorum is met. `answer` is the response of the replica to
+/// which the reply was delegated, if it has arrived.
 pub(super) fn complete(port: &mut impl Port, to: ReplyTo, reply: &[u8], answer: Option<Answer>) {
     match (to, answer) {
-        // The delegate has replied to its client.
+        // The receiving node has stored the rows, so it has already replied to its client.
         (ReplyTo::Peer { link, .. }, Some(Answer::Applied | Answer::Durable)) => {
             port.skip_reply(link);
         }
-        // The delegate will probably reply first, so this copy may wait for a batch.
+        // The receiving node will probably reply to its client first, so this duplicate reply may
+        // be delayed for batching.
         (ReplyTo::Peer { executor, link, id }, None) => {
             let id = frame::patiently(id);
             port.reply(ReplyTo::Peer { executor, link, id }, reply);

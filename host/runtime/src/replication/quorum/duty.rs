@@ -1,8 +1,9 @@
-//! Whether this executor coordinates its node's ranges, and which commands were routed around a
-//! node.
+//! Tracks whether this executor coordinates its node's ranges, and which commands were routed
+//! around a node.
 //!
-//! [`handover`](crate::replication::handover) changes the duty and waits for those commands, which
-//! are called *detours*.
+//! Such commands are called *detours*. During a graceful restart,
+//! [`handover`](crate::replication::handover) changes the executor's [`Duty`] and waits for the
+//! detours to be answered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,15 +20,17 @@ pub(crate) enum Duty {
     #[default]
     Coordinating,
     /// Like `Deferring`, but peers may have no link to this node yet. Commands whose quorum would
-    /// need such a link are held.
+    /// need such a link are delayed.
     Returning,
-    /// The executor forwards the commands to the replica that substituted while the node was down.
+    /// The executor forwards the commands to the replica that coordinated them while this node was
+    /// down.
     Deferring,
-    /// The executor holds new commands until the forwarded ones are answered.
+    /// The executor delays new commands until the forwarded commands are answered.
     Resuming,
 }
 
-/// One token per node, shared by all unanswered commands that were routed around that node.
+/// Counts, for each node, the unanswered commands that were routed around it. Each such command
+/// holds a clone of the node's `Arc`.
 #[derive(Default)]
 pub(super) struct Detours(BTreeMap<NodeName, Arc<()>>);
 
@@ -36,7 +39,7 @@ impl Replicator {
         self.duty = duty;
     }
 
-    /// Counts a command as a detour around `node` until it is answered or routed again.
+    /// Counts a command as routed around `node`, until the command is answered or routed again.
     pub(crate) fn begin_detour(&mut self, node: &NodeName, request: &mut Request) {
         let token = Arc::clone(self.detours.0.entry(node.clone()).or_default());
         request.begin_detour(token);
@@ -57,11 +60,12 @@ fn needs_any(port: &impl Port, request: &Request, is_away: impl Fn(&Holder) -> b
     away > 0 && holders.len() - away < wanted.r.max(wanted.w).into()
 }
 
-/// Forwards or holds a command during a handover. Returns the command if it should run here.
+/// Forwards or delays a command during a graceful stop or restart. Returns the command if it should
+/// run here.
 pub(super) fn divert(port: &mut impl Port, mut request: Box<Request>) -> Option<Box<Request>> {
     let has_stopped = |holder: &Holder| port.is_stopping(holder) && port.is_link_broken(holder);
     if needs_any(port, &request, has_stopped) {
-        // Hold the command until the stopped node is seen as down and fallbacks replace it.
+        // Delay the command until the stopped node is seen as down and fallbacks replace it.
         port.hold(request);
         return None;
     }

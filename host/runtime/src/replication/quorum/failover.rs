@@ -9,19 +9,21 @@ use vnode_ring::{Holder, PartitionId};
 
 use super::{Port, SendOptions};
 
-/// The local replicas that have recently failed commands over, by service, partition and range.
-/// Each has a token that its unanswered commands share.
+/// The local replicas that have recently forwarded commands to another replica, by service,
+/// partition and range. Each unanswered forwarded command holds a clone of its replica's `Arc`.
 #[derive(Default)]
 pub(super) struct HandedOn(BTreeMap<(u16, PartitionId, PartitionId), Arc<()>>);
 
 impl HandedOn {
-    /// Whether a command must be held, because it could overtake commands that were failed over.
+    /// Whether a command must wait, because it could overtake commands that were forwarded to
+    /// another replica.
     pub(super) fn blocks(&self, request: &Request) -> bool {
         let replica = (request.service, request.partition, request.range);
         self.0.contains_key(&replica)
     }
 
-    /// Forgets the replicas whose commands are answered. Held commands must be retried next.
+    /// Removes the replicas whose forwarded commands are all answered. The caller must then retry
+    /// the commands that were waiting for them.
     pub(super) fn forget_answered(&mut self) {
         self.0.retain(|_, token| Arc::strong_count(token) > 1);
     }
@@ -36,22 +38,23 @@ pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &
     forward(port, request, holder);
 }
 
-/// The replica that coordinates a range in place of the local one: the next reachable owner on
-/// another node. It gets the reads too, because the local replica may miss writes.
+/// The replica that coordinates a range in place of the local replica: the next reachable owner on
+/// another node. It also runs the reads, because the local replica may miss writes.
 ///
-/// Only later replicas qualify, so that a command cannot loop.
+/// Only replicas later in the preference list qualify, so that a command cannot loop.
 pub(super) fn next_remote_primary(port: &impl Port, request: &Request) -> Option<Holder> {
     later_primaries(port, request).next()
 }
 
-/// The replica to fail over to when the local store refuses writes: the next reachable owner on a
-/// node that the request has not already passed.
+/// The replica to fail over to when the local store refuses writes. It is the next reachable owner
+/// whose node has no replica earlier in the preference list.
 pub(super) fn next_node(port: &impl Port, request: &Request) -> Option<Holder> {
     later_primaries(port, request).find(|later| !has_passed(port, request, later))
 }
 
-/// Whether the node of a later replica also has a replica before the request's. The later one may
-/// be an alias of the earlier one, so the request would loop.
+/// Whether the node of `later` also has a replica that precedes the request's replica in the
+/// preference list. If so, `later` may be an alias of that earlier replica, and forwarding to it
+/// would loop.
 pub(super) fn has_passed(port: &impl Port, request: &Request, later: &Holder) -> bool {
     let holders = port
         .view()

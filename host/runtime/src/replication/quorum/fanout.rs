@@ -1,8 +1,8 @@
 //! Chooses the replicas that a read queries: as few as its quorum needs, or sometimes all.
 //!
-//! The others are the read's *reserve*. They are queried when an answer does not count, or when
-//! none arrives in time (a hedged read). Reads that query all replicas drive read repair, and show
-//! which replicas are fastest.
+//! The replicas that are left out are the read's *reserve*. They are queried when a response does
+//! not count towards the quorum, or when no response arrives in time (a hedged read). Reads that
+//! query all replicas drive read repair, and show which replicas are fastest.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,13 +17,14 @@ use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest};
 use super::{Port, REPLICAS, Replicator, SendOptions, in_flight, incomplete};
 
-/// How long a read waits before it queries its reserve. A guest may block a replica for 20 ms.
+/// How long a read waits before it also queries the replicas that it left out. This exceeds the 20
+/// ms for which a guest call may block a replica.
 pub(super) const HEDGE_AFTER: Duration = Duration::from_millis(25);
 /// One in this many reads queries all replicas, as does the first read after an idle `PAUSE`.
 pub(super) const SAMPLE_EVERY: u32 = 64;
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long all reads query all replicas after a repair, since a stale replica rarely lacks only
-/// one key.
+/// After a read repair, every read queries all replicas for this long, since a stale replica rarely
+/// lacks only one key.
 const THOROUGH_FOR: Duration = Duration::from_secs(5);
 
 /// One executor's state for choosing the replicas of its reads.
@@ -31,14 +32,16 @@ const THOROUGH_FOR: Duration = Duration::from_secs(5);
 pub(super) struct Fanout {
     last_read: Option<Instant>,
     since_sample: u32,
-    /// A command was chosen as a sample before its fetch, so the next fetch goes to all replicas.
+    /// Whether the next fetch must go to all replicas, because a command was sampled before its
+    /// fetch was sent.
     owes_sample: bool,
     thorough_until: Option<Instant>,
-    /// For each node that has answered after its quorum was met, the sequence number of its latest
-    /// lag.
+    /// The nodes that responded only after a quorum was met. The value is a sequence number that is
+    /// higher for a more recent late response.
     lagged: BTreeMap<u16, u64>,
     lags: u64,
-    /// The reads that have a reserve, each with the time to query it. Oldest first.
+    /// The reads that left out some replicas, each with the time at which to query those replicas.
+    /// Oldest first.
     hedges: VecDeque<(Instant, RequestId)>,
 }
 
@@ -53,12 +56,14 @@ impl Fanout {
         self.since_sample == 0 || self.thorough_until.is_some_and(|until| now < until)
     }
 
-    /// Read repair has found a stale replica.
+    /// Records that read repair has found a stale replica, so that reads query all replicas for a
+    /// while.
     pub(super) fn on_repair(&mut self, now: Instant) {
         self.thorough_until = Some(now + THOROUGH_FOR);
     }
 
-    /// Ranks the nodes that have not answered a request last for later reads.
+    /// Records the nodes that have not responded to `request` yet, so that later reads prefer other
+    /// nodes.
     pub(super) fn note_laggards(&mut self, request: &QuorumRequest) {
         for holder in request.silent() {
             self.lags += 1;
@@ -75,12 +80,13 @@ impl Fanout {
 }
 
 impl Replicator {
-    /// Whether any read may still have to query its reserve.
+    /// Whether any read may still have to query the replicas that it left out.
     pub(crate) fn has_hedges(&self) -> bool {
         !self.fanout.hedges.is_empty()
     }
 
-    /// Queries the reserves of the reads that have waited for `HEDGE_AFTER`.
+    /// For each read that has waited for `HEDGE_AFTER`, queries the replicas that the read left
+    /// out.
     pub(crate) fn hedge(port: &mut impl Port, now: Instant) {
         while let Some(&(due, id)) = port.replicator().fanout.hedges.front() {
             let Replicator {
@@ -113,7 +119,8 @@ fn is_unsettled(port: &impl Port, request: &Request) -> bool {
         || incomplete::is_incomplete(port, request)
 }
 
-/// Whether a command must make a quorum read even if a forwarded digest could replace it.
+/// Whether a command must read from the other replicas even if the digest that came with it matches
+/// the local digest.
 pub(super) fn needs_fetch(port: &mut impl Port, command: &Request) -> bool {
     is_unsettled(port, command) || {
         let fanout = &mut port.replicator_mut().fanout;
@@ -123,7 +130,8 @@ pub(super) fn needs_fetch(port: &mut impl Port, command: &Request) -> bool {
     }
 }
 
-/// The positions of the replicas that a fetch can leave out. Those at `answering` need no request.
+/// The positions of the replicas that a fetch can leave out. The replicas at the positions in
+/// `answering` count towards the quorum without a request.
 pub(super) fn reserve(
     port: &mut impl Port,
     (fetch, request): (&Request, &QuorumRequest),
@@ -155,7 +163,7 @@ pub(super) fn reserve(
     others.into_iter().skip(queried).collect()
 }
 
-/// Records the reserve of a new read, and schedules its hedged request.
+/// Records which replicas a new read has left out, and schedules the hedged request to them.
 pub(super) fn hold_in_reserve(port: &mut impl Port, id: RequestId, reserve: &[usize]) {
     let Replicator {
         fanout, requests, ..

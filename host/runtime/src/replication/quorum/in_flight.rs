@@ -44,7 +44,8 @@ impl InFlight {
         self.slots.try_remove(slot(id)).map(|(_, request)| request)
     }
 
-    /// Removes a request and returns its purpose.
+    /// Removes a quorum request and returns its [`Purpose`], the state of the operation that waited
+    /// for it.
     pub(super) fn take_purpose(&mut self, id: RequestId) -> Option<Purpose> {
         self.remove(id).map(|request| request.purpose)
     }

@@ -1,7 +1,9 @@
-//! Commands whose coordinating replica is incomplete, and so cannot prove that a key is absent.
+//! Handles commands whose coordinating replica is incomplete, and so cannot prove that a key is
+//! absent.
 //!
-//! The next owner runs them instead. The last owner runs them itself after a quorum read, and
-//! refuses those whose keys may be on a replica that did not answer.
+//! Such commands are forwarded to the next owner in the preference list. The last owner runs them
+//! after a quorum read. It refuses a command if one of its keys may exist only on a replica that
+//! did not respond.
 
 use vnode::failure::Failure;
 use vnode::request::{Looked, Request};
@@ -18,8 +20,8 @@ pub(super) fn is_incomplete(port: &impl Port, request: &Request) -> bool {
         && port.replica_count(request.service) > 1
 }
 
-/// A later owner that is not known to be incomplete. Never an earlier one, so that a command cannot
-/// loop.
+/// The next owner in the preference list that is not known to be incomplete. Earlier owners never
+/// qualify, so that a command cannot loop.
 pub(super) fn next_primary(port: &impl Port, request: &Request) -> Option<Holder> {
     let view = port.view();
     let holders = view.holders(request.range, request.consistency.n.into());
@@ -35,8 +37,8 @@ pub(super) fn next_primary(port: &impl Port, request: &Request) -> Option<Holder
         })
 }
 
-/// Refuses the commands of a read that would treat a key as absent without evidence, and returns
-/// the others.
+/// Refuses each command whose key was not found, if the replicas that responded cannot prove that
+/// the key is absent. Returns the remaining commands.
 pub(super) fn refuse_unproven(
     port: &mut impl Port,
     id: RequestId,

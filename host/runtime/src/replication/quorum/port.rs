@@ -34,10 +34,11 @@ pub(crate) trait Port {
     /// Whether the local vnode of `partition` may lack rows of `range`.
     fn has_gap(&self, service: u16, partition: PartitionId, range: PartitionId) -> bool;
 
-    /// The alias that the local vnode of `partition` has for `range`, if its replica is one.
+    /// The alias state of the local replica of `range` in `partition`; `None` if that replica is
+    /// not an alias.
     fn alias(&self, service: u16, partition: PartitionId, range: PartitionId) -> Option<Alias>;
 
-    /// How many idle aliases the first replica of `range` has on this node.
+    /// The number of idle aliases on this node that are backed by the first replica of `range`.
     fn idle_aliases_of_first(&self, service: u16, range: PartitionId) -> u8;
 
     /// The local vnode's digest of a command's only key, if it is available without waiting.
@@ -58,8 +59,8 @@ pub(crate) trait Port {
     /// Whether a local commit may be acknowledged. `on_disk` overrides the `sync` setting.
     fn durability(&self, commit: Commit, on_disk: bool) -> Verdict;
 
-    /// For a request that predates a resize: its replicas on the current ring, each with the
-    /// partition of the old ring that its rows came from.
+    /// The current replicas of a request that was created before a resize. Each is paired with the
+    /// old ring's partition that its rows came from.
     fn replicas_after_resize(&self, request: &Request) -> Vec<(Holder, PartitionId)>;
 
     /// Whether a request names partitions of the current ring. May adopt a newer view.
@@ -68,7 +69,7 @@ pub(crate) trait Port {
     /// Queues a request for its local vnode.
     fn run_locally(&mut self, request: Box<Request>);
 
-    /// Sends a request to a vnode. One for a local vnode goes to [`Replicator::on_command`].
+    /// Sends a request to a vnode. A request for a local vnode goes to [`Replicator::on_command`].
     fn send(&mut self, holder: &Holder, request: Box<Request>, options: &SendOptions);
 
     /// Sends a request that predates a resize to the vnodes that now have its rows.
@@ -77,7 +78,8 @@ pub(crate) trait Port {
     /// Routes a command again, by the newest view.
     fn retry(&mut self, request: Box<Request>);
 
-    /// Holds a command until the duty or the view changes, then routes it again.
+    /// Defers a command until the view or the executor's coordination mode changes, then routes it
+    /// again.
     fn hold(&mut self, request: Box<Request>);
 
     /// Delivers a reply.
@@ -92,7 +94,8 @@ pub(crate) trait Port {
     /// Fails a command whose deadline passed before it ran.
     fn time_out(&mut self, request: Box<Request>);
 
-    /// Completes a command of an inbound link without a reply, because its sender already has one.
+    /// Completes a command from an inbound link without sending a reply, because the sending node
+    /// already has the reply.
     fn skip_reply(&mut self, link: u64);
 
     /// Counts rows that read repair sends to a replica.
@@ -102,10 +105,10 @@ pub(crate) trait Port {
 /// How a request is sent to another node. Ignored for a local vnode.
 #[derive(Default)]
 pub(crate) struct SendOptions {
-    /// No client waits for the answer, so the node may delay it to batch it with others.
+    /// Whether the remote node may delay its response for batching, because no client waits for it.
     pub(crate) patient: bool,
-    /// The digest that this node's replica has under the command's key.
+    /// This node's digest of the command's key, which may save the remote node a quorum read.
     pub(crate) witness: Option<u64>,
-    /// Replies that the node passes to its own clients once it has applied the request.
+    /// Replies that the remote node sends to its own clients once it has applied the request.
     pub(crate) delegated: Vec<Entrusted>,
 }

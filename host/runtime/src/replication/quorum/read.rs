@@ -27,7 +27,8 @@ use super::in_flight::RequestId;
 use super::request::{AnswerBytes, Purpose, QuorumRequest};
 use super::{Port, Replicator, in_flight, incomplete};
 
-/// Maximum commands that share one fetch. Its answer may hold a value for each.
+/// Maximum commands that share one fetch. The limit bounds the response, which may contain a value
+/// for each command.
 const COMMANDS_PER_FETCH: usize = 32;
 
 impl Replicator {
@@ -92,8 +93,9 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
     Replicator::decide(port, id);
 }
 
-/// The consistency for a command's read. A read normally tolerates failed nodes, but not just after
-/// a stall: the local replicas are then the stale ones, and the stall may have broken links.
+/// The quorum settings for a command's read. Just after this node has stalled, the read also
+/// requires responses from distinct nodes. The local replicas may then be stale, and the stall may
+/// have broken the links to other nodes.
 fn quorum_of(port: &impl Port, command: &Request) -> Consistency {
     let mut wanted = command.consistency;
     if port.replicator().has_stalled && wanted.node_confirms == 0 {
@@ -104,7 +106,8 @@ fn quorum_of(port: &impl Port, command: &Request) -> Consistency {
     wanted
 }
 
-/// Each key of the commands, followed by its hash and local digest, and then the query for `tags`.
+/// Builds the arguments of a fetch: each key followed by its hash and local digest, and finally the
+/// query for `tags`.
 fn fetch_args(port: &impl Port, commands: &[Looked], tags: &[TagDigest]) -> CommandArgs {
     let mut pairs: SmallVec<[_; 16]> = SmallVec::with_capacity(commands.len());
     for Looked { request, held, .. } in commands {
@@ -158,7 +161,8 @@ pub(super) struct Read {
     pub(super) tags: Vec<TagDigest>,
     /// The answer of each replica; empty until that replica answers.
     pub(super) answers: Vec<AnswerBytes>,
-    /// When read repair repeats the fetch: each replica's digests from the first round.
+    /// Each replica's digests from the first fetch. It is set only when read repair repeats the
+    /// fetch.
     pub(super) earlier_digests: Option<Vec<Option<Vec<u64>>>>,
 }
 
@@ -169,7 +173,8 @@ impl Read {
         Some(answers)
     }
 
-    /// The tags whose digest on a replica differs from the local one: each hash with that digest.
+    /// The tags whose digest on `replica` differs from the local digest, as pairs of tag hash and
+    /// remote digest.
     fn other_tags(&self, replica: usize) -> impl Iterator<Item = (u64, u64)> {
         let answer = self.answers.get(replica).filter(|_| !self.tags.is_empty());
         let theirs = answer.map(|answer| fetched_tags(answer, self.local.len()));
@@ -179,7 +184,8 @@ impl Read {
             .map(|(local, theirs)| (local.hash, theirs))
     }
 
-    /// One pull for each tag in which a replica may have writes that the local vnode lacks.
+    /// Builds one step that pulls a tag's rows, for each tag in which a replica may have writes
+    /// that the local vnode lacks.
     fn pulls(&self, holders: impl Iterator<Item = Holder>) -> Vec<Step> {
         let mut pulls = Vec::new();
         for (replica, from) in holders.enumerate() {
@@ -196,8 +202,8 @@ impl Read {
         pulls
     }
 
-    /// One local merge for each replica that sent objects. Each has a full timeout of its own,
-    /// because the read's may have run out.
+    /// Builds one local merge request for each replica that sent objects. Each merge gets a fresh
+    /// timeout, because the read's timeout may have run out.
     pub(super) fn merges(&self) -> Vec<Box<Request>> {
         let batches = (0..self.answers.len()).map(|replica| self.objects_from(replica));
         let batches = batches.filter(|rows| !rows.is_empty());
@@ -228,7 +234,7 @@ impl Read {
                 answers.iter().zip(&self.local).any(is_missing)
                     || self.other_tags(replica).next().is_some()
             }
-            // Only the local replica answers with a bare header.
+            // A response with only a header comes from the local replica, so use the local digests.
             None if self.answers.get(replica).is_some_and(is_header) => {
                 self.local.iter().any(|local| local.digest == 0) || !self.tags.is_empty()
             }
@@ -251,7 +257,8 @@ impl Read {
         found
     }
 
-    /// Whether a replica differs from the local one, and all its objects are readable.
+    /// Whether a replica's response differs from the local data. False if the response has an
+    /// object that cannot be parsed.
     pub(super) fn differs(&self, replica: usize) -> bool {
         let answers = self.parse(replica);
         answers.is_some_and(|answers| answers.iter().any(|answer| *answer != Fetched::Same))

@@ -3,8 +3,10 @@
 //! 1. A finished read that saw a difference becomes a [`PendingReadRepair`], because the cause may
 //!    be a write that is still in flight.
 //! 2. After [`SETTLE_TIME`] the fetch is repeated.
-//! 3. If replicas still differ, the local vnode reads its objects, which by now include theirs.
-//! 4. Each owner gets the objects for which its digest differs and was the same in both rounds.
+//! 3. If replicas still differ, the local vnode reads its objects, into which the other replicas'
+//!    objects have been merged by now.
+//! 4. Each owner gets the objects for which its digest differs from the local digest and did not
+//!    change between the two fetches.
 
 use std::time::Duration;
 
@@ -48,11 +50,13 @@ pub(super) struct Repair {
 /// A replica that may be stale.
 struct Target {
     holder: Holder,
-    /// The replica's digest for each key; `None` if it changed between the two rounds.
+    /// The replica's digest for each key; `None` where the digest changed between the first and the
+    /// second fetch.
     digests: Vec<Option<u64>>,
 }
 
-/// Merges the answers of a finished read, late ones included, and takes the next step of a repair.
+/// Merges all responses of a finished read, including late responses. Then starts or continues a
+/// read repair if replicas differ.
 pub(super) fn after_read(port: &mut impl Port, mut read: Read, holders: &[Holder]) {
     if !(0..holders.len()).any(|replica| read.differs(replica)) {
         return;
@@ -93,7 +97,8 @@ pub(super) fn fetch_again(port: &mut impl Port, pending: PendingReadRepair, now:
     Replicator::decide(port, id);
 }
 
-/// The owners that answered in both rounds. Fallbacks only hold hints, so they are not repaired.
+/// The owners to repair: those that responded to both fetches. Fallbacks only store hints, so they
+/// are not repaired.
 fn targets(
     holders: &[Holder],
     first_round: &[Option<Vec<u64>>],

@@ -1,10 +1,10 @@
 //! The period after a member's return in which a coordinating replica may have missed writes.
 //!
 //! A plain `SET` does not read the other replicas, because a key's coordinating replica has seen
-//! all its writes. That is not true just after a node returns, this one included: another node
-//! coordinated meanwhile. Until the hints are delivered, such writes therefore read first.
-//! Otherwise they would become siblings of the values that they should replace, and could lose to
-//! them under clock skew.
+//! all writes to the key. That is not true just after this node or another node has returned, since
+//! a different node coordinated meanwhile. Until the hints are delivered, such writes therefore
+//! read first. Otherwise they would become siblings of the values that they should replace, and
+//! could lose to those values under clock skew.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use vnode_ring::{NodeName, PartitionId, View};
 
 use crate::replication::handover::is_returning;
 
-/// The length of the window. Hinted handoff starts when the owner is back, and may take seconds.
+/// How long after a member's return writes read from a quorum first. It allows for hinted handoff,
+/// which may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
 /// The members that have returned recently, and when.

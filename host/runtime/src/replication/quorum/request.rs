@@ -25,7 +25,8 @@ use super::read_repair::Repair;
 use super::trace::Traced;
 use crate::observe::counters::{ReplicaOutcome, ReplicaRequests};
 
-/// A replica's answer. Most are a few bytes: an acknowledgement, or "same as yours".
+/// A replica's response. Most are a few bytes: an acknowledgement, or a marker that the digests
+/// match.
 pub(super) type AnswerBytes = SmallVec<[u8; 16]>;
 
 /// A replica's answer in one word, for traces and errors: `ok`, `incomplete` or an error code.
@@ -71,7 +72,7 @@ impl Purpose {
     }
 }
 
-/// An answer that is not counted yet.
+/// A replica's response that is not counted towards its quorum yet.
 pub(super) struct ReplicaAnswer {
     pub(super) request: RequestId,
     /// The replica's position in the request.
@@ -111,9 +112,11 @@ struct Replica {
     answered: Option<(Duration, Status)>,
     /// The replica's guest version, if it has reported one.
     version: Option<Arc<str>>,
-    /// For an alias, the position of the replica whose answer counts for it too.
+    /// If this replica is an alias: the position of its backing replica, whose response counts for
+    /// both.
     keeper: Option<usize>,
-    /// The replica has not been queried, because the others may suffice.
+    /// Whether the replica has been left out so far, because the other replicas may suffice for the
+    /// quorum.
     is_reserve: bool,
 }
 
@@ -132,7 +135,7 @@ impl Replica {
 
 /// A request that waits for several replicas. They are identified by their position in it.
 pub(super) struct QuorumRequest {
-    /// The view at the start, which gives the holders' node numbers their meaning.
+    /// The view at the start of the request. The replicas' node numbers are indexes into this view.
     view: Arc<View>,
     replicas: SmallVec<[Replica; REPLICAS]>,
     pub(super) started: Instant,
@@ -180,7 +183,8 @@ impl QuorumRequest {
         status: Status,
         version: Option<Arc<str>>,
     ) {
-        // Only a trace shows the time, and reading the clock costs more than the rest.
+        // Measure the latency only for traced requests, since reading the clock is the most
+        // expensive step here.
         let took = match self.purpose.is_traced() {
             true => self.elapsed(),
             false => Duration::ZERO,
@@ -197,7 +201,8 @@ impl QuorumRequest {
         }
     }
 
-    /// Counts the answer of the replica at `keeper` for the one at `alias` too, now or on arrival.
+    /// Makes the response of the backing replica at position `keeper` also count for the alias at
+    /// position `alias`. The response may arrive before or after this call.
     pub(super) fn answer_like(&mut self, alias: usize, keeper: usize) {
         let Ok([copy, original]) = self.replicas.get_disjoint_mut([alias, keeper]) else {
             return;
@@ -213,14 +218,16 @@ impl QuorumRequest {
         }
     }
 
-    /// The first earlier replica on the same node as the one at `position`, if there is one.
+    /// The position of the first earlier replica that is on the same node as the replica at
+    /// `position`, if any.
     pub(super) fn first_on_node_of(&self, position: usize) -> Option<usize> {
         let node = self.replicas.get(position)?.holder.node;
         let mut earlier = self.replicas.iter().take(position);
         earlier.position(|one| one.holder.node == node)
     }
 
-    /// Replaces a replica with a holder of the `current` view, which counts in its own role.
+    /// Replaces the replica at `position` with `holder`, which comes from the `current` view. The
+    /// quorum then uses the new holder's role, owner or fallback.
     pub(super) fn replace_replica(&mut self, position: usize, holder: Holder, current: &View) {
         let Some(replica) = self.replicas.get_mut(position) else {
             return;
@@ -228,7 +235,8 @@ impl QuorumRequest {
         let name = current.nodes().get(usize::from(holder.node));
         let node = name.and_then(|name| self.view.nodes().binary_search(name).ok());
         let holder = Holder {
-            // A node that joined after the start takes the number of the node that it replaces.
+            // A node that joined after the request started has no number in the request's view, so
+            // it reuses the number of the replaced node.
             node: node
                 .and_then(|node| u16::try_from(node).ok())
                 .unwrap_or(replica.holder.node),
@@ -271,7 +279,8 @@ impl QuorumRequest {
         self.collector.outcome()
     }
 
-    /// Whether a read has answers from neither a complete owner nor `n` incomplete replicas.
+    /// Whether a read cannot prove that a key is absent. A proof needs a response from one complete
+    /// owner, or from all `n` replicas if they are incomplete.
     pub(super) fn is_inconclusive(&self, n: u16) -> bool {
         let is_evidence = |(position, replica): (usize, &Replica)| {
             replica.counts_as().is_primary()
@@ -315,7 +324,8 @@ impl QuorumRequest {
         self.deadline.saturating_duration_since(self.started)
     }
 
-    /// Takes the replicas in reserve, with their positions. They count as queried from now on.
+    /// Returns the replicas that have not been queried yet, with their positions, and marks them as
+    /// queried.
     pub(super) fn take_reserve(&mut self) -> SmallVec<[(usize, Holder); REPLICAS]> {
         let replicas = self.replicas.iter_mut().enumerate();
         let reserve = replicas.filter_map(|(position, one)| {
@@ -400,7 +410,8 @@ impl QuorumRequest {
         self.replicas.iter().map(step).collect()
     }
 
-    /// Why the quorum was missed: `wanted w=2, got 1 in 1000ms: p14 node1 ok, p15 node3 timeout`.
+    /// Describes why the quorum was missed, for example `wanted w=2, got 1 in 1000ms: p14 node1 ok,
+    /// p15 node3 timeout`.
     pub(super) fn describe_shortfall(&self, wanted: &str) -> String {
         let silent = match self.is_expired(Instant::now()) {
             true => "timeout",
@@ -419,7 +430,8 @@ impl QuorumRequest {
         )
     }
 
-    /// Where a failed write is stored anyway: `1 replica keeps the write, 2 more may`.
+    /// Describes how many replicas store a write that missed its quorum, for example
+    /// `1 replica keeps the write, 2 more may`.
     pub(super) fn describe_copies(&self) -> String {
         let certain = match self.successes() {
             1 => "1 replica keeps the write".to_owned(),

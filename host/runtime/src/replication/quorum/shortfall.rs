@@ -53,7 +53,8 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
             let traced = written.trace.is_some();
             let mut clients = Vec::new();
             std::mem::take(&mut written.replies).each(|to, _, _| clients.push((to, traced)));
-            // A replica's error would hide that the write is stored here.
+            // Discard any replica's error. Reporting it would hide from the client that the write
+            // is stored on this node.
             request.first_error = None;
             let shortfall = request.describe_shortfall(&wanted);
             (

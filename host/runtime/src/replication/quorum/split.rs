@@ -1,4 +1,5 @@
-//! Joins the answers to a merge whose rows a resize has split among several vnodes.
+//! Combines the responses to a merge request whose rows were split among several vnodes after a
+//! resize.
 
 use tokio::time::Instant;
 use vnode::replica::is_done;
@@ -8,7 +9,8 @@ use super::in_flight::RequestId;
 use super::request::Purpose;
 use super::{Port, in_flight, start_uncounted};
 
-/// Starts to wait for `parts` answers on behalf of `to`. Returns one address for each part.
+/// Starts to wait for `parts` responses, whose combined result goes to `to`. Returns one reply
+/// address for each part.
 pub(crate) fn wait_for_parts(
     port: &mut impl Port,
     to: ReplyTo,
@@ -20,7 +22,8 @@ pub(crate) fn wait_for_parts(
     (0..parts).map(|_| replicator.address(id, 0)).collect()
 }
 
-/// Passes on the first failure, or else the answer of the last part.
+/// Handles the response to one part of a split merge. Replies with the first failure, or with the
+/// last response if all parts succeed.
 pub(super) fn on_part_answered(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     let Some(Purpose::Parts { left, .. }) = in_flight(port).purpose_mut(id) else {
         return;

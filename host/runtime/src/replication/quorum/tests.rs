@@ -78,12 +78,13 @@ struct TestPort {
 }
 
 impl TestPort {
-    /// The node of the first replica, which normally coordinates.
+    /// Creates a port for the node of the first replica, which normally coordinates.
     fn new() -> TestPort {
         TestPort::at(0)
     }
 
-    /// The node of the replica at position `local`. It has been up for a long time.
+    /// Creates a port for the node of the replica at position `local`. The node has been up for a
+    /// long time.
     fn at(local: usize) -> TestPort {
         TestPort::of(3, local)
     }

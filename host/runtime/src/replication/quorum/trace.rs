@@ -13,7 +13,7 @@ use super::{Port, in_flight, wait_for_one};
 /// A traced command that waits for its reply.
 pub(super) struct Traced {
     pub(super) to: ReplyTo,
-    /// The step of the local vnode. Unused if the reply brings its own steps.
+    /// The trace step of the local vnode. It is unused if the reply already contains trace steps.
     step: Step,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn intercept_reply(port: &mut impl Port, request: &mut Request) {
     request.reply_to = wait_for_one(port, deadline, Purpose::Trace(Traced { to, step }));
 }
 
-/// Sends the reply with its steps to the client.
+/// Sends the reply to the client, together with its trace steps.
 pub(super) fn on_reply(
     port: &mut impl Port,
     id: RequestId,

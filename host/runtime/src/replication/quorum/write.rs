@@ -37,19 +37,19 @@ impl Replicator {
         Self::on_witnessed(port, request, None);
     }
 
-    /// Like [`Self::on_command`], with the digest that a replica on another node has for the
-    /// command's key. The digest is given only if that replica and this one make up the read
-    /// quorum.
+    /// Like [`Self::on_command`], but may also take the forwarding node's digest of the command's
+    /// key. The digest is passed only if that node's replica and the local replica together form a
+    /// read quorum.
     pub(crate) fn on_witnessed(port: &mut impl Port, request: Box<Request>, witness: Option<u64>) {
         match request.work {
             Work::Command => {}
             Work::Once | Work::Claim => {
-                let why = "an idempotency token needs a strong service, and the conversion of this \
-                           one was cancelled; convert it again, or leave the token out";
+                let why = "an idempotency token needs a strong service, but this service's \
+                           conversion was cancelled; convert it again, or omit the token";
                 return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
             }
             Work::Watch => {
-                let why = "WATCH needs a strong service, and this one is causal again";
+                let why = "WATCH needs a strong service, but this service has reverted to causal";
                 return port.queue_failure(request.reply_to, &Failure::Usage(why.into()));
             }
             Work::Tasks | Work::Backup
@@ -118,11 +118,13 @@ impl Replicator {
         port.run_locally(request);
     }
 
-    /// Replicates what a local vnode has committed, and holds its replies for the write quorum.
+    /// Replicates what a local vnode has committed, and delays the client replies until the write
+    /// quorum is met.
     pub(crate) fn on_write_committed(port: &mut impl Port, mut written: Written) {
         let (commit, on_disk) = (written.commit, written.consistency.dw > 0);
         let vnode = (written.service, written.partition, written.range);
-        // Check for aliases after the commit, so that an alias being filled misses no write.
+        // Check for aliases only after the commit, so that an alias that has started to store rows
+        // again misses no write.
         if written.trace.is_none()
             && aliases::is_sole(port, vnode, &written.consistency)
             && port.durability(commit, on_disk) == Verdict::Now
@@ -161,7 +163,8 @@ impl Replicator {
         purpose: Purpose,
     ) -> (RequestId, Option<ReplyTo>) {
         let fits_ring = port.fits_ring(request);
-        // Each replica with the partition that its copy names, on the same ring as the request.
+        // The replicas to send to, each with the partition id that its request must carry. The id
+        // belongs to the same ring as the original request.
         let targets: SmallVec<[(Holder, PartitionId); REPLICAS]> = if fits_ring {
             let n = request.consistency.n.into();
             let holders = port.view().holders(request.range, n).iter();
@@ -231,8 +234,8 @@ impl Replicator {
         (id, local.map(|local| port.replicator().address(id, local)))
     }
 
-    /// Queues the answer that arrived at a [`ReplyTo::Flight`] address. It has no effects, so it
-    /// can be called in the middle of delivering other replies.
+    /// Queues a replica's response that arrived at a [`ReplyTo::Flight`] address. This method has
+    /// no other effects, so it can be called while other replies are being delivered.
     pub(crate) fn on_answer(&mut self, id: RequestId, replica: u8, answer: &[u8]) {
         self.answers.push(ReplicaAnswer::new(id, replica, answer));
     }
@@ -315,7 +318,7 @@ impl Replicator {
                     return fanout::query_reserve(port, id);
                 }
                 Outcome::Waiting => {}
-                // A trace reports on every replica.
+                // A traced request waits for all replicas, since the trace reports on each of them.
                 Outcome::Enough if request.purpose.is_traced() && !all_answered => {}
                 Outcome::Enough => Self::succeed(port, id),
                 Outcome::Impossible => shortfall::fail(port, id),

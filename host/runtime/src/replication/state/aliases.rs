@@ -1,4 +1,5 @@
-//! Applies the decisions of [`keepers`](super::keepers) to the record, and to the services' gaps.
+//! Applies the alias decisions of [`keepers`](super::keepers) to the node's replica record, and to
+//! each service's list of incomplete replicas.
 
 use vnode::service::Service;
 use vnode_replica::{AliasState, ReplicaId};
@@ -30,18 +31,19 @@ impl ReplicaState {
         });
     }
 
-    /// Whether the rows that this node had before it joined may still be in only one partition.
+    /// Whether the rows that this node had before it joined the cluster may still have to be copied
+    /// to their other replicas.
     pub fn has_rows_to_spread(&self) -> bool {
         self.lock().record.has_joined
     }
 
-    /// Records that the rows from before the join are in all their partitions, unless the node has
-    /// joined again since the recovery epoch `era`.
+    /// Records that the rows which this node had before it joined are now on all their replicas.
+    /// Does nothing if the node has joined a cluster again since the recovery epoch `era`.
     pub fn finish_join(&self, era: u64) {
         self.change(|state| state.record.has_joined &= state.era != era);
     }
 
-    /// Whether aliases have to be filled before anything moves.
+    /// Whether some alias still has to receive its own rows before a handoff or resize can proceed.
     pub fn has_filling_aliases(&self) -> bool {
         let state = self.lock();
         let mut services = state.services.iter();
@@ -72,7 +74,8 @@ impl State {
             let gaps = self.record.complete.gaps(&self.view, name, n);
             let gaps = gaps.filter(|gap| !aliases.contains_key(gap)).collect();
             if service.gaps.replace(gaps, aliases) {
-                // A copy that started earlier would lack the writes that the alias has missed.
+                // Start a new recovery epoch. A refill that began earlier would lack the writes
+                // that the alias has missed, so it must not mark the replica as complete.
                 self.era = self.era.wrapping_add(1);
             }
         }

@@ -1,7 +1,8 @@
-//! Which of a node's replicas hold all their rows. Pure state.
+//! Tracks which of a node's replicas have all their rows. No I/O.
 //!
-//! The record is positive: a replica is incomplete until something marks it complete, so a lost
-//! record, a new service, a larger `n` and a partition that arrived without its rows are one case.
+//! Only complete replicas are recorded: a replica is incomplete until something marks it complete.
+//! So a lost record, a new service, a larger `n` and a partition that arrived without its rows are
+//! all handled in the same way.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use vnode_config::N_MAX;
 use vnode_replica::{ReplicaId, position};
 use vnode_ring::{PartitionId, RingSize, Split, View};
 
-/// Some of the `n` ranges that one partition replicates. Bit `i` stands for the range in whose
-/// preference list the partition is at position `i`.
+/// A bit set of the `n` ranges that one partition replicates. Bit `i` stands for the range whose
+/// preference list has the partition at position `i`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Positions(u8);
 
@@ -39,13 +40,13 @@ pub(crate) struct Completeness {
     cluster: String,
     /// The size and generation of the ring that numbers the partitions.
     ring: (u16, u8),
-    /// By service, then by partition number.
+    /// The complete replicas, by service and then by partition number.
     services: BTreeMap<String, Vec<Positions>>,
 }
 
 impl Completeness {
-    /// Adapts the record to the cluster as it is now, and to these services with their `n`. A
-    /// replica that stops receiving writes is no longer complete.
+    /// Updates the record for the current view, and for the given services and their `n`. A replica
+    /// that stops receiving writes is no longer complete.
     pub(crate) fn follow(&mut self, view: &View, services: &BTreeMap<String, u16>) {
         if !self.is_of_cluster(view) {
             self.services.clear();
@@ -65,7 +66,8 @@ impl Completeness {
         };
     }
 
-    /// The complete replicas of a partition of the current ring, which may have been resized since.
+    /// The complete replicas of a partition of the current ring. If the ring was resized since the
+    /// record was made, they are derived from the partition's source partitions on the old ring.
     fn inherited(&self, service: &str, n: u16, now: RingSize, partition: PartitionId) -> Positions {
         let all = Positions::all(n);
         let before = RingSize::of_generation(self.ring.0.into(), self.ring.1).ok();

@@ -1,4 +1,5 @@
-//! The file `replicas`. It is in the store's directory, so it is copied or lost with the rows.
+//! The file `replicas`, which stores the replica record. It is in the store's directory, so it is
+//! copied or lost together with the rows.
 
 use std::path::{Path, PathBuf};
 
@@ -15,14 +16,16 @@ const FORMAT: u32 = 1;
 pub(super) struct Record {
     pub(super) complete: Completeness,
     pub(super) lineage: Lineage,
-    /// Set while rows older than this may be deleted keys, milliseconds since 1970.
+    /// Set while the store is quarantined. Rows older than this time, in milliseconds since 1970,
+    /// may belong to keys that were deleted since.
     pub(super) suspect_before_ms: Option<u64>,
-    /// Set from when the node replaces a member with rows in its store until it has checked with
-    /// its peers for removed tombstones. The rows may be a copy from before that member joined.
+    /// Set when the node replaces a member although its store already has rows. Those rows may be
+    /// an old copy that contains deleted keys. Cleared once the node has checked with its peers
+    /// whether tombstones were removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unverified: bool,
-    /// Set from when the node joins a cluster until its rows are in every partition that replicates
-    /// them. While it was alone, only one did.
+    /// Set when the node joins a cluster, and cleared once its earlier rows are on all their
+    /// replicas. A standalone node stores each row in only one partition.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_joined: bool,
 }

@@ -10,7 +10,7 @@ use vnode_ring::{PartitionId, View};
 
 use super::completeness::Completeness;
 
-/// The replicas of one service on the node of a view.
+/// One service's replicas on the local node.
 #[derive(Clone, Copy)]
 pub(super) struct Replicas<'a> {
     pub(super) view: &'a View,
@@ -20,8 +20,8 @@ pub(super) struct Replicas<'a> {
 }
 
 impl Replicas<'_> {
-    /// The replicas that have a backing replica and are not complete. Any of `saved` may be on
-    /// disk.
+    /// The aliases: replicas that have a backing replica and are not complete themselves. `saved`
+    /// lists the versions of the record that may currently be on disk.
     pub(super) fn aliases(self, saved: &[&Completeness]) -> BTreeMap<ReplicaId, Alias> {
         let lacking = self
             .kept()
@@ -47,7 +47,7 @@ impl Replicas<'_> {
             .collect()
     }
 
-    /// Each replica that has a backing replica, with the partition of the latter.
+    /// Each replica that has a backing replica, paired with the backing replica's partition.
     fn kept(self) -> impl Iterator<Item = (ReplicaId, PartitionId)> {
         let size = self.view.ring().size();
         let owned = self.view.ring().partitions_of(self.view.me());
@@ -65,7 +65,8 @@ impl Replicas<'_> {
         })
     }
 
-    /// Whether a replica will move, or will be the only one of its range that stays on this node.
+    /// Whether a replica needs its own rows, because it is about to move, or because all replicas
+    /// that could back it are about to move.
     fn needs_rows(self, replica: ReplicaId) -> bool {
         let map = self.view.map();
         let moves = |one: ReplicaId| map.transfers().contains_key(&one.partition);

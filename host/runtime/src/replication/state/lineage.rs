@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum runs in a history. A peer that was away for more runs causes one needless refill.
+/// Maximum number of process starts in a store's history. A peer that was down for more starts than
+/// this causes one unnecessary refill.
 const RUNS_MAX: usize = 256;
 
 /// A point in the history of one store.
@@ -31,13 +32,14 @@ impl Checkpoint {
 /// What a store has lost, according to a peer's lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// Writes, which other replicas can supply.
+    /// The store has lost only writes, which other replicas can supply.
     Writes,
-    /// Also deletes up to this time whose tombstones no longer exist.
+    /// The store has also missed deletes from before `before_ms`, whose tombstones no longer exist.
     Deletes { before_ms: u64 },
 }
 
-/// The history of one store, and what it remembers of the others.
+/// The checkpoint history of one store, and the latest checkpoints that it knows of the other
+/// members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
     /// The last checkpoint of each run, the current run last.
@@ -49,7 +51,7 @@ pub(crate) struct Lineage {
 }
 
 impl Lineage {
-    /// Begins a run. `run` must be random.
+    /// Records a new start of the node in the history. The id `run` must be random.
     pub(crate) fn start(&mut self, run: u64) {
         self.history
             .drain(..self.history.len().saturating_sub(RUNS_MAX - 1));
@@ -63,8 +65,8 @@ impl Lineage {
         }
     }
 
-    /// Records that tombstones older than `ms` are about to be removed. The time always increases,
-    /// so that a copy can detect that it missed a round.
+    /// Records that tombstones older than `ms` are about to be removed. The recorded time strictly
+    /// increases, so that a restored store can detect that it missed a round of tombstone GC.
     pub(crate) fn reap_before(&mut self, ms: u64) {
         self.reaped_before_ms = ms.max(self.reaped_before_ms.saturating_add(1));
     }
@@ -87,7 +89,8 @@ impl Lineage {
     pub(crate) fn merge(&mut self, me: u64, peer: u64, theirs: &Lineage) -> Option<Loss> {
         let missed_reaping = theirs.reaped_before_ms > self.reaped_before_ms;
         self.reaped_before_ms = self.reaped_before_ms.max(theirs.reaped_before_ms);
-        // A checkpoint that the peer has lost stays here until the peer has noticed.
+        // If the peer has lost a checkpoint that this node remembers, keep remembering that
+        // checkpoint until the peer has detected the loss.
         if self.peers.get(&peer).is_none_or(|known| theirs.has(*known))
             && let Some(latest) = theirs.history.back()
         {
@@ -110,8 +113,8 @@ impl Lineage {
         })
     }
 
-    /// This lineage with only the history that is on disk. A peer must not remember a checkpoint
-    /// that a crash can undo.
+    /// A copy of this lineage whose history is limited to what is saved on disk. A peer must not
+    /// remember a checkpoint that a crash can undo.
     pub(crate) fn with_history_of(&self, saved: &Lineage) -> Lineage {
         Lineage {
             history: saved.history.clone(),

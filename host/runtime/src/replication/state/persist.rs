@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::Runtime;
 use crate::blocking::run_blocking;
 
-/// Delay after the record could not be written.
+/// The delay before a failed write of the replica record is retried.
 pub const SAVE_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Saves the record of the replicas after each change, for as long as the node runs.

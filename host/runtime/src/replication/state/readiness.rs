@@ -1,8 +1,9 @@
-//! Whether a node has caught up with the writes that it missed. Pure state.
+//! Tracks whether a node has caught up with the writes that it missed. No I/O.
 //!
-//! A node that has caught up stays ready: later hints must not take a serving node out of a load
-//! balancer. The exception is a node that caught up while no peer was reachable, such as the first
-//! node of a cold start or a lone survivor. It still waits for the hints of each peer that appears.
+//! A node that has caught up stays ready, because later hints must not take a serving node out of a
+//! load balancer. The exception is a node that became ready while no peer was reachable, such as
+//! the first node of a cold start. Such a node still waits for the hints of each peer that appears
+//! later.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +13,12 @@ use super::peers_up;
 
 #[derive(Default)]
 pub(super) struct Readiness {
-    /// The peers that this run has compared lineages with, and whether each holds hints for it.
+    /// The peers that this node has compared lineages with since its start, and whether each has
+    /// hints for this node.
     has_hints: BTreeMap<NodeName, bool>,
-    /// The node has been ready as an owner since its last possible loss of rows.
+    /// Whether the node has caught up, while owning partitions, since it last may have lost rows.
     caught_up: bool,
-    /// The peers that have not answered since the node caught up alone.
+    /// The peers that have not responded since this node became ready while no peer was reachable.
     unasked: BTreeSet<NodeName>,
 }
 
@@ -49,7 +51,8 @@ impl Readiness {
         peers_up(view).filter(|peer| !self.caught_up && self.has_hints.get(*peer) == Some(&true))
     }
 
-    /// To be called after every change of the view, the replicas or the peers' answers.
+    /// Recomputes whether the node has caught up. Call it after every change of the view, the
+    /// replicas or the peers' responses.
     pub(super) fn update(&mut self, view: &View, is_complete_owner: bool) {
         for peer in peers_up(view) {
             if let Some(&has_hints) = self.has_hints.get(peer)

@@ -32,9 +32,9 @@ pub struct Report {
 /// The part of a [`Report`] about one service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ServiceReport {
-    /// Replicas of each key.
+    /// The number of replicas of each key.
     pub n: u16,
-    /// Partitions with rows, owned or not.
+    /// The partitions in which the member has rows, whether or not it owns them.
     pub occupied: BTreeSet<PartitionId>,
 }
 
@@ -45,7 +45,7 @@ pub type Location<'a> = (&'a NodeName, PartitionId);
 pub struct Survey {
     /// The view in which the reports were requested.
     pub view: Arc<View>,
-    /// `None` for a member whose release keeps no record.
+    /// Each member's report; `None` for a member whose release does not track complete replicas.
     pub reports: BTreeMap<NodeName, Option<Report>>,
 }
 
@@ -59,7 +59,8 @@ enum Primary {
 }
 
 impl Survey {
-    /// Checks that the members agree on the cluster. Only then do all later writes reach this node.
+    /// Checks that all members have the same cluster map and see the same nodes as up. Only then is
+    /// this node sure to receive all later writes.
     pub fn check_agreement(&self) -> Result<(), String> {
         let me = self.view.me();
         let own = self.report(me).map(|report| &report.services);
@@ -71,7 +72,7 @@ impl Survey {
                 return Err(format!("{node} does not see this node yet"));
             }
             if let Some(unseen) = report.up.iter().find(|other| !self.view.is_up(other)) {
-                return Err(format!("{node} reaches {unseen}, and this node does not"));
+                return Err(format!("{node} can reach {unseen}, but this node cannot"));
             }
             for (service, theirs) in &report.services {
                 let ours = own.and_then(|own| own.get(service));
@@ -94,9 +95,9 @@ impl Survey {
 
     /// The vnodes to refill a local replica from, or the reason why the refill has to wait.
     ///
-    /// The sources are all vnodes that are up and have rows. That suffices if one of them is
-    /// complete, or if no owner is missing: then no other rows exist, as at the cold start of a
-    /// cluster.
+    /// The sources are all vnodes that are up and have rows of the range. The refill may proceed if
+    /// one source is complete. It may also proceed if all owners are available, as at the cold
+    /// start of a cluster, because no other rows can exist then.
     pub fn sources(
         &self,
         service: &str,
@@ -120,7 +121,8 @@ impl Survey {
                 if has_rows && node != owner {
                     hints.push((node, partition));
                 }
-                // An empty owner may receive these hints at any moment.
+                // Include an owner that is still empty if a fallback has hints for it, since the
+                // hints may arrive at any moment.
                 let may_have_rows = has_rows || self.has_rows_anywhere(service, partition);
                 let serves = self.serves(node, service);
                 if node == owner && partition != replica.partition && may_have_rows && serves {
@@ -133,8 +135,9 @@ impl Survey {
         Ok(hints)
     }
 
-    /// A complete replica of a range on another node that knows of all tombstones removed before
-    /// `before_ms`. `None` if there is none to wait for.
+    /// Finds a replica against which a restored store can check its rows of `range`. The replica
+    /// must be complete, be on another node, and know of all tombstone removals before `before_ms`.
+    /// Returns `None` if no such replica can exist, and an error if the caller must wait for one.
     pub fn witness(
         &self,
         (service, n): (&str, u16),
@@ -155,7 +158,7 @@ impl Survey {
                 Some(Some(_)) => return Ok(Some((node, partition))),
             };
             obstacle = Some(format!(
-                "{node} is needed to tell which keys were deleted, but {why}"
+                "{node} is needed to find out which keys were deleted, but it {why}"
             ));
         }
         match obstacle {

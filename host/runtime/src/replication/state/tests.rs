@@ -87,7 +87,7 @@ fn a_replica_that_missed_writes_is_incomplete_when_it_returns() {
 }
 
 #[test]
-fn a_resize_keeps_only_partitions_that_were_wholly_complete() {
+fn after_a_resize_a_partition_is_complete_only_if_all_its_source_replicas_were_complete() {
     let of = |size| view(&cluster(1, size, &["a"]), &name("a"));
     let (small, large) = (of(eight()), of(eight().next_generation(16).unwrap()));
     let mut record = all_complete(&small, 1);
@@ -96,8 +96,8 @@ fn a_resize_keeps_only_partitions_that_were_wholly_complete() {
     assert_eq!(record.gaps(&large, "kv", 3).count(), 14 * 3);
 }
 
-/// The alias state and backing replica of the later replicas of range 0 on the node `a`. An `x` in
-/// a record marks a complete replica.
+/// Describes the alias state and backing replica of the second and third replica of range 0 on node
+/// `a`. In `record` and `saved`, an `x` marks a complete replica.
 fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
     let (view, range) = (view(map, &name("a")), eight().at(0));
     let record_of = |marks: &str| {
@@ -132,7 +132,7 @@ fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
 }
 
 #[test]
-fn alias_needs_a_complete_backing_replica_and_is_idle_once_recorded_on_disk() {
+fn replica_becomes_an_alias_only_with_a_complete_backing_replica_and_a_saved_record() {
     let alone = cluster(1, eight(), &["a"]);
     for (record, saved, expected) in [
         ("xxx", "xxx", "Redundant(0) Redundant(0)"),
@@ -146,7 +146,7 @@ fn alias_needs_a_complete_backing_replica_and_is_idle_once_recorded_on_disk() {
 }
 
 #[test]
-fn alias_is_filled_if_it_or_its_backing_replica_moves() {
+fn alias_gets_its_own_rows_if_it_or_its_backing_replica_moves_to_another_node() {
     let mut map = cluster(1, eight(), &["a"]);
     let card = Card {
         number: 1,
@@ -182,7 +182,8 @@ enum Peer {
     MarkedDown,
 }
 
-/// The survey made by the first owner of range 0, with the other two owners in these states.
+/// Builds the replica reports that the first owner of range 0 collects when the other two owners
+/// are in the states `peers`.
 fn survey(peers: [Peer; 2]) -> Survey {
     let mut map = cluster(1, eight(), &["a", "b", "c", "d"]);
     let owners = map.ring().owners().to_vec();
@@ -253,7 +254,7 @@ fn restored_store_waits_for_any_member_that_could_verify_its_rows() {
 }
 
 #[test]
-fn restored_store_waits_for_a_complete_replica_that_cannot_verify_it_yet() {
+fn restored_store_waits_if_the_only_complete_replica_is_too_outdated_to_verify_its_rows() {
     for (peer, advice) in [
         (Peer::OldRelease, "upgrade it"),
         (Peer::Complete, "has not heard"),
@@ -265,7 +266,7 @@ fn restored_store_waits_for_a_complete_replica_that_cannot_verify_it_yet() {
 }
 
 #[test]
-fn a_node_that_caught_up_alone_waits_once_for_the_hints_of_each_peer() {
+fn node_that_became_ready_without_peers_waits_once_for_each_returning_peers_hints() {
     let map = Arc::new(cluster(1, eight(), &["a", "b", "c"]));
     let seeing = |up: &[&str]| {
         let up = up.iter().copied().map(name).collect();

@@ -18,14 +18,15 @@ pub(crate) enum Origin {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RangeWrites {
-    /// Each origin, with the least number of owners that have its acknowledged writes.
+    /// Each vnode that ran writes, with the minimum number of owners that have its acknowledged
+    /// writes.
     origins: SmallVec<[(Origin, usize); 1]>,
     /// The partitions whose owners are known to have all the writes.
     confirmed: SmallVec<[PartitionId; 4]>,
 }
 
 impl RangeWrites {
-    /// Adds a write that is on `copies` owners once it is acknowledged.
+    /// Records a write that at least `copies` owners have once it is acknowledged.
     pub(crate) fn add(&mut self, origin: Origin, copies: usize) {
         self.confirmed.clear();
         match self.origins.iter_mut().find(|(known, _)| *known == origin) {
@@ -56,7 +57,8 @@ impl RangeWrites {
         self.confirmed.contains(&owner.partition)
     }
 
-    /// The number of nodes among these owners that have all the writes, not counting the first.
+    /// The count that `WAIT` reports: the number of distinct nodes in `up` that have all the
+    /// writes, minus one.
     pub(crate) fn replicas(&self, up: &[Holder]) -> usize {
         let confirmed = up.iter().filter(|owner| self.is_confirmed(owner));
         let nodes: BTreeSet<u16> = confirmed.map(|owner| owner.node).collect();
@@ -106,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn with_its_origin_down_a_write_has_sources_only_if_a_copy_must_be_up() {
+    fn write_whose_coordinator_is_down_can_be_copied_only_if_a_live_owner_must_have_it() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);

@@ -1,4 +1,5 @@
-//! The table of a node's cells, by number, for the current ring and those before and after it.
+//! The table of a node's cells, indexed by cell number. It covers the current ring, and also
+//! earlier and upcoming rings of a resize.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -31,16 +32,18 @@ pub struct CellView {
 
 /// Maximum number of rings that a node can have cells for between restarts.
 const RINGS_MAX: usize = 64;
-/// A cell number holds its ring's index above this many bits.
+/// The number of low bits in a cell number that hold the cell's offset. The higher bits hold the
+/// index of its ring.
 const RING_SHIFT: u32 = 24;
-/// Maximum services that a node can host between restarts. Their cells fit below [`RING_SHIFT`].
+/// Maximum services that a node can host between restarts, so that every cell offset fits in
+/// [`RING_SHIFT`] bits.
 pub const SERVICE_SLOTS: usize = (1 << RING_SHIFT) / RingSize::MAX as usize;
 /// A cell number that refers to no cell.
 pub const NO_CELL: usize = usize::MAX;
 /// The ring index of a generation that has no cells.
 const NO_RING: u8 = u8::MAX;
 
-/// The cells for one ring: those of the first service in ring order, then those of the next.
+/// The cells for one ring, grouped by service and then in partition order.
 struct RingCells {
     size: RingSize,
     /// The cells of each service, allocated on first use.
@@ -54,10 +57,10 @@ type ServiceCells = Box<[Mutex<VnodeCell>]>;
 /// another ring is detected.
 pub struct VnodeTable {
     services: AtomicUsize,
-    /// By service: whether it has been purged.
+    /// Whether each service has been purged, by service index.
     retired: Box<[AtomicBool]>,
     rings: [OnceLock<RingCells>; RINGS_MAX],
-    /// The ring that has the cells of each generation.
+    /// For each ring generation, the index of the ring that has its cells.
     by_generation: [AtomicU8; GENERATIONS as usize],
 }
 
@@ -76,8 +79,8 @@ impl VnodeTable {
         cells
     }
 
-    /// Creates empty cells for a ring, unless it has some. Returns false if there have been too
-    /// many resizes since the node started.
+    /// Creates empty cells for a ring, unless the ring already has cells. Returns false if there
+    /// have been too many resizes since the node started.
     pub fn open(&self, size: RingSize) -> bool {
         if self.has(size) {
             return true;
@@ -356,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn handoff_stays_unfinished_while_the_vnode_is_in_use_and_disowned() {
+    fn finish_handoff_fails_while_the_vnode_is_in_use_unless_the_node_is_owner_again() {
         let size = RingSize::new(16).unwrap();
         let cells = VnodeTable::new(1, size);
         let number = cells.number(0, size.at(3));
@@ -364,7 +367,8 @@ mod tests {
         let finish = || cells.finish_handoff(number, Duration::ZERO);
         cells.lock(number).unwrap().set_new_owner(&owner);
         assert!(finish(), "a vacant cell has no guest to notify");
-        // A cell that is placed but empty has its vnode on some thread.
+        // Simulate a vnode that is running on some thread: the cell is marked as placed, but is
+        // empty.
         cells.lock(number).unwrap().placed = true;
         cells.lock(number).unwrap().set_new_owner(&owner);
         assert!(!finish());
@@ -403,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn table_is_idle_unless_a_placed_vnode_is_taken() {
+    fn cell_table_is_idle_unless_a_thread_has_taken_a_vnode_out_of_its_cell() {
         let first = RingSize::new(8).unwrap();
         let cells = VnodeTable::new(1, first);
         assert!(cells.open(first.next_generation(16).unwrap()));

@@ -49,7 +49,8 @@ fn client_moved_between_executors_loses_no_requests() {
     let mut expected = String::new();
     for round in 0..50 {
         let burst: String = (0..20).map(|_| "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").collect();
-        // The last request of a burst comes in two parts, with the move in between.
+        // The last request of a burst is sent in two parts, and the connection moves to another
+        // executor between them.
         let (first, rest) = burst.split_at(burst.len() - 7);
         client
             .write_all(first.as_bytes())
@@ -170,7 +171,7 @@ fn ready_replies_are_sent_while_a_later_command_is_blocked() {
 }
 
 #[test]
-fn split_request_fails_with_noreplicas_at_its_deadline() {
+fn request_split_among_vnodes_fails_with_noreplicas_if_they_miss_its_deadline() {
     let node = TestNode::in_memory();
     let (to, mut answer) = oneshot::channel();
     let is_idle = node.inspect(0, |executor| {
@@ -218,7 +219,7 @@ fn reply_waits_until_the_data_it_read_is_on_disk() {
         executor.parked.len()
     });
     assert_eq!(waiting, 2);
-    // The real disk's handle is back, so this pass releases the parked replies.
+    // The executor now uses the real disk again, so this pass releases the waiting replies.
     node.inspect(0, Executor::pass);
     assert_eq!(
         written.blocking_recv().expect("receive the reply"),
@@ -229,7 +230,7 @@ fn reply_waits_until_the_data_it_read_is_on_disk() {
 }
 
 #[test]
-fn commands_sharing_a_quorum_read_use_the_latest_deadline() {
+fn quorum_read_shared_by_several_commands_uses_the_latest_of_their_deadlines() {
     let node = TestNode::in_memory();
     let ((first, _), (last, answer)) = (node.incr("k"), node.incr("k"));
     let first = Box::new(Request {
@@ -248,7 +249,7 @@ fn commands_sharing_a_quorum_read_use_the_latest_deadline() {
 }
 
 #[test]
-fn writes_of_one_guest_call_use_the_latest_deadline() {
+fn writes_batched_in_one_guest_call_are_replicated_with_the_latest_of_their_deadlines() {
     let node = TestNode::in_memory();
     let runtime = &node.runtime;
     let (request, answer) = node.incr("k");
@@ -395,7 +396,7 @@ fn command_that_times_out_while_queued_is_not_counted_against_the_guest() {
     node.drain();
 }
 
-/// How often a command was refused before it ran, on all executors.
+/// How many times a command was refused before it ran, summed over all executors.
 fn busy_count(service: &Service, command: u16) -> u64 {
     let versions = service.counters();
     let stats = versions.iter().flat_map(|counters| counters.of(command));

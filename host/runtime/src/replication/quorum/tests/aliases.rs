@@ -1,4 +1,5 @@
-//! Tests of replicas that share a node. With two nodes, the first and the last replica do.
+//! Tests of replicas that share a node. In a cluster of two nodes, the first and the last replica
+//! share one.
 
 use vnode::replica::DONE;
 use vnode::request::{Request, Work};
@@ -42,7 +43,7 @@ fn replica_with_only_idle_aliases_replies_once_its_write_is_durable() {
 }
 
 #[test]
-fn an_alias_counts_for_w_but_not_as_another_node() {
+fn alias_counts_towards_w_but_the_write_still_waits_for_a_second_node() {
     for w in [2, 3] {
         let mut port = port(2, AliasState::Idle);
         set(&mut port, |command| command.consistency.w = w);
@@ -63,7 +64,7 @@ fn an_alias_that_is_being_filled_stores_writes() {
 }
 
 #[test]
-fn alias_redirects_to_its_backing_replica_except_for_its_own_rows() {
+fn alias_redirects_requests_to_its_backing_replica_unless_they_target_its_own_rows() {
     use AliasState::{Filling, Idle};
     for (state, work, role, expected) in [
         (Idle, Work::Merge, Role::Primary, 0),
@@ -92,7 +93,7 @@ fn alias_redirects_to_its_backing_replica_except_for_its_own_rows() {
 }
 
 #[test]
-fn per_replica_command_counts_a_remote_backing_replica_for_its_alias() {
+fn per_replica_command_uses_the_backing_replicas_result_for_a_remote_alias() {
     for (result, reply) in [(":1\r\n", ":1\r\n"), ("-ERR no\r\n", "-NOREPLICAS")] {
         let mut port = TestPort::of(2, 1);
         port.commands[usize::from(SET)].kind = CommandKind::Each;

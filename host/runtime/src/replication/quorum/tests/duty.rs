@@ -44,7 +44,7 @@ fn idempotency_token_is_rejected_on_the_causal_path() {
 }
 
 #[test]
-fn a_command_waits_for_fallbacks_only_if_stopped_replicas_leave_no_quorum() {
+fn command_waits_for_fallbacks_only_if_too_few_replicas_are_running_for_a_quorum() {
     let mut port = TestPort::new();
     for stopped in [1, 2] {
         port.stopping.push(port.holders[stopped]);
@@ -55,7 +55,7 @@ fn a_command_waits_for_fallbacks_only_if_stopped_replicas_leave_no_quorum() {
 }
 
 #[test]
-fn command_for_a_stopping_substitute_is_held_for_the_local_replica() {
+fn command_waits_for_the_local_replica_if_the_substitute_replica_is_stopping() {
     let mut port = TestPort::new();
     port.stopping.push(port.holders[1]);
     set(&mut port, Duty::Deferring);
@@ -63,7 +63,7 @@ fn command_for_a_stopping_substitute_is_held_for_the_local_replica() {
 }
 
 #[test]
-fn a_returning_node_holds_only_commands_whose_quorum_needs_it() {
+fn restarted_node_delays_a_forwarded_command_only_if_the_quorum_needs_its_own_replica() {
     let mut port = TestPort::new();
     set(&mut port, Duty::Returning);
     port.take_sent(1);

@@ -9,7 +9,8 @@ use super::{GET, TestPort};
 use crate::replication::quorum::Replicator;
 use crate::replication::quorum::fanout::{HEDGE_AFTER, SAMPLE_EVERY};
 
-/// A node whose first read, which queries all replicas, was answered first by replica `fastest`.
+/// Creates a port that has completed one read from all replicas, in which replica `fastest`
+/// responded first.
 fn after_sample(fastest: usize) -> TestPort {
     let mut port = TestPort::new();
     get(&mut port, Some(1));

@@ -46,8 +46,8 @@ pub(super) fn has(version: u64) -> Vec<u8> {
     answer(DONE, Fetched::Object(&object(version)))
 }
 
-/// Takes a `GET` up to the point where it waits for the other replicas. The local replica has this
-/// version of the key.
+/// Starts a `GET` and runs it until it waits for the other replicas. The local replica has
+/// `version` of the key.
 pub(super) fn get(port: &mut TestPort, version: Option<u64>) {
     let command = port.command(GET);
     Replicator::on_command(port, command);
@@ -148,7 +148,8 @@ fn newer_data_in_a_late_answer_is_still_merged() {
     assert_merges(&port.queued[0], 2);
 }
 
-/// Reads version 3 while replica 2 has version 1, and lets the repair's second round begin.
+/// Runs a read in which replica 2 is stale (version 1 instead of 3), and advances the time until
+/// read repair sends its second fetch.
 fn second_round() -> TestPort {
     let mut port = TestPort::new();
     let started = Instant::now();
@@ -211,7 +212,7 @@ fn incomplete_replica_forwards_commands_to_the_next_owner() {
 }
 
 #[test]
-fn an_incomplete_answer_does_not_count_while_a_complete_replica_may_answer() {
+fn response_of_an_incomplete_replica_does_not_count_while_a_complete_one_may_respond() {
     let mut port = TestPort::new();
     get(&mut port, None);
     port.answer(1, &answer(INCOMPLETE, Fetched::Same));
@@ -220,8 +221,8 @@ fn an_incomplete_answer_does_not_count_while_a_complete_replica_may_answer() {
     assert_merges(&port.queued[0], 1);
 }
 
-/// A read coordinated by the last replica, which is incomplete. The first replica is incomplete
-/// too, and lacks the key.
+/// Starts a read that the last replica coordinates. The first and the last replica are both
+/// incomplete, and the first replica lacks the key.
 fn two_incomplete_replicas(version: Option<u64>) -> TestPort {
     let mut port = TestPort::at(2);
     port.has_gap = true;
@@ -261,8 +262,8 @@ const TAG: TagDigest = TagDigest {
     digest: 100,
 };
 
-/// Runs a command that may read undeclared rows until one other replica has answered with these
-/// digests of its tag.
+/// Starts a command that may read any row of its tag. One other replica then responds with the tag
+/// digests `theirs`.
 fn get_with_tag(port: &mut TestPort, theirs: &[u64]) {
     let looked = Looked {
         request: port.command(GET),
@@ -275,7 +276,8 @@ fn get_with_tag(port: &mut TestPort, theirs: &[u64]) {
     port.answer(1, &Vec::from_iter(same().into_iter().chain(digests)));
 }
 
-/// A page with a row `k` under each hash, which continues after the last.
+/// Encodes a page that has one row `k` for each hash, and a cursor that continues after the last
+/// row.
 fn page(hashes: &[u64]) -> Vec<u8> {
     let mut rows = Batch::new();
     for &hash in hashes {
@@ -287,7 +289,7 @@ fn page(hashes: &[u64]) -> Vec<u8> {
 }
 
 #[test]
-fn tag_is_not_pulled_from_an_equal_empty_or_old_release_replica() {
+fn tag_rows_are_not_fetched_if_the_replicas_tag_digest_is_equal_empty_or_missing() {
     for theirs in [&[TAG.digest][..], &[0], &[]] {
         let mut port = TestPort::new();
         get_with_tag(&mut port, theirs);
@@ -297,7 +299,7 @@ fn tag_is_not_pulled_from_an_equal_empty_or_old_release_replica() {
 }
 
 #[test]
-fn a_tag_that_differs_is_pulled_once_and_merged_before_the_command_runs() {
+fn rows_of_a_differing_tag_are_fetched_once_and_merged_before_the_command_runs() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     for hashes in [&[TAG.hash][..], &[TAG.hash, TAG.hash + 1]] {
@@ -323,7 +325,7 @@ fn command_is_retried_if_pulling_its_tag_fails() {
 }
 
 #[test]
-fn refilled_replica_waits_for_the_commands_that_it_failed_over() {
+fn refilled_replica_runs_new_commands_only_after_its_forwarded_commands_are_answered() {
     let mut port = TestPort::new();
     for has_gap in [true, false] {
         port.has_gap = has_gap;

@@ -34,9 +34,10 @@ fn delegated_write() -> Written {
 }
 
 #[test]
-fn rerouted_merge_cancels_its_delegated_replies() {
+fn rerouting_a_replica_write_cancels_the_client_replies_delegated_to_that_replica() {
     let node = TestNode::in_memory();
-    // Partition 100 is on another ring, so its copy may be split among several vnodes.
+    // Partition 100 is not on the current ring, so a merge for it takes the resize path, which may
+    // split it among several vnodes.
     for partition in [0, 100] {
         let is_left = node.inspect(0, move |executor| {
             let purpose = Purpose::Write(delegated_write());

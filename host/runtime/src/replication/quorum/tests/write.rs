@@ -36,7 +36,7 @@ fn commit(port: &mut TestPort, command: Box<Request>) {
     Replicator::process_answers(port);
 }
 
-/// Takes a `SET` up to the point where it waits for the other replicas.
+/// Starts a `SET` and runs it until it waits for the other replicas.
 pub(super) fn set(port: &mut TestPort, change: impl FnOnce(&mut Request)) {
     let mut command = port.command(SET);
     change(&mut command);
@@ -177,7 +177,7 @@ fn a_write_whose_replicas_are_unknown_after_a_resize_fails() {
 }
 
 #[test]
-fn a_write_reads_first_while_a_replica_has_just_rejoined() {
+fn write_does_a_quorum_read_first_if_a_replica_has_just_rejoined() {
     let mut port = TestPort::new();
     let work_of_a_set = |port: &mut TestPort| {
         let command = port.command(SET);
@@ -235,7 +235,7 @@ fn per_replica_command_returns_the_first_success_once_w_is_met() {
 }
 
 #[test]
-fn a_split_merge_is_answered_after_its_last_part() {
+fn merge_split_among_several_vnodes_is_answered_only_after_all_parts_finish() {
     let mut port = TestPort::new();
     let to = port.command(SET).reply_to;
     for part in wait_for_parts(&mut port, to, 2, Instant::now() + TIMEOUT) {
@@ -260,7 +260,7 @@ fn a_reply_is_delegated_to_the_replica_that_forwarded_the_write() {
 }
 
 #[test]
-fn a_delegated_reply_is_also_sent_if_another_replica_answers_first() {
+fn coordinator_also_sends_a_delegated_reply_if_another_replica_responds_first() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     port.answer(2, DONE);
@@ -271,7 +271,7 @@ fn a_delegated_reply_is_also_sent_if_another_replica_answers_first() {
 }
 
 #[test]
-fn a_resubmitted_copy_loses_its_delegated_reply() {
+fn coordinator_replies_itself_if_the_write_to_the_forwarding_replica_is_rerouted() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     let copy = port.take_sent(1).request;
@@ -282,7 +282,7 @@ fn a_resubmitted_copy_loses_its_delegated_reply() {
 }
 
 #[test]
-fn no_reply_is_delegated_unless_the_delegate_completes_the_quorum() {
+fn reply_is_delegated_to_the_forwarding_replica_only_if_it_completes_the_quorum() {
     for (w, durability) in [(3, Verdict::Now), (2, Verdict::Wait)] {
         let mut port = TestPort::new();
         port.durability = durability;
