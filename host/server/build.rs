@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// The directory and package name of each guest. `redis` is taken by a dependency.
+/// The directory and package name of each built-in guest. The Redis guest's package is
+/// `redis-guest`, because a dependency already has the name `redis`.
 const GUESTS: [(&str, &str); 4] = [
     ("kv", "kv"),
     ("ping", "ping"),
@@ -14,7 +15,8 @@ const GUESTS: [(&str, &str); 4] = [
 ];
 const TARGET: &str = "wasm32-wasip2";
 
-/// Prefixes of the variables that configure or describe the outer build.
+/// Prefixes of the environment variables that Cargo uses for the host's build. They are removed
+/// before the guests are built.
 const OUTER_SETTINGS: [&str; 4] = [
     "CARGO_CFG_",
     "CARGO_FEATURE_",
@@ -61,10 +63,12 @@ fn target_is_installed() -> Result<bool, Box<dyn Error>> {
     Ok(Path::new(String::from_utf8(output.stdout)?.trim()).is_dir())
 }
 
-/// `target/built-in-guests`, for an `OUT_DIR` below `target/PROFILE/build`.
+/// Returns the guests' target directory, `target/built-in-guests`, given an `OUT_DIR` below
+/// `target/PROFILE/build`.
 ///
-/// All profiles and `make guests` share this directory, so the guests compile once. It has its own
-/// lock, and it is temporary when the outer directory is, as under `cargo install`.
+/// All profiles and `make guests` share this directory, so the guests compile only once. The
+/// directory has its own Cargo lock. It is temporary whenever the host's target directory is, as
+/// under `cargo install`.
 fn shared_target_dir(out: &Path) -> PathBuf {
     let mut from_build = out.ancestors().skip_while(|dir| !dir.ends_with("build"));
     from_build.nth(2).unwrap_or(out).join("built-in-guests")
@@ -79,7 +83,8 @@ fn compile(root: &Path, target_dir: &Path) -> Result<(), Box<dyn Error>> {
         .args(GUESTS.map(|(_, package)| format!("--package={package}")))
         .env("CARGO_TARGET_DIR", target_dir)
         .env("CARGO_BUILD_BUILD_DIR", target_dir)
-        // An empty value also overrides Cargo's configuration files; an unset one would not.
+        // Set these variables to empty values to override Cargo's configuration files. Unsetting
+        // them would let the files apply.
         .env("CARGO_ENCODED_RUSTFLAGS", "")
         .env("RUSTC_WRAPPER", "")
         .env("RUSTC_WORKSPACE_WRAPPER", "");

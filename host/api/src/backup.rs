@@ -1,4 +1,5 @@
-//! The steps of a backup, a restore, an export and an import. The CLI drives them.
+//! Request and response types for backup, restore, export and import. The CLI sends these requests
+//! step by step.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,7 @@ use utoipa::{IntoParams, ToSchema};
 use vnode_ring::service::Settings;
 use vnode_ring::{HashId, Release};
 
-/// The `code` of a problem after which a service must be read again from its start.
+/// The error code which tells a backup client to read the service again from the beginning.
 pub const INTERRUPTED: &str = "INTERRUPTED";
 
 /// A binary body.
@@ -35,18 +36,18 @@ pub struct CatalogEntry {
     pub definition: ServiceDefinition,
     /// Increases when the service is purged or restored.
     pub generation: u32,
-    /// Whether the guest sees all siblings of a key, and not only the latest.
+    /// Whether the guest sees all siblings of a key instead of only the latest value.
     pub keeps_siblings: bool,
     /// Whether a restore is loading the service. It is then listed as `NAME#GENERATION`, alongside
     /// the service that it will replace.
     pub is_restoring: bool,
     /// Why the service cannot be backed up now, if it cannot.
     pub obstacle: Option<String>,
-    /// Why the nodes that are up may lack acknowledged writes.
+    /// A warning if the backup may miss acknowledged writes because some nodes are down.
     pub shortfall: Option<String>,
 }
 
-/// A service without its rows. This is part of the backup format.
+/// The definition of a service, without its rows. This type is part of the backup format.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceDefinition {
@@ -64,7 +65,8 @@ pub struct ServiceDefinition {
     pub is_removed: bool,
     /// Whether the service may have timers, messages or HTTP requests.
     pub has_tasks: bool,
-    /// Identifies the service to the receivers of its messages.
+    /// The generation number by which the receivers of this service's messages identify it as their
+    /// sender.
     pub sender_generation: u32,
 }
 
@@ -73,8 +75,9 @@ pub struct ServiceDefinition {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
 pub struct ReadQuery {
-    /// A random number, the same for all pages. With it, each tag is read atomically, and pages
-    /// may correct earlier rows.
+    /// A random id that the client sends with every page request. If it is given, each tag is read
+    /// as a consistent snapshot: a later page may resend rows that have changed since an earlier
+    /// page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub reader: Option<u64>,
@@ -93,27 +96,29 @@ pub struct LoadQuery {
     pub restore: u64,
 }
 
-/// Holds back the messages of services during a backup, or releases them.
+/// A request to pause or resume the delivery of services' messages during a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HoldRequest {
-    /// A random id, the same for all steps of one hold.
+    /// A random id that identifies the pause. The requests that begin, renew and end it use the
+    /// same id.
     pub id: u64,
-    /// Whether to begin, renew or end the hold.
+    /// Whether to begin, renew or end the pause of message delivery.
     pub action: HoldAction,
-    /// The services whose outgoing messages are held.
+    /// The services whose outgoing messages are paused.
     pub services: Vec<String>,
 }
 
-/// A step of a message hold. The hold expires 30 seconds after its last step.
+/// An action on a pause of message delivery. The pause expires 30 seconds after it was begun or
+/// last renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum HoldAction {
-    /// Starts the hold.
+    /// Pauses message delivery.
     Begin,
-    /// Extends the hold, and fails if it was interrupted since it began.
+    /// Extends the pause. Fails if the pause has been interrupted since it began.
     Renew,
-    /// Ends the hold.
+    /// Resumes message delivery.
     End,
 }
 
@@ -123,28 +128,30 @@ pub enum HoldAction {
 pub struct RestoreRequest {
     /// A random id, the same for all steps of one restore.
     pub id: u64,
-    /// How the ring of the backup hashed keys.
+    /// The key hash function of the cluster from which the backup was taken.
     #[schema(value_type = String)]
     pub hash: HashId,
     /// The services of the backup.
     pub services: Vec<ServiceDefinition>,
-    /// Whether to replace the services that have the same names.
+    /// Whether to replace existing services that have the same names as the restored services.
     #[serde(default)]
     pub replace: bool,
 }
 
-/// A step of the lease that locks out other admin operations during a restore or an import.
+/// A request to take, renew or end a lease. The lease blocks other admin operations on a service
+/// during a restore or an import.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LeaseRequest {
-    /// The id of the restore, or a random number that is the same for all steps of the import.
+    /// The id of the lease: the restore's id, or a random number that an import uses for all its
+    /// requests.
     pub id: u64,
     /// Whether to take, renew or end the lease.
     pub step: LeaseStep,
 }
 
-/// What to do with a lease. It expires 30 seconds after its last renewal, or 6 seconds after
-/// another operation has begun to wait for it.
+/// An action on a lease. A lease expires 30 seconds after its last renewal. While another operation
+/// waits for the lease, it expires after 6 seconds without a renewal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LeaseStep {
@@ -159,7 +166,7 @@ pub enum LeaseStep {
     End,
 }
 
-/// The query of the first and the last step of a restore.
+/// The query parameters of the requests that begin and finish a restore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(default)]
@@ -178,7 +185,7 @@ pub struct ImportQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub lease: Option<u64>,
-    /// Check the rows, and write none.
+    /// Only validate the rows, without writing them.
     pub dry_run: bool,
 }
 

@@ -145,7 +145,7 @@ pub struct ChangeOutcome {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub returned: Option<bool>,
-    /// For `leave`: the answering node abandons its own join and stops.
+    /// For `leave`: whether the queried node has cancelled its own pending join and is stopping.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub gives_up: Option<bool>,
@@ -153,11 +153,11 @@ pub struct ChangeOutcome {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub epoch: Option<u64>,
-    /// The change waits for a plan to be committed.
+    /// Whether the change is staged, and takes effect only when a plan is committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub staged: Option<bool>,
-    /// For `leave` of a joining node: whether the cluster has dropped its join.
+    /// For `leave` of a joining node: whether the cluster has removed the node's staged join.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub withdrawn: Option<bool>,
@@ -167,7 +167,7 @@ pub struct ChangeOutcome {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Cleared {
-    /// Always empty.
+    /// The changes that remain staged, which is always an empty list.
     pub staged: Vec<Change>,
     /// The nodes whose joins were discarded. These nodes stop.
     pub withdrawn: Vec<String>,

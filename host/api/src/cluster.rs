@@ -10,7 +10,7 @@ use crate::encoding::string_enum;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Cluster {
-    /// The node that answered.
+    /// The name of the node that sent this response.
     #[schema(required = true, nullable = false)]
     pub as_seen_by: Option<String>,
     /// The identifier of the cluster.
@@ -24,7 +24,7 @@ pub struct Cluster {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub feature_level: Option<u16>,
-    /// The highest feature level that the answering node supports. Absent before version 0.1.1.
+    /// The highest feature level that the queried node supports. Absent before version 0.1.1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub feature_level_supported: Option<u16>,
@@ -34,12 +34,13 @@ pub struct Cluster {
     pub n: u16,
     /// The resize in progress, if any.
     pub resize: Option<Resize>,
-    /// Whether no partition is moving, the state of every member is known, and the answering node
-    /// is an active member.
+    /// Whether the cluster is stable: no partition is moving, the queried node knows which members
+    /// are up, and that node is itself an active member.
     #[schema(required = true, nullable = false)]
     pub ready: Option<bool>,
-    /// The number of ranges of strong services that are being copied to a node, removed from one,
-    /// or about to return to their preferred primary.
+    /// The number of ranges of strong services whose in-sync set or primary is changing. A range
+    /// counts while it is copied to a node, removed from a node, or about to return to its
+    /// preferred primary.
     pub moving_ranges: usize,
     /// The members, by name.
     pub members: Vec<Member>,
@@ -55,10 +56,10 @@ pub struct Member {
     pub name: String,
     /// The node's membership status.
     pub status: MemberStatus,
-    /// Whether the answering node can reach this member.
+    /// Whether the queried node can reach this member.
     #[schema(required = true, nullable = false)]
     pub up: Option<bool>,
-    /// Whether the answering node has determined yet if this member is up.
+    /// Whether the queried node has determined yet if this member is up.
     #[schema(required = true, nullable = false)]
     pub heard: Option<bool>,
     /// Whether the member is a Raft voter.
@@ -87,7 +88,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether the answering node can reach the member.
+    /// Whether the queried node can reach the member.
     pub fn is_up(&self) -> bool {
         self.up == Some(true)
     }
@@ -159,10 +160,11 @@ pub struct Resize {
     pub from: u16,
     /// The new number of partitions.
     pub to: u16,
-    /// `filling` while members copy their rows, then `cleaning` while they delete the leftovers.
+    /// The stage of the resize: `filling` while members copy rows into the new partitions, then
+    /// `cleaning` while they delete the old rows.
     pub stage: String,
-    /// The members that have copied their rows; null when cleaning.
+    /// The members that have finished copying their rows; null in the `cleaning` stage.
     pub filled: Option<Vec<String>>,
-    /// The members that still have to clean up; null when filling.
+    /// The members that still have to delete their old rows; null in the `filling` stage.
     pub left: Option<Vec<String>>,
 }

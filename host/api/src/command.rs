@@ -17,41 +17,42 @@ pub struct CommandRequest {
     #[serde(default)]
     #[schema(value_type = Vec<Argument>, example = json!(["key", "value"]))]
     pub args: Arguments,
-    /// Send the reply of a coverage command in parts, as JSON lines. Excludes the other options.
+    /// Stream the reply of a coverage command as JSON lines. Cannot be combined with the other
+    /// options.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stream: bool,
     /// Report what each vnode did.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub trace: bool,
-    /// The timeout in milliseconds, instead of the node's.
+    /// A timeout in milliseconds that overrides the node's request timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub timeout_ms: Option<u32>,
-    /// Replicas to involve, at most as many as the service has.
+    /// Number of replicas to use, at most the service's replica count.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub n: Option<u8>,
-    /// Replicas that a read waits for.
+    /// Number of replicas that a read waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub r: Option<u8>,
-    /// Replicas that a write waits for.
+    /// Number of replicas that a write waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub w: Option<u8>,
-    /// Partition owners (not fallbacks) required among the replicas of a read.
+    /// Number of replicas in a read quorum that must be partition owners and not fallbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub pr: Option<u8>,
-    /// Partition owners (not fallbacks) required among the replicas of a write.
+    /// Number of replicas in a write quorum that must be partition owners and not fallbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub pw: Option<u8>,
-    /// Replicas that must have a write on disk.
+    /// Number of replicas that must sync a write to disk before it is acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub dw: Option<u8>,
-    /// Distinct nodes required among the replicas.
+    /// Minimum number of distinct nodes among the replicas of a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub node_confirms: Option<u8>,
@@ -83,7 +84,7 @@ pub struct TraceStep {
     pub kind: ReplicaKind,
     /// `ok`, or the first word of the error.
     pub outcome: String,
-    /// The time from the request to the answer.
+    /// The time from the request to the vnode's response, in microseconds.
     pub microseconds: u64,
     /// The version of the guest; null if the vnode has not answered.
     pub version: Option<String>,

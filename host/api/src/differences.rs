@@ -1,11 +1,11 @@
-//! How the two versions of a rollout compare.
+//! The comparison of the old and the new guest version of a rollout.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::shadow::{Difference, Tally};
 
-/// The commands that both versions of a rollout have run, on the nodes that are up.
+/// The results of comparing a rollout's two guest versions, collected from the nodes that are up.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Differences {
@@ -15,7 +15,7 @@ pub struct Differences {
     pub commands: Vec<CommandDifferences>,
 }
 
-/// How the versions compare on one command.
+/// The results of comparing the two guest versions on one command.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CommandDifferences {

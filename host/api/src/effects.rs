@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The effects of every service that has used any, or has them paused.
+/// The pending effects of every service that has used effects or whose effects are paused.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -23,15 +23,16 @@ pub struct Effects {
     pub paused: bool,
     /// Whether the service is removed. Its effects then wait until it is deployed again.
     pub removed: bool,
-    /// Pending timers.
+    /// Number of pending timers.
     pub timers: u64,
-    /// Messages that the service has yet to deliver.
+    /// Number of messages that the service has yet to deliver.
     pub messages: u64,
-    /// HTTP requests that the service has yet to complete.
+    /// Number of HTTP requests that the service has yet to complete.
     pub requests: u64,
-    /// Timers, messages and HTTP requests that have failed too often.
+    /// Number of timers, messages and HTTP requests that have failed too often.
     pub dead_letters: u64,
-    /// Describes the pending effects whose command is gone, or will be after the current rollout.
+    /// Descriptions of the pending effects that call a command which no longer exists, or which the
+    /// current rollout removes.
     pub stranded: Vec<String>,
     /// Whether every range has answered. If not, the counts are too low.
     pub complete: bool,

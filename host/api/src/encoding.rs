@@ -76,7 +76,8 @@ macro_rules! string_enum {
 
 pub(crate) use string_enum;
 
-/// Reads a field that is present as `Some`, so that `null` differs from a missing field.
+/// Deserializes any field that is present, even as `null`, to `Some`. This distinguishes `null`
+/// from a missing field.
 pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_services_of_a_sample_keep_their_order() {
+    fn services_in_a_statistics_sample_keep_their_order_in_json() {
         let idle = r#"{"commands":0,"failed":0,"latency_p50_us":null,"latency_p99_us":null,"latency_counts":[]}"#;
         let json = format!(r#"{{"time":"","clients":1,"services":{{"z":{idle},"a":{idle}}}}}"#);
         assert_eq!(round_trip::<Sample>(&json).services[0].0, "z");

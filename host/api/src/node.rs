@@ -22,7 +22,7 @@ pub struct Status {
     pub verdict: Verdict,
     /// What is wrong, worst first.
     pub problems: Vec<HealthProblem>,
-    /// The node that answered.
+    /// The name of the node that sent this response.
     pub as_seen_by: String,
     /// The version of the cluster map; 0 while the node is joining.
     pub epoch: u64,
@@ -39,7 +39,8 @@ pub struct Status {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub storage_used_bytes: Option<u64>,
-    /// The limit of the memory backend; null without a limit, absent while the node is joining.
+    /// The size limit of the memory backend in bytes. Null if there is no limit, and absent while
+    /// the node is joining.
     #[serde(
         default,
         deserialize_with = "present",
@@ -98,7 +99,8 @@ string_enum! {
 }
 
 string_enum! {
-    /// When a write is flushed: before it is acknowledged, periodically, or by the system.
+    /// When a write is flushed to disk: before it is acknowledged, periodically, or when the
+    /// operating system decides.
     SyncMode {
         Always = "always",
         Interval = "interval",
@@ -127,7 +129,7 @@ pub struct StatsQuery {
     pub since: Option<String>,
 }
 
-/// The last 15 minutes of a node.
+/// The statistics of a node for the last 15 minutes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Stats {
@@ -137,15 +139,18 @@ pub struct Stats {
     pub interval_seconds: u64,
     /// The samples, oldest first.
     pub samples: Vec<Sample>,
-    /// The upper bounds of the latency buckets, in microseconds. One more bucket has no bound.
+    /// The upper bounds of the latency buckets, in microseconds. An additional last bucket counts
+    /// all higher latencies.
     pub latency_bounds_us: Vec<u64>,
-    /// The length of the period that `commands` covers, up to a minute. `since` does not affect it.
+    /// The number of seconds that `commands` covers, at most 60. The `since` parameter does not
+    /// affect it.
     pub commands_seconds: u64,
-    /// The commands that were used in that period.
+    /// The statistics of each command that ran in the last `commands_seconds` seconds.
     pub commands: Vec<CommandStats>,
 }
 
-/// The recent use of one command. Outcomes count the replies to this node's clients.
+/// Recent statistics of one command. The outcome counters count the replies sent to this node's
+/// clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CommandStats {
@@ -153,28 +158,29 @@ pub struct CommandStats {
     pub service: String,
     /// The name of the command.
     pub command: String,
-    /// Calls that succeeded.
+    /// Number of calls that succeeded.
     pub ok: u64,
-    /// Calls that were refused, or failed for a reason not listed here.
+    /// Number of calls that were refused or failed, other than by a trap, a timeout or overload.
     pub error: u64,
-    /// Calls in which the guest trapped.
+    /// Number of calls in which the guest trapped.
     pub trap: u64,
-    /// Calls that timed out.
+    /// Number of calls that timed out.
     pub timeout: u64,
-    /// Calls that were rejected because of overload.
+    /// Number of calls that were rejected because of overload.
     pub busy: u64,
-    /// Calls that this node's vnodes ran, by latency bucket. Trailing zeros are omitted.
+    /// Number of calls that this node's vnodes ran, for each latency bucket. Trailing zeros are
+    /// omitted.
     pub latency_counts: Vec<u64>,
 }
 
-/// One interval of a node.
+/// The statistics of a node for one sampling interval.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Sample {
     /// When the interval ended.
     #[schema(format = DateTime)]
     pub time: String,
-    /// Clients connected at that time.
+    /// Number of clients connected at the end of the interval.
     pub clients: usize,
     /// The activity of each service, by name.
     #[serde(with = "ordered_map")]
@@ -186,16 +192,17 @@ pub struct Sample {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ServiceSample {
-    /// Commands that finished, with any outcome.
+    /// Number of commands that finished, with any outcome.
     pub commands: u64,
-    /// Commands that were refused or failed.
+    /// Number of commands that were refused or failed.
     pub failed: u64,
-    /// The median latency in microseconds, rounded up to a histogram bucket; null without commands
-    /// or beyond the last bucket.
+    /// The median latency in microseconds, rounded up to a histogram bucket's bound. Null if no
+    /// commands ran, or if the median exceeds the highest bound.
     pub latency_p50_us: Option<u64>,
-    /// The 99th percentile, measured in the same way.
+    /// The 99th percentile latency in microseconds, rounded like the median.
     pub latency_p99_us: Option<u64>,
-    /// Commands that this node's vnodes ran, by latency bucket. Trailing zeros are omitted.
+    /// Number of commands that this node's vnodes ran, for each latency bucket. Trailing zeros are
+    /// omitted.
     pub latency_counts: Vec<u64>,
 }
 

@@ -12,7 +12,8 @@ pub struct LogsQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub limit: Option<u32>,
-    /// The `next` of an earlier response, to continue from there. Without it, the newest entries.
+    /// The `next` value of an earlier response, to continue from that position. If it is omitted,
+    /// the newest entries are returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub after: Option<String>,
@@ -26,7 +27,8 @@ pub struct Logs {
     pub entries: Vec<LogEntry>,
     /// The value to pass as `after` in the next request.
     pub next: String,
-    /// Entries since `after` that were dropped from a node's buffer before they were read.
+    /// Number of entries since `after` that were dropped from a node's buffer before they were
+    /// read.
     pub missed: u64,
     /// The members that did not answer.
     pub silent: Vec<String>,
@@ -83,7 +85,7 @@ pub struct HotKey {
     pub per_second: f64,
 }
 
-/// The latest slow commands of one node's clients.
+/// The most recent slow commands sent by one node's clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SlowLog {

@@ -10,7 +10,7 @@ use crate::cluster::MemberStatus;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Plan {
-    /// The identifier to commit. It expires when the ring changes.
+    /// The id with which to commit this plan. It becomes invalid when the ring changes.
     pub id: String,
     /// The version of the cluster map that the plan is based on.
     pub epoch: u64,
@@ -18,17 +18,18 @@ pub struct Plan {
     pub changes: Vec<Change>,
     /// What an operator should know before committing.
     pub warnings: Vec<String>,
-    /// Each member before and after.
+    /// The state of each member before and after the plan.
     pub members: Vec<PlannedMember>,
-    /// The moves, summed for each pair of nodes.
+    /// The partition moves, summed for each pair of nodes.
     pub transfers: Vec<PlannedTransfer>,
     /// Each partition that changes its owner.
     pub moves: Vec<PlannedMove>,
     /// The cost of the resize that the plan begins, if any.
     pub resize: Option<PlannedResize>,
-    /// The cost of all moves that are not lossy.
+    /// The total cost of the partition moves that copy data. Moves that abandon the old owner's
+    /// data are excluded.
     pub total: PlanTotal,
-    /// How well replicas are spread afterwards.
+    /// How well the replicas are spread over nodes and locations after the plan.
     pub safety: Safety,
 }
 
@@ -64,7 +65,7 @@ pub struct PlannedTransfer {
     pub partitions: usize,
     /// The number of partitions whose size the owner did not report.
     pub unknown_partitions: usize,
-    /// The number of rows, as far as reported.
+    /// The number of rows in the partitions whose size was reported.
     pub objects: u64,
     /// The size of the rows in bytes.
     pub bytes: u64,
@@ -98,7 +99,7 @@ pub struct PlannedResize {
     pub from: u16,
     /// The new number of partitions.
     pub to: u16,
-    /// The number of rows, as far as reported.
+    /// The number of rows to copy, counting only the nodes that reported their sizes.
     pub objects: u64,
     /// The size of the rows in bytes.
     pub bytes: u64,
@@ -106,7 +107,8 @@ pub struct PlannedResize {
     pub estimated_seconds: f64,
 }
 
-/// The cost of all moves that are not lossy.
+/// The total cost of the partition moves that copy data. Moves that abandon the old owner's data
+/// are excluded.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct PlanTotal {
@@ -114,7 +116,7 @@ pub struct PlanTotal {
     pub partitions: usize,
     /// The number of partitions whose size the owner did not report.
     pub unknown_partitions: usize,
-    /// The number of rows, as far as reported.
+    /// The number of rows in the partitions whose size was reported.
     pub objects: u64,
     /// The size of the rows in bytes.
     pub bytes: u64,
@@ -134,7 +136,8 @@ pub struct Safety {
     pub nodes: Spread,
     /// How preference lists are spread over locations.
     pub locations: Spread,
-    /// Changes that would each fix a poor spread.
+    /// Alternative changes, any one of which would let every preference list span enough nodes and
+    /// locations.
     #[schema(example = json!(["1 more node", "n=2"]))]
     pub cures: Vec<String>,
 }
@@ -143,13 +146,16 @@ pub struct Safety {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Spread {
-    /// The number of distinct nodes or locations that each list should span.
+    /// The number of distinct nodes or locations that each preference list should span.
     pub wanted: usize,
-    /// The preference lists that span fewer than `wanted`, each named by its first partition.
+    /// The preference lists that span fewer than `wanted` nodes or locations. Each list is
+    /// identified by its first partition.
     pub bad: Vec<u16>,
-    /// The number of bad lists that no ring of these members can avoid.
+    /// The minimum number of preference lists that would span too few nodes or locations in any
+    /// ring of these members.
     pub unavoidable: usize,
-    /// The number of bad lists after the worst loss of one node or location.
+    /// The number of preference lists that would span too few nodes or locations after the
+    /// worst-case loss of one node or location.
     pub bad_after_loss: usize,
 }
 

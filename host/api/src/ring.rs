@@ -42,7 +42,8 @@ pub struct Fallback {
 }
 
 string_enum! {
-    /// How keys are hashed. `etf-sha1` places keys as riak_core, `slots` as Redis Cluster does.
+    /// The hash function for keys. `etf-sha1` places keys as riak_core does, and `slots` as Redis
+    /// Cluster does.
     HashFunction {
         V1 = "v1",
         EtfSha1 = "etf-sha1",
@@ -70,7 +71,7 @@ pub struct PendingMove {
     pub from: String,
     /// The next owner.
     pub to: String,
-    /// The progress, as far as the answering node knows.
+    /// The progress, as far as the queried node knows.
     pub phase: TransferPhase,
 }
 
@@ -80,7 +81,7 @@ pub struct PendingMove {
 pub struct PreflistQuery {
     /// The key.
     pub key: String,
-    /// The service of the key; by default the first one.
+    /// The service of the key; by default the node's first service.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub service: Option<String>,

@@ -30,7 +30,7 @@ pub struct RolloutQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub soak_ms: Option<u64>,
-    /// Accept removed commands and stored values that become unreadable.
+    /// Proceed even if the new version removes commands or cannot read some stored values.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// Comma-separated commands that are meant to behave differently, or `*` for all.
@@ -40,7 +40,8 @@ pub struct RolloutQuery {
     /// Only report what the rollout would do.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub plan: bool,
-    /// Let the new version answer at once, and compare only a sample of the canaries' commands.
+    /// Use the new version's results without checking each command against the old version. Only a
+    /// sample of the canaries' commands is compared.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unguarded: bool,
 }
@@ -50,19 +51,20 @@ pub struct RolloutQuery {
 #[into_params(parameter_in = Query)]
 #[serde(default)]
 pub struct ActionQuery {
-    /// With `rollback`: also undo the unconfirmed writes of the new version. It may be repeated.
+    /// With `rollback`: also undo the new version's writes that the old version did not check. The
+    /// request can safely be repeated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restore: bool,
 }
 
-/// The keys that the new version of a guarded rollout wrote without the old one's confirmation.
+/// The keys that the new version wrote during a guarded rollout without a check by the old version.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Writes {
     /// The keys that were restored to their earlier value.
     pub restored: Vec<Key>,
-    /// The keys that were not restored. After a restore, these have been written since or have
-    /// moved to another node.
+    /// The keys that were not restored. If a restore was requested, these keys were skipped because
+    /// they have been written again or have moved to another node.
     pub kept: Vec<Key>,
     /// Reasons why the lists may be incomplete.
     pub gaps: Vec<String>,
@@ -74,12 +76,13 @@ pub struct Writes {
 pub enum Key {
     /// A key that is UTF-8.
     Text(String),
-    /// Any other key.
+    /// A key that is not valid UTF-8.
     Binary(Binary),
 }
 
 string_enum! {
-    /// Whether the old version checks the new one. It is `lifted` after enough commands.
+    /// Whether the old version checks every command of the new version. The state becomes `lifted`,
+    /// and checking stops, once enough commands have been compared.
     GuardState {
         Off = "off",
         On = "on",
@@ -224,7 +227,8 @@ pub struct Rollout {
     pub state: RolloutState,
     /// The name of the current stage.
     pub stage: String,
-    /// A counter that grows whenever the nodes have to act.
+    /// The step number of the rollout. It increases whenever the nodes have new work to do for the
+    /// rollout.
     pub step: u32,
     /// The number of partitions that are assigned the new version.
     pub moved: usize,
@@ -252,12 +256,14 @@ pub struct Rollout {
     pub expected_divergence: Vec<String>,
     /// Whether the old version checks every command of the new one.
     pub guard: GuardState,
-    /// In the response to the rollback of a guarded rollout: what the new version wrote.
+    /// The keys that the new version wrote. Set only in the response to the rollback of a guarded
+    /// rollout.
     pub writes: Option<Writes>,
 }
 
 string_enum! {
-    /// The state of a rollout. One that is `done` can be rolled back until it is finalized.
+    /// The state of a rollout. A rollout that is `done` can still be rolled back until it is
+    /// finalized.
     RolloutState {
         Running = "running",
         Paused = "paused",
@@ -278,11 +284,12 @@ pub struct Gate {
     pub text: String,
     /// How long the stage has been observed.
     pub watched_milliseconds: u64,
-    /// The commands that the new version ran during the observation.
+    /// The counters of the commands that the new version ran while the stage was observed.
     pub new: GateSample,
-    /// The commands that the old version ran during the observation.
+    /// The counters of the commands that the old version ran while the stage was observed.
     pub old: GateSample,
-    /// The old version, run as a shadow on the canaries, compared with the new one.
+    /// The results of comparing the new version with the old version, which runs as a shadow on the
+    /// canaries.
     pub compared: GateComparison,
 }
 
@@ -297,15 +304,15 @@ string_enum! {
     }
 }
 
-/// The commands that one version ran during a stage.
+/// The counters of the commands that one guest version ran during a stage.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct GateSample {
-    /// Commands that finished, with any outcome.
+    /// Number of commands that finished, with any outcome.
     pub commands: u64,
-    /// Commands that were refused or failed.
+    /// Number of commands that were refused or failed.
     pub errors: u64,
-    /// Commands in which the guest trapped, timed out or violated the interface.
+    /// Number of commands in which the guest trapped, timed out or violated the interface.
     pub traps: u64,
     /// The 99th percentile of the latency, if known.
     pub p99_microseconds: Option<u64>,
@@ -322,23 +329,24 @@ impl From<&Sample> for GateSample {
     }
 }
 
-/// How the two versions compare on the canaries.
+/// The counters from comparing the two guest versions on the canaries.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct GateComparison {
-    /// Commands that both versions finished.
+    /// Number of commands that both versions ran to completion.
     pub compared: u64,
-    /// Commands with a different reply, different writes, or both.
+    /// Number of commands for which the two versions produced different replies or different
+    /// writes.
     pub differ: u64,
-    /// Commands with a different reply.
+    /// Number of commands for which the two versions produced different replies.
     pub replies: u64,
-    /// Commands with different writes.
+    /// Number of commands for which the two versions produced different writes.
     pub effects: u64,
-    /// Commands that the shadow refused.
+    /// Number of commands that the shadow version refused.
     pub errors: u64,
-    /// Calls in which the shadow trapped.
+    /// Number of calls in which the shadow version trapped.
     pub traps: u64,
-    /// Calls in which the shadow exceeded its time budget.
+    /// Number of calls in which the shadow version exceeded its time budget.
     pub overruns: u64,
 }
 

@@ -32,11 +32,11 @@ pub struct Service {
     pub digest: String,
     /// The commands of the guest.
     pub commands: Vec<Command>,
-    /// Replicas of each key.
+    /// Number of replicas of each key.
     pub n: u32,
-    /// Replicas that a read waits for.
+    /// Number of replicas that a read waits for.
     pub r: u32,
-    /// Replicas that a write waits for.
+    /// Number of replicas that a write waits for.
     pub w: u32,
     /// Further requirements on the replicas of read and write quorums.
     pub demands: Demands,
@@ -48,9 +48,10 @@ pub struct Service {
     pub schema_writes: u32,
     /// The number of partitions.
     pub partitions: u16,
-    /// The versions that the cluster has agreed on, if it has.
+    /// The guest versions recorded in the cluster map; null if the map does not have them yet.
     pub versions: Option<Versions>,
-    /// Identifies the service until it is purged; null while the cluster has not adopted it.
+    /// The id of the service, which stays the same until it is purged. Null until the service has
+    /// been added to the cluster map.
     pub id: Option<u64>,
     /// The configuration that the guest reads through `wasi:config`.
     pub config: BTreeMap<String, String>,
@@ -69,7 +70,8 @@ pub struct Service {
 }
 
 string_enum! {
-    /// How a service is replicated. It is `converting` on its way from causal to strong.
+    /// How a service is replicated. The value is `converting` while a causal service is being
+    /// converted to strong.
     Consistency {
         Causal = "causal",
         Converting = "converting",
@@ -78,7 +80,7 @@ string_enum! {
 }
 
 string_enum! {
-    /// How the keys of a service are spread. `single` keeps all in one range.
+    /// How the keys of a service are spread over the ring. `single` keeps all keys in one range.
     Placement {
         Sharded = "sharded",
         Single = "single",
@@ -91,7 +93,7 @@ string_enum! {
 pub struct InSyncSet {
     /// The nodes that have every acknowledged write, the primary first.
     pub members: Vec<String>,
-    /// The ranges, each by its partition.
+    /// The ranges, each identified by its partition number.
     pub ranges: Vec<u16>,
 }
 
@@ -99,13 +101,13 @@ pub struct InSyncSet {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ServiceLimits {
-    /// Time for a command's reply, in milliseconds.
+    /// The timeout for a command's reply, in milliseconds.
     pub request_timeout_ms: Option<u64>,
-    /// Time for one command inside the guest, in milliseconds.
+    /// The maximum time that one command may run inside the guest, in milliseconds.
     pub command_budget_ms: Option<u64>,
-    /// Memory of one instance.
+    /// The memory limit of one guest instance, in bytes.
     pub memory_bytes: Option<u64>,
-    /// How long deleted and expired keys leave a tombstone, in milliseconds.
+    /// How long the tombstones of deleted and expired keys are kept, in milliseconds.
     pub tombstone_grace_ms: Option<u64>,
     /// The number of failures after which a timer, message or HTTP request becomes a dead letter.
     pub delivery_attempts: Option<u64>,
@@ -124,48 +126,49 @@ pub struct ServiceChange {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false, inline)]
     pub placement: Option<Placement>,
-    /// Replicas of each key.
+    /// Number of replicas of each key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub n: Option<u32>,
-    /// Replicas that a read waits for.
+    /// Number of replicas that a read waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub r: Option<u32>,
-    /// Replicas that a write waits for.
+    /// Number of replicas that a write waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub w: Option<u32>,
-    /// Partition owners (not fallbacks) required among the replicas of a read.
+    /// Number of replicas in a read quorum that must be partition owners and not fallbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub pr: Option<u32>,
-    /// Partition owners (not fallbacks) required among the replicas of a write.
+    /// Number of replicas in a write quorum that must be partition owners and not fallbacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub pw: Option<u32>,
-    /// Replicas that must have a write on disk.
+    /// Number of replicas that must sync a write to disk before it is acknowledged.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub dw: Option<u32>,
-    /// Distinct nodes required among the replicas.
+    /// Minimum number of distinct nodes among the replicas of a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub node_confirms: Option<u32>,
-    /// Time for a command's reply, in milliseconds; 0 returns to the node's limit.
+    /// The timeout for a command's reply, in milliseconds; 0 resets it to the node's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub request_timeout_ms: Option<u64>,
-    /// Time for one command inside the guest, in milliseconds; 0 returns to the node's limit.
+    /// The maximum time that one command may run inside the guest, in milliseconds; 0 resets it to
+    /// the node's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub command_budget_ms: Option<u64>,
-    /// Memory of one instance; 0 returns to the node's limit.
+    /// The memory limit of one guest instance, in bytes; 0 resets it to the node's limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub memory_bytes: Option<u64>,
-    /// How long deleted and expired keys leave a tombstone, in milliseconds; 0 returns to the
-    /// node's setting.
+    /// How long the tombstones of deleted and expired keys are kept, in milliseconds; 0 resets it
+    /// to the node's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub tombstone_grace_ms: Option<u64>,
@@ -180,7 +183,8 @@ pub struct ServiceChange {
     /// URL prefixes to remove from the allowed list.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub deny_http: Vec<String>,
-    /// Configuration to set, each as `KEY=VALUE`. A query repeats the parameter.
+    /// Configuration entries to set, each as `KEY=VALUE`. In a query string, repeat the parameter
+    /// for each entry.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set: Vec<String>,
     /// Keys of the configuration to delete.
@@ -198,7 +202,7 @@ pub struct RemoveQuery {
     pub purge: bool,
 }
 
-/// A service that no longer serves.
+/// The response to removing a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Removed {
@@ -208,17 +212,17 @@ pub struct Removed {
     pub purged: bool,
 }
 
-/// Requirements on the replicas of a quorum; 0 requires nothing.
+/// Additional requirements on the replicas of a quorum. A value of 0 disables a requirement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Demands {
-    /// Partition owners (not fallbacks) required among the replicas of a read.
+    /// Number of replicas in a read quorum that must be partition owners and not fallbacks.
     pub pr: u32,
-    /// Partition owners (not fallbacks) required among the replicas of a write.
+    /// Number of replicas in a write quorum that must be partition owners and not fallbacks.
     pub pw: u32,
-    /// Replicas that must have a write on disk.
+    /// Number of replicas that must sync a write to disk before it is acknowledged.
     pub dw: u32,
-    /// Distinct nodes required among the replicas.
+    /// Minimum number of distinct nodes among the replicas of a quorum.
     pub node_confirms: u32,
 }
 
@@ -241,7 +245,7 @@ impl From<descriptor::MergePolicy> for MergePolicy {
     }
 }
 
-/// One command of a guest, and its use on the answering node.
+/// One command of a guest, with its call counts on the queried node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Command {
@@ -261,15 +265,15 @@ pub struct Command {
     pub blind: bool,
     /// How the replies of several vnodes are combined.
     pub aggregate: Aggregate,
-    /// Replicas of each key; null for the service's setting.
+    /// Number of replicas of each key; null for the service's setting.
     pub n: Option<u32>,
-    /// Replicas that a read waits for; null for the service's setting.
+    /// Number of replicas that a read waits for; null for the service's setting.
     pub r: Option<u32>,
-    /// Replicas that a write waits for; null for the service's setting.
+    /// Number of replicas that a write waits for; null for the service's setting.
     pub w: Option<u32>,
-    /// Calls since the node started.
+    /// Number of calls since the node started.
     pub calls: u64,
-    /// Calls that failed.
+    /// Number of calls that failed.
     pub errors: u64,
 }
 
@@ -373,7 +377,7 @@ pub struct Versions {
     pub running: BTreeMap<String, usize>,
     /// The version of each partition, in ring order.
     pub partitions: Vec<String>,
-    /// The current or last rollout, without its gate.
+    /// The current or last rollout. Its `gate` field is not filled in here.
     pub rollout: Option<Rollout>,
 }
 
@@ -421,11 +425,11 @@ pub struct Vnode {
     pub bytes: u64,
     /// The memory of the vnode's guest instance in bytes.
     pub guest_memory_bytes: usize,
-    /// How often the guest trapped.
+    /// Number of times that the guest trapped.
     pub traps: u64,
-    /// How often the guest was restarted.
+    /// Number of times that the guest was restarted.
     pub restarts: u64,
-    /// How often the guest exceeded its time budget.
+    /// Number of times that the guest exceeded its time budget.
     pub overruns: u64,
 }
 

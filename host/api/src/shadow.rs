@@ -48,13 +48,13 @@ pub struct ShadowReport {
     pub for_milliseconds: u64,
     /// How long the shadow has run.
     pub ran_milliseconds: u64,
-    /// The outcome over all commands.
+    /// The comparison counts, summed over all commands.
     pub total: Tally,
-    /// The outcome for each command.
+    /// The comparison results for each command.
     pub commands: Vec<ComparedCommand>,
     /// The commands that cannot be compared.
     pub not_compared: Vec<SkippedCommand>,
-    /// Some of the calls that differed.
+    /// Examples of calls for which the two versions produced different results.
     pub examples: Vec<Difference>,
     /// The peak memory of one instance of each version.
     pub memory_bytes: PeakMemory,
@@ -63,7 +63,8 @@ pub struct ShadowReport {
 }
 
 string_enum! {
-    /// The state of a shadow. It is `given up` only on a vnode where it failed too often.
+    /// The state of a shadow run. `given up` applies only to a single vnode, on which the shadow
+    /// version failed too often.
     ShadowState {
         Running = "running",
         Ended = "ended",
@@ -81,23 +82,24 @@ pub struct GuestVersion {
     pub digest: String,
 }
 
-/// The outcome of running commands on both versions.
+/// The counters from running the same commands on two guest versions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Tally {
-    /// Commands that both versions finished.
+    /// Number of commands that both versions ran to completion.
     pub compared: u64,
-    /// Commands with a different reply, different writes, or both.
+    /// Number of commands for which the two versions produced different replies or different
+    /// writes.
     pub differ: u64,
-    /// Commands with a different reply.
+    /// Number of commands for which the two versions produced different replies.
     pub replies_differ: u64,
-    /// Commands with different writes.
+    /// Number of commands for which the two versions produced different writes.
     pub effects_differ: u64,
-    /// Commands that the shadow refused.
+    /// Number of commands that the shadow version refused.
     pub errors: u64,
-    /// Calls in which the shadow trapped.
+    /// Number of calls in which the shadow version trapped.
     pub traps: u64,
-    /// Calls in which the shadow exceeded its time budget.
+    /// Number of calls in which the shadow version exceeded its time budget.
     pub overruns: u64,
 }
 
@@ -115,7 +117,7 @@ impl From<&shadow::Tally> for Tally {
     }
 }
 
-/// The outcome for one command.
+/// The results of comparing the two guest versions on one command.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ComparedCommand {
@@ -138,7 +140,7 @@ pub struct Timings {
     pub shadow: Timing,
 }
 
-/// Execution times in microseconds; null without calls.
+/// Execution times in microseconds. The fields are null if there were no calls.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Timing {
@@ -168,7 +170,7 @@ pub struct Difference {
     pub command: String,
     /// The first key of the call.
     pub key: String,
-    /// What differed.
+    /// Whether the replies or the writes of the two versions differed.
     pub what: DifferenceKind,
     /// The result of the running version.
     pub running: String,
@@ -177,7 +179,7 @@ pub struct Difference {
 }
 
 string_enum! {
-    /// Whether the reply or the writes of a call differed.
+    /// Which part of a call's result differed between the two versions: the reply or the writes.
     DifferenceKind {
         Reply = "reply",
         Effects = "effects",

@@ -15,9 +15,10 @@ pub struct Transfers {
     pub transfers: Vec<Transfer>,
     /// The nodes that did not report their transfers.
     pub silent: Vec<String>,
-    /// Rows that the answering node keeps for a while after handing their partition over.
+    /// Rows that the queried node keeps temporarily after handing their partition off to a new
+    /// owner.
     pub retained: Vec<RetainedRows>,
-    /// The limits on the answering node.
+    /// The limits on the queried node.
     pub limits: Limits,
 }
 
@@ -70,7 +71,8 @@ pub struct Transfer {
 }
 
 string_enum! {
-    /// Why rows move: to a new owner, back from a fallback, to refill, or for a resize.
+    /// The purpose of a transfer: ownership handoff, hinted handoff, repair of a replica, or a ring
+    /// resize.
     TransferKind {
         Ownership = "ownership",
         Hinted = "hinted",
@@ -114,13 +116,14 @@ pub struct RetainedRows {
     pub seconds_left: Option<u64>,
 }
 
-/// The transfer limits in effect on a node, and the overrides that they result from.
+/// The transfer limits in effect on a node, and the operator's overrides from which they are
+/// derived.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Limits {
-    /// Concurrent incoming transfers of each kind.
+    /// Maximum number of concurrent incoming transfers of each kind.
     pub r#in: u16,
-    /// Concurrent outgoing transfers of each kind.
+    /// Maximum number of concurrent outgoing transfers of each kind.
     pub out: u16,
     /// The highest sending rate; 0 is unlimited.
     pub bytes_per_second: u64,
@@ -136,9 +139,9 @@ pub struct Limits {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LimitOverrides {
-    /// Concurrent outgoing transfers.
+    /// Maximum number of concurrent outgoing transfers.
     pub out: Option<u16>,
-    /// Concurrent incoming transfers.
+    /// Maximum number of concurrent incoming transfers.
     pub r#in: Option<u16>,
     /// The highest sending rate; 0 is unlimited.
     pub bytes_per_second: Option<u64>,
@@ -161,9 +164,9 @@ impl From<vnode_ring::TransferLimits> for LimitOverrides {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct LimitRequest {
-    /// Concurrent outgoing transfers, at least 1.
+    /// Maximum number of concurrent outgoing transfers; must be at least 1.
     pub out: Option<u16>,
-    /// Concurrent incoming transfers, at least 1.
+    /// Maximum number of concurrent incoming transfers; must be at least 1.
     pub r#in: Option<u16>,
     /// The highest sending rate; 0 is unlimited.
     pub bytes_per_second: Option<u64>,
@@ -185,7 +188,7 @@ pub struct PauseRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LimitsChanged {
-    /// The limits now in effect on the answering node.
+    /// The limits now in effect on the queried node.
     pub limits: Limits,
 }
 

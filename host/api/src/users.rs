@@ -29,7 +29,8 @@ pub struct Users {
 pub struct User {
     /// The user's name, which is case-sensitive.
     pub name: String,
-    /// `read`, `write`, `deploy` or `admin`. Each includes the ones before it.
+    /// The user's role: `read`, `write`, `deploy` or `admin`. Each role includes the rights of the
+    /// roles listed before it.
     pub role: String,
     /// The services that the user may use; all if empty.
     pub services: Vec<String>,
@@ -48,8 +49,8 @@ pub struct UserRequest {
     /// The user's name. Required for a new user, and not allowed in a change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The user's role. Required for a new user. In a change, it replaces the role and all three
-    /// limits.
+    /// The user's role. Required for a new user. If it is given for an existing user, `services`,
+    /// `prefixes` and `channels` are replaced as well.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
     /// The services that the user may use; all if empty.
@@ -114,7 +115,7 @@ pub struct Login {
 pub struct Session {
     /// Whether the cluster has users.
     pub access_control: bool,
-    /// Null unless the client is logged in.
+    /// The name of the logged-in user; null if the client is not logged in.
     pub user: Option<String>,
     /// The user's role.
     pub role: Option<String>,

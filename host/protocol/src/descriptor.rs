@@ -34,11 +34,11 @@ pub struct Descriptor {
 /// then from the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Quorum {
-    /// Replicas of each key.
+    /// Number of replicas of each key.
     pub n: Option<u32>,
-    /// Replicas that a read waits for.
+    /// Number of replicas that a read waits for.
     pub r: Option<u32>,
-    /// Replicas that a write waits for.
+    /// Number of replicas that a write waits for.
     pub w: Option<u32>,
 }
 
@@ -107,7 +107,7 @@ pub enum Aggregate {
     Sum,
     /// Arrays are joined.
     Concat,
-    /// The first reply, once all are ok.
+    /// The first reply is returned, provided that all replies are successful.
     AllOk,
     /// A page of a scan with a cursor as in Redis SCAN.
     Cursor,
@@ -163,7 +163,7 @@ pub enum DescriptorError {
         /// What is wrong, and how to fix it.
         why: String,
     },
-    /// The schema range is empty.
+    /// The oldest schema that the guest reads is newer than the schema that it writes.
     #[error("schema-reads-from {from} is newer than schema-writes {writes}")]
     Schema {
         /// Oldest schema read.
@@ -236,7 +236,7 @@ impl CommandSpec {
         without_docs(self) == without_docs(other)
     }
 
-    /// The released name of [`Self::behaves_like`].
+    /// Alias of [`Self::behaves_like`], kept for API compatibility.
     #[deprecated(since = "0.1.2", note = "renamed to `behaves_like`")]
     pub fn is_as(&self, other: &CommandSpec) -> bool {
         self.behaves_like(other)
@@ -296,9 +296,11 @@ impl CommandSpec {
         self.aggregate != Aggregate::Single && self.key_positions(words).nth(1).is_some()
     }
 
-    /// Splits a multi-key call into one call per key, each given as argument positions. Arguments
-    /// between two keys belong to the first, like the values of MSET. Arguments before the first
-    /// key and after the last belong to every call.
+    /// Splits a multi-key call into one call per key. Each call is returned as a list of argument
+    /// positions.
+    ///
+    /// An argument between two keys belongs to the preceding key, like a value of MSET. Arguments
+    /// before the first key and after the last key are included in every call.
     pub fn calls(
         &self,
         words: usize,
@@ -309,7 +311,8 @@ impl CommandSpec {
             .map(move |key| (0..first).chain(key..key + step).chain(after..words))
     }
 
-    /// The position of the first argument after the last key and that key's own arguments.
+    /// The position of the first trailing argument, which follows the last key and the arguments
+    /// that belong to that key.
     fn after_keys(&self, words: usize) -> usize {
         let last = self.key_positions(words).last();
         last.map_or(words, |last| last + self.step())
@@ -360,7 +363,8 @@ impl CommandSpec {
             }
             Some(keys) if keyed && !keys.prefix.is_empty() => {
                 return Some(
-                    "only kind any can have a prefix; others run where their keys are stored"
+                    "only a command of kind `any` can have a prefix; other commands run where \
+                     their keys are stored"
                         .into(),
                 );
             }
@@ -386,7 +390,7 @@ impl CommandSpec {
                 Some("a coverage command needs an aggregate: sum, concat, all-ok or cursor".into())
             }
             Aggregate::Cursor if self.kind != Coverage => {
-                Some("the cursor aggregate belongs to kind coverage".into())
+                Some("the cursor aggregate needs a command of kind `coverage`".into())
             }
             Aggregate::Cursor if !self.takes(2) => {
                 Some("the cursor aggregate needs argument 1 for the cursor".into())
@@ -441,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn per_key_call_gets_its_own_and_the_shared_arguments() {
+    fn splitting_a_multi_key_call_gives_each_key_its_own_arguments_and_the_shared_ones() {
         for (keys, line, expected) in [
             ((1, -1, 1), "DEL a b", ["DEL a", "DEL b"]),
             ((1, -1, 2), "MSET a 1 b 2", ["MSET a 1", "MSET b 2"]),
@@ -466,9 +470,10 @@ mod tests {
     }
 
     proptest! {
+        /// A call that is split off for one key must have that key at the declared first position.
         /// Otherwise the guest and the host would treat the wrong argument as the key.
         #[test]
-        fn per_key_call_has_its_key_at_the_first_key_position(
+        fn each_call_split_from_a_multi_key_call_has_its_key_at_the_declared_first_position(
             first in 1_u32..4, last in -5_i32..0, step in 1_u32..4, words in 1_usize..20,
         ) {
             let spec = write(-2, (first, last, step), Aggregate::Sum);

@@ -24,13 +24,14 @@ const LIMITS: Limits = Limits {
 
 type Request = Vec<Vec<u8>>;
 
-/// Reads the input as requests, and as a reply.
+/// Parses the input both as client requests and as a guest reply, and panics if an invariant is
+/// violated.
 pub fn check(input: &[u8]) {
     let whole = input.len().max(1);
     let (found, skipped) = (requests(input, whole), skip(input, whole));
     for piece in [1, 2 + input.len() % 7] {
-        assert_eq!(requests(input, piece), found, "in pieces of {piece}");
-        assert_eq!(skip(input, piece), skipped, "in pieces of {piece}");
+        assert_eq!(requests(input, piece), found, "with {piece}-byte reads");
+        assert_eq!(skip(input, piece), skipped, "with {piece}-byte reads");
     }
     found.0.iter().for_each(check_request);
     if let Some(error) = found.1 {
@@ -67,7 +68,8 @@ fn requests(input: &[u8], piece: usize) -> (Vec<Request>, Option<ProtocolError>)
     (found, None)
 }
 
-/// The length of the first request if it is skipped, and `None` if it does not end.
+/// Skips the first request, reading `piece` bytes at a time. Returns its length, or `None` if the
+/// request is incomplete or cannot be skipped.
 fn skip(input: &[u8], piece: usize) -> Result<Option<usize>, ProtocolError> {
     let Some(mut skip) = Skip::over(input) else {
         return Ok(None);
@@ -84,7 +86,8 @@ fn skip(input: &[u8], piece: usize) -> Result<Option<usize>, ProtocolError> {
     Ok(None)
 }
 
-/// A request is within the limits, and reads the same in its multibulk form.
+/// Asserts that a parsed request is within the limits, and that encoding it as multibulk and
+/// parsing it again gives the same arguments.
 fn check_request(words: &Request) {
     assert!(words.len() <= LIMITS.args_max);
     assert!(words.iter().all(|word| word.len() <= LIMITS.arg_bytes_max));
@@ -98,7 +101,8 @@ fn check_request(words: &Request) {
     assert_eq!(skip(&bytes, consumed), Ok(Some(consumed)));
 }
 
-/// An accepted reply survives a round trip, and both conversions to RESP2 agree.
+/// Asserts that a valid reply survives a round trip, and that transcoding it to RESP2 gives the
+/// same bytes as encoding it directly.
 fn check_reply(reply: &[u8], value: &Value) {
     let limits = ReplyLimits::default();
     assert!(wire::check(&reply[..reply.len() - 1], &limits).is_err());
@@ -129,7 +133,7 @@ fn encode(value: &Value, protocol: Protocol) -> Vec<u8> {
     bytes
 }
 
-/// Requests of both forms, and a reply of each type.
+/// The seed inputs: inline and multibulk requests, and a reply of each type.
 pub fn seeds() -> Vec<Vec<u8>> {
     let mut values = vec![
         Value::Nil,

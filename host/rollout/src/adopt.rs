@@ -1,7 +1,7 @@
 //! Implements `--vnode`: deploys the service if the cluster has never had it.
 //!
-//! The same step adopts the services of a cluster that was upgraded from release 0.1.0, and those
-//! of a joining node.
+//! The same code adds to the cluster map the services of a joining node, and the services of a
+//! cluster that was upgraded from release 0.1.0.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,12 @@ use vnode_ring::{MemberStatus, View};
 
 use crate::RolloutManager;
 
-/// The pause between attempts, which wait for the feature level, a commit or a claimant.
+/// The pause between attempts to add this node's services to the cluster map. An attempt may have
+/// to wait for a higher feature level, a committed plan or an elected claimant.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Adds this node's services and flags to the cluster map, retrying until the node stops.
+/// Records this node's services and their command-line settings in the cluster map. Retries until
+/// the node stops.
 pub async fn run(rollouts: Arc<RolloutManager>) {
     let mut views = rollouts.runtime.router.views();
     let mut flags_published = false;
@@ -38,14 +40,14 @@ pub async fn run(rollouts: Arc<RolloutManager>) {
 }
 
 impl RolloutManager {
-    /// Whether every member understands a map that has services.
+    /// Whether every member supports a cluster map that lists services.
     pub fn has_cluster_services(&self) -> bool {
         self.runtime.cluster.feature_level() >= FeatureLevel::V2
             || !self.runtime.view().map().services().is_empty()
     }
 
-    /// Adds this node's services that the cluster has never had. Returns false if that is not
-    /// possible yet.
+    /// Adds those of this node's services to the cluster map that the cluster has never had.
+    /// Returns false if they cannot be added yet.
     ///
     /// # Errors
     /// If the proposal is not committed.
@@ -53,7 +55,8 @@ impl RolloutManager {
         let view = self.runtime.view();
         let member = view.map().members().get(view.me());
         let is_member = member.is_some_and(|member| member.status != MemberStatus::Joining);
-        // A node that has just asked to join still has the view of the cluster that it left.
+        // Check that the view belongs to this node's current cluster. Just after asking to join, a
+        // node still has the view of its previous cluster.
         let is_current = self.runtime.cluster.me().cluster() == Some(view.map().cluster());
         let new = self.runtime.services();
         let new = new.filter(|service| view.map().services().get(service.name()).is_none());
@@ -71,8 +74,8 @@ impl RolloutManager {
         self.commit(ServiceEvent::Adopted(new)).await.map(|_| true)
     }
 
-    /// Records this node's flags for services whose settings are not pinned, and logs where the
-    /// cluster overrides the node's startup options.
+    /// Writes this node's command-line settings to the cluster map, except for services whose
+    /// settings are pinned there. Logs each startup option that the cluster map overrides.
     async fn publish_flags(&self) -> Result<(), ProposeError> {
         let view = self.runtime.view();
         let named = self.runtime.services().filter_map(|service| {
@@ -97,8 +100,8 @@ impl RolloutManager {
     }
 }
 
-/// Whether the flags differ from the cluster's settings. Mode and placement are ignored, because
-/// flags set them only for a new service.
+/// Whether the settings from the command line differ from the cluster's settings. Mode and
+/// placement are ignored, because flags set them only for a new service.
 fn differs(flags: &Settings, settings: &Settings) -> bool {
     Settings {
         mode: settings.mode,
@@ -111,7 +114,8 @@ fn adoption(view: &View, service: &Service) -> Adoption {
     let (guest, mut settings) = (&service.base_version().guest, service.settings());
     let members = view.map().members().values();
     let running = members.filter(|member| view.map().runs(member, service.name()));
-    // Other members may have causal rows, which single placement would not find.
+    // Use sharded placement, because other members may have causal rows of this service. With
+    // single placement those rows would not be found.
     if !guest.is_strong() && running.count() > 1 {
         settings.placement = Placement::Sharded;
     }

@@ -18,15 +18,16 @@ use vnode_wasm::{Guest, Instance, Placement, Values, VnodeState, digest_of};
 use crate::RolloutManager;
 use crate::versions::Obstacle;
 
-/// Bytes of a component in one RPC. Larger parts would delay liveness messages on the same link.
+/// Number of component bytes sent in one RPC. Larger parts would delay liveness messages on the
+/// same link.
 const PART_BYTES: usize = 64 << 10;
 /// Timeout of the RPC that fetches one part.
 const PART_WITHIN: Duration = Duration::from_secs(10);
 /// How long a component is kept for a deploy that is not in the map yet.
 const PINNED_FOR: Duration = Duration::from_secs(300);
 
-/// Components of deploys in progress, by digest: when they were pinned, and the guest once
-/// compiled.
+/// The components that are protected from cleanup because a deploy is in progress, by digest. Each
+/// entry has the time at which it was added, and the compiled guest if there is one yet.
 pub(crate) type Pinned = BTreeMap<String, (Instant, Option<Arc<Guest>>)>;
 
 impl RolloutManager {
@@ -45,8 +46,8 @@ impl RolloutManager {
             .map_err(|error| error.to_string())
     }
 
-    /// Stores a component where other nodes can fetch it. It is pinned for `PINNED_FOR`, by when
-    /// the cluster map must refer to it.
+    /// Stores a component so that other nodes can fetch it. The component is protected from cleanup
+    /// for `PINNED_FOR`. After that it is kept only if the cluster map refers to it.
     pub(crate) async fn store(
         &self,
         guest: &Arc<Guest>,
@@ -78,7 +79,7 @@ impl RolloutManager {
         self.pinned.lock().insert(digest.to_owned(), pinned);
     }
 
-    /// A compiled component, from the data directory or else from another node.
+    /// Loads a compiled component from the data directory, or fetches it from another node.
     pub(crate) async fn component(
         &self,
         view: &View,
@@ -197,12 +198,14 @@ impl RolloutManager {
         needed
     }
 
-    /// Blocks component cleanup while the guard is held. Clearing the set forces the next cleanup.
+    /// Locks the set of digests that the last component cleanup kept. No cleanup runs while the
+    /// lock is held, and clearing the set forces the next cleanup to run.
     pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.kept_versions.lock().await
     }
 
-    /// Whether the store has a service that this node does not run and the cluster has not purged.
+    /// Whether the store has rows of a service that this node does not run and that the cluster has
+    /// not purged.
     fn stores_unknown_service(&self) -> bool {
         let (view, stored) = (self.runtime.view(), self.runtime.engine.partitions());
         let names: BTreeSet<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
@@ -222,8 +225,8 @@ impl RolloutManager {
             for service in self.runtime.services() {
                 service.retain(&needed);
             }
-            // Keep all components while such rows exist: one may be the only guest that can read
-            // them.
+            // Keep all components while the store has rows of an unknown service. One of the
+            // components may be the only guest that can read those rows.
             if !self.stores_unknown_service() {
                 self.components.retain(&needed);
             }

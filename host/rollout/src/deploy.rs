@@ -1,6 +1,7 @@
 //! Operator requests: deploy, change or remove a service, or begin a rollout.
 //!
-//! Each request is validated and tested before it is proposed, so a refusal changes nothing.
+//! Each request is validated, and its guest is started as a test, before it is proposed. A refused
+//! request therefore changes nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +20,13 @@ use vnode_wasm::Guest;
 
 use crate::RolloutManager;
 
-/// Time for a node to fetch and compile a component.
+/// Timeout for a node to fetch and compile a component.
 const PREPARE_WITHIN: Duration = Duration::from_secs(240);
 /// The pause before the prepare RPC is retried after a link failure.
 const PREPARE_RETRY: Duration = Duration::from_millis(200);
-/// Time for all nodes to apply a change.
+/// Timeout for all nodes to apply a change.
 const APPLY_WITHIN: Duration = Duration::from_secs(45);
-/// How often nodes are polled for having applied a change.
+/// How often the nodes are asked whether they have applied a change.
 const APPLY_POLL: Duration = Duration::from_millis(10);
 
 /// Why an operator's request failed, or was not applied on every node.
@@ -63,8 +64,9 @@ impl From<ServiceError> for DeployError {
 }
 
 impl RolloutManager {
-    /// Adds a service with `defaults` and `change` as its settings, or brings a removed one back.
-    /// Returns once every node that is up serves it. Repeating a deploy changes nothing.
+    /// Adds a service, or redeploys a removed one. Its settings are `defaults` with `change`
+    /// applied. Returns once every node that is up serves the service. Repeating a deploy changes
+    /// nothing.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -155,7 +157,8 @@ impl RolloutManager {
         self.await_applied(name, epoch).await
     }
 
-    /// Why a rollout between these versions cannot be guarded, if it cannot.
+    /// Returns the reason why a rollout between these versions cannot be guarded, or `None` if it
+    /// can.
     pub fn cannot_guard(&self, from: &Release, to: &Release) -> Option<&'static str> {
         if !self.has_cluster_services() {
             return Some("not every member has been upgraded");
@@ -209,8 +212,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Wraps an event so that the map refuses a concurrent conversion and rollout of one service,
-    /// if every member supports that.
+    /// Wraps an event so that the cluster map refuses to convert a service to strong and roll it
+    /// out at the same time. The event is left unwrapped unless every member supports this check.
     fn exclusive(&self, event: ServiceEvent) -> MapEvent {
         match self.has_leases() {
             true => LeaseEvent::Exclusive(Box::new(event)).into(),
@@ -218,8 +221,8 @@ impl RolloutManager {
         }
     }
 
-    /// Checks an event against this node's map before its component is stored. On a refusal, the
-    /// next cleanup removes what was compiled for it.
+    /// Tests an event against a copy of this node's cluster map, before the event's component is
+    /// stored. If the event is refused, the next cleanup removes the compiled component.
     async fn try_event(&self, event: &MapEvent) -> Result<(), ProposeError> {
         let tried = self.runtime.view().map().as_ref().clone().apply(event);
         if tried.is_err() {
@@ -249,7 +252,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Checks the limits in a change against this node's own, and that the guest starts.
+    /// Checks that the limits requested in `change` are within this node's limits, and that the
+    /// guest starts with the new settings.
     pub(crate) async fn check_settings(
         &self,
         guest: &Arc<Guest>,
@@ -293,8 +297,8 @@ impl RolloutManager {
         for (setting, unit, value, least, most) in ranges {
             if let Some(value) = value.filter(|one| *one > 0 && !(least..=most).contains(one)) {
                 return Err(ServiceError::Setting(format!(
-                    "{setting} of {value} {unit}: a service may have {least} to {most} {unit}, which \
-                     is the node's own limit"
+                    "{setting} of {value} {unit}: a service may have {least} to {most} {unit}; the \
+                     maximum is the node's own limit"
                 ))
                 .into());
             }
@@ -346,8 +350,8 @@ impl RolloutManager {
         )))
     }
 
-    /// Waits until a service's conversion is complete and, if it is strong, all its ranges are
-    /// available.
+    /// Waits until any conversion of the service to strong is complete. For a strong service, also
+    /// waits until all its ranges are available.
     pub(crate) async fn await_strong(&self, name: &str) -> Result<(), DeployError> {
         let is_done = |view: &Arc<View>| {
             let mode = view
@@ -368,7 +372,7 @@ impl RolloutManager {
         })
     }
 
-    /// Waits until every member that is up has applied the map of this epoch to a service.
+    /// Waits until every member that is up has applied the cluster map of `epoch` to the service.
     pub(crate) async fn await_applied(&self, service: &str, epoch: u64) -> Result<(), DeployError> {
         let (deadline, first) = (Instant::now() + APPLY_WITHIN, self.runtime.view());
         let request = Rpc::Applied(service.to_owned(), epoch);

@@ -1,4 +1,4 @@
-//! How the two versions of a rollout compare, command by command.
+//! Collects the results of comparing a rollout's two guest versions, for each command.
 
 use std::collections::BTreeMap;
 

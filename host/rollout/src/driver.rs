@@ -1,5 +1,5 @@
 //! Drives rollouts. The claimant advances a rollout when all nodes have completed the current step
-//! and the gate (the stage's health check) passes, and rolls it back when the gate fails.
+//! and the gate (the stage's health check) passes. If the gate fails, the claimant rolls back.
 //!
 //! A rollout's stage is in the cluster map, but its observation time and samples are only in
 //! memory. A new claimant therefore continues at the same stage and restarts the observation.
@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The claimant's assessment of the current stage of a rollout.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Gate {
-    /// The id of the assessed rollout; a newer one may have begun since.
+    /// The id of the rollout that was assessed. A newer rollout may have begun since.
     pub rollout: u64,
     /// `waiting`, `watching`, `too little traffic`, `guarding` or `good`.
     pub state: String,
@@ -40,13 +40,15 @@ pub struct Gate {
     pub new: Sample,
     /// The old version's counters during the observation.
     pub old: Sample,
-    /// How the old version, run as a shadow on the canaries, has differed since the rollout began.
+    /// The counts from comparing the new version with the old one since the rollout began. The old
+    /// version runs as a shadow on the canaries.
     pub compared: Tally,
 }
 
 /// The observation of one rollout stage.
 struct StageWatch {
-    /// The rollout id, its stage, and whether all nodes have completed the step.
+    /// Identifies what is being observed: the rollout id, the stage, and whether all nodes have
+    /// completed the step. The observation restarts when any of these changes.
     of: (u64, Stage, bool),
     since: Instant,
     baseline: Baseline,
@@ -79,7 +81,8 @@ pub async fn drive(rollouts: Arc<RolloutManager>) {
 }
 
 impl RolloutManager {
-    /// Evaluates one rollout. Returns the stage observation to continue with, if any.
+    /// Evaluates one rollout. Returns the observation of its current stage, which the caller passes
+    /// back in the next call.
     async fn drive_one(
         &self,
         view: &View,
@@ -127,8 +130,8 @@ impl RolloutManager {
         }
     }
 
-    /// Observes a stage. Rolls back as soon as the gate fails, and advances once all nodes have
-    /// completed the step and the soak time has passed since.
+    /// Observes a stage of a rollout, and rolls back as soon as the gate fails. Advances to the
+    /// next stage once all nodes have completed the step and the soak time has then elapsed.
     async fn watch(
         &self,
         view: &View,
@@ -147,10 +150,12 @@ impl RolloutManager {
         });
         let [new, mut old] = watch.baseline.since(&counted);
         if !waits_for.is_empty() {
-            // Ignore latencies: commands are delayed by ongoing swaps, regardless of version.
+            // Ignore latencies while vnodes are still swapping versions, because swaps delay the
+            // commands of both versions.
             old = old.without_durations();
         }
-        // Keep the old version's earlier peak memory, because in the last stage no vnode runs it.
+        // Carry over the old version's peak memory from earlier stages, because no vnode runs the
+        // old version in the last stage.
         let before = self.gate_here(service);
         let before = before.filter(|gate| gate.rollout == rollout.id);
         let needed = before.map(|gate| gate.old.memory_percent);
@@ -187,8 +192,9 @@ impl RolloutManager {
                 watched >= soak,
             ),
             Verdict::TooLittle { commands, wanted } if watched >= soak => {
-                let text = format!("{commands} of the {wanted} commands needed for a verdict");
-                // Advance anyway: a guard, if any, stays on until enough commands are compared.
+                let text = format!("saw {commands} of the {wanted} commands needed for a verdict");
+                // After twice the soak time, advance despite the low traffic. A guarded rollout
+                // stays guarded until enough commands have been compared.
                 (gate("too little traffic", text), watched >= soak * 2)
             }
             Verdict::TooLittle { .. } => {
@@ -214,7 +220,8 @@ impl RolloutManager {
         None
     }
 
-    /// Judges an unguarded version by the canaries' comparisons and the counters of both versions.
+    /// Evaluates a stage of an unguarded rollout, using the canaries' comparison results and the
+    /// counters of both versions.
     async fn judge_samples(
         &self,
         view: &View,
@@ -241,7 +248,7 @@ impl RolloutManager {
         )
     }
 
-    /// Records a gate that has found a breach, and proposes the rollback.
+    /// Records a failed gate, and proposes to roll the rollout back.
     pub(crate) async fn roll_back(&self, service: &str, rollout: &Rollout, gate: Gate) {
         let (id, why) = (rollout.id, format!("{}: {}", rollout.stage, gate.text));
         self.gates().insert(service.to_owned(), gate);
@@ -358,8 +365,8 @@ impl RolloutManager {
     }
 }
 
-/// The live nodes that have not completed the current step, and the unreachable nodes that run the
-/// service.
+/// Returns two lists: the live nodes that have not completed the current step, and the unreachable
+/// nodes that run the service.
 pub fn nodes(view: &View, service: &str, rollout: &Rollout) -> (Vec<String>, BTreeSet<NodeName>) {
     let (mut waits_for, mut unreachable) = (Vec::new(), BTreeSet::new());
     for (node, member) in view.map().members() {

@@ -1,5 +1,7 @@
-//! The gate of a guarded rollout: collects what the nodes' guards have found, rolls back on a
-//! breach, and lifts the guard once enough commands have been compared.
+//! The health check of a guarded rollout, in which both guest versions run every command.
+//!
+//! It collects the comparison results from all nodes, and rolls back if a threshold is exceeded.
+//! Once enough commands have been compared, it lifts the guard so that only the new version runs.
 
 use vnode_cluster::failpoint;
 use vnode_ring::rollout::gate::{Sample, Verdict, judge};
@@ -14,14 +16,15 @@ use crate::RolloutManager;
 use crate::driver::Gate;
 
 impl RolloutManager {
-    /// The findings of this node's guard for a rollout.
+    /// The results of comparing the two versions of a guarded rollout on this node.
     pub fn findings_here(&self, service: &str, rollout: u64) -> Findings {
         let service = self.runtime.registry.service(service);
         let guard = service.and_then(|service| service.guard(rollout));
         guard.map(|guard| guard.findings()).unwrap_or_default()
     }
 
-    /// The findings of all nodes that are up, and whether each of them has answered.
+    /// Collects the comparison results of a guarded rollout from all nodes that are up. Also
+    /// returns whether all of those nodes responded.
     pub(crate) async fn findings(
         &self,
         view: &View,
@@ -65,8 +68,9 @@ impl RolloutManager {
         divergence.or_else(|| slower(&findings.commands, limits.time_percent))
     }
 
-    /// Judges a stage of a guarded rollout. Only the samples' traffic and memory are used, because
-    /// a guarded vnode's errors and latencies belong to the old version, or to both.
+    /// Evaluates a stage of a guarded rollout. Only the command counts and memory use in `samples`
+    /// are considered. The errors and latencies of a guarded vnode cannot be attributed to the new
+    /// version, because the vnode runs both versions.
     pub(crate) async fn judge_guarded(
         &self,
         view: &View,
@@ -87,7 +91,8 @@ impl RolloutManager {
         (findings.total(), verdict)
     }
 
-    /// Watches a rollout that has moved every partition and is still guarded.
+    /// Monitors a rollout that has switched every partition to the new version and is still
+    /// guarded.
     pub(crate) async fn watch_guard(&self, view: &View, service: &str, rollout: &Rollout) {
         let (findings, complete) = self.findings(view, service, rollout.id).await;
         let gate = |state: &str, text: String| Gate {
@@ -106,7 +111,7 @@ impl RolloutManager {
             .service(service)
             .and_then(|one| one.guard(rollout.id));
         let Some(guard) = guard.filter(|_| complete) else {
-            let waiting = gate("guarding", "waiting for the findings of all nodes".into());
+            let waiting = gate("guarding", "waiting for results from all nodes".into());
             self.gates().insert(service.to_owned(), waiting);
             return;
         };

@@ -1,5 +1,5 @@
-//! Takes, renews and ends the leases of restores and imports, and expires those whose holder has
-//! died. The rules are in the cluster map.
+//! Takes, renews and ends the leases of restores and imports, and expires leases whose holder has
+//! died. The cluster map enforces which operations a lease blocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,14 @@ use vnode_runtime::join_all;
 use crate::RolloutManager;
 use crate::deploy::DeployError;
 
-/// A lease expires after this time without a renewal. Its holder retries a request for as long.
+/// A lease expires after this time without a renewal. The lease holder retries a failed request for
+/// the same length of time.
 const EXPIRE_AFTER: Duration = Duration::from_secs(30);
 /// The shorter expiry time used while another operation waits for the lease. The CLI renews a lease
 /// every two seconds.
 const YIELD_AFTER: Duration = Duration::from_secs(6);
-/// Rows that arrive this long after the last renewal renew the lease, for clients that send no
-/// renewals.
+/// Minimum time between implicit renewals of a lease. A request that loads rows also renews the
+/// lease, because some clients send no explicit renewals.
 const IMPLY_RENEWAL_AFTER: Duration = Duration::from_secs(3);
 
 /// Expires leases that are not renewed, until the node stops. It runs on every node, because expiry
@@ -119,8 +120,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Waits until a lease is renewed or ends, and proposes its expiry if that takes over
-    /// `patience`.
+    /// Waits until a lease is renewed or ends. If neither happens within `patience`, proposes that
+    /// the lease expires.
     async fn await_renewal(&self, id: u64, renewals: u64, patience: Duration) {
         let mut views = self.runtime.router.views();
         let has_changed = |view: &Arc<View>| {

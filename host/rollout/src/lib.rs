@@ -1,11 +1,14 @@
-//! Deploys services to a cluster and changes their guests while they serve.
+//! Deploys services to a cluster and replaces their guests while they serve.
 //!
-//! An operator's request becomes an event of the cluster map ([`deploy`]), and so does `--vnode`
-//! ([`adopt`]). Each node follows the map: it installs and purges [`services`], and gives each
-//! vnode its version ([`versions`], [`swap`]). The claimant advances a rollout ([`driver`]) and
-//! judges it by the findings of its `guard`, or by [`shadows`] if it has none. [`schemas`] migrates
-//! stored values, and [`undo`] restores those that a rolled-back version wrote. Restores and
-//! imports hold `leases` on their services.
+//! - [`deploy`] turns an operator's request into an event of the cluster map, and [`adopt`] does
+//!   the same for `--vnode`.
+//! - [`services`] installs and purges services on each node to match the map.
+//! - [`versions`] and [`swap`] give each vnode the guest version that the map assigns.
+//! - [`driver`] advances a rollout on the claimant. The comparison results come from `guard`, or
+//!   from [`shadows`] if the rollout is unguarded.
+//! - [`schemas`] migrates stored values, and [`undo`] restores the values that a rolled-back
+//!   version overwrote.
+//! - `leases` blocks other operations on a service during a restore or an import.
 
 pub mod adopt;
 mod components;
@@ -44,7 +47,7 @@ pub struct RolloutManager {
     components: Arc<ComponentStore>,
     /// The gate of each rollout that this node drives, by service.
     gates: Mutex<BTreeMap<String, Gate>>,
-    /// The digests that were in use when the other components were last removed.
+    /// The digests of the components that the last cleanup kept because they were in use.
     kept_versions: tokio::sync::Mutex<BTreeSet<String>>,
     pinned: Mutex<Pinned>,
     progress: Mutex<AllProgress>,

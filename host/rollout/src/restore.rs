@@ -1,5 +1,5 @@
-//! Replaces services with those of a backup in two steps, begin and finish. The rows are loaded in
-//! between, while the old services still serve.
+//! Restores services from a backup in two steps, begin and finish. The rows are loaded between the
+//! two steps, while the existing services still serve clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use crate::RolloutManager;
 use crate::deploy::DeployError;
 use crate::leases::loaded_by;
 
-/// A Raft entry must fit into one message between nodes.
+/// Maximum size of the event that begins a restore. Its Raft entry must fit into one message
+/// between nodes.
 const EVENT_BYTES_MAX: usize = BODY_BYTES_MAX / 2;
 
 impl RolloutManager {
@@ -48,8 +49,8 @@ impl RolloutManager {
         self.prepare_others(&guest.release()).await
     }
 
-    /// Stages these services to replace those with the same names. They are empty and do not serve.
-    /// Nothing changes unless all can be added.
+    /// Stages services that will replace the existing services of the same names. A staged service
+    /// starts empty and does not serve clients. Nothing changes unless all services can be staged.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -60,8 +61,8 @@ impl RolloutManager {
         }
     }
 
-    /// Like [`Self::begin_restore`] for the restore `id`, but replaces existing services only with
-    /// `replace`.
+    /// Like [`Self::begin_restore`], but takes the restore's `id`, and replaces existing services
+    /// only if `replace` is true.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -97,7 +98,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Below feature level 3 nothing can be staged, so rows are loaded under names that are unused.
+    /// Adds the services directly under their final names, which must be unused. This is used below
+    /// feature level 3, where services cannot be staged.
     async fn add_unused(&self, services: Vec<Restoration>) -> Result<(), DeployError> {
         let (mut trial, mut events) = (self.runtime.view().map().as_ref().clone(), Vec::new());
         for service in services {
@@ -115,7 +117,8 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Atomically puts the services of a restore in place.
+    /// Finishes a restore: the staged services atomically replace the existing services of the same
+    /// names.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -144,10 +147,12 @@ impl RolloutManager {
                     .await
             }
         }?;
-        // A node reports a staged name as applied only after it has deleted the replaced rows.
+        // Also wait for the staged names. A node reports a staged name as applied only after it has
+        // deleted the rows of the replaced service.
         let names = names.iter().map(String::as_str);
         for name in names.chain(loaded_by(&before, id)) {
-            // The restore has finished, and must not be repeated because a node is slow or down.
+            // Only log a failure here. The restore has already finished, and a slow or down node
+            // must not make the client repeat it.
             let applied = self.await_applied(name, epoch).await;
             if let Err(error) = applied.and(self.await_strong(name).await) {
                 tracing::warn!(service = name, %error, "a node has not caught up with a restore yet");
@@ -168,7 +173,7 @@ impl RolloutManager {
             .await;
         let guest = guest.map_err(|why| DeployError::Unfit(format!("{name}: {why}")))?;
         if guest.release() != deployment.release || settings.mode == Mode::Converting {
-            let why = format!("the definition of {name} does not fit its component");
+            let why = format!("the definition of {name} does not match its component");
             return Err(DeployError::Unfit(why));
         }
         self.check_settings(&guest, name, settings, &unchanged)

@@ -1,10 +1,10 @@
-//! Schema migration of stored values: a dry run that checks whether a new version can take over a
-//! vnode's rows, and the conversion of the rows once that version is final.
+//! Migrates stored values to a new schema. A dry run first checks that a new version can take over
+//! a vnode's rows. The rows are converted once that version is finalized.
 //!
-//! Both read rows in pages between the vnode's commands and migrate them outside the vnode. The dry
-//! run writes nothing. Converted rows are merged back with their original causal histories, so
-//! concurrent writes are kept. If the node stops midway, values remain in mixed schemas, which is
-//! always allowed.
+//! Both steps read rows in pages between the vnode's commands, and migrate them outside the vnode.
+//! The dry run writes nothing. Converted rows are merged back with their original causal histories,
+//! so concurrent writes are kept. If the node stops midway, values remain in mixed schemas, which
+//! is always allowed.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -45,7 +45,8 @@ enum MigrationMode {
 pub async fn keep_up(runtime: Arc<Runtime>) {
     let mut views = runtime.router.views();
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
-    // By service: the version digest, and the epoch at which all local rows had its schema.
+    // The last completed migration of each service: the digest of the guest version that was
+    // migrated to, and the epoch of the cluster map at the time.
     let mut done: BTreeMap<u16, (Arc<str>, u64)> = BTreeMap::new();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
@@ -60,7 +61,8 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
             if !view.map().transfers().is_empty() {
                 continue;
             }
-            // Clear the flag; rows that arrive in an older schema from now on set it again.
+            // Read and clear the flag that records whether rows in an older schema have arrived.
+            // Any such rows that arrive later set the flag again.
             let received_older = service.schemas.take_older();
             if !received_older && done.get(&service.index) == Some(&now) {
                 continue;
@@ -83,8 +85,8 @@ pub async fn keep_up(runtime: Arc<Runtime>) {
     }
 }
 
-/// The service's finalized version, if it is loaded and migrates values. Also allows new writes to
-/// use its schema.
+/// Returns the service's finalized guest version, if that version is loaded and migrates values. As
+/// a side effect, allows new writes to use that version's schema.
 fn final_version(view: &View, service: &Service) -> Option<Arc<GuestVersion>> {
     let versions = view.map().versions().get(service.name_in(view.map()))?;
     if versions.under_way().is_some() {

@@ -1,8 +1,8 @@
-//! Keeps this node's services in sync with the cluster map: installs new ones, follows each one's
-//! versions, and deletes the rows of purged ones.
+//! Keeps this node's services in sync with the cluster map: installs new services, applies their
+//! guest versions, and deletes the rows of purged services.
 //!
-//! All state is derived from the map, so a node that starts, joins or was partitioned ends up like
-//! one that saw each change.
+//! All state is derived from the current map. A node that missed changes, because it was down,
+//! partitioned or not yet a member, therefore reaches the same state as the other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,11 +20,12 @@ use vnode_store::{Engine, Page, StoreError};
 
 use crate::{RolloutManager, versions};
 
-/// The pause before a step that failed is tried again, and between removals of unused components.
+/// The pause before a failed step is retried. Also the interval between cleanups of unused
+/// components.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Rows that a purge removes in one batch.
+/// Number of rows that a purge removes in one batch.
 const PURGE_ROWS: usize = 1024;
-/// The pause of a purge while the store is behind with its writes.
+/// How long a purge pauses while the store has a backlog of writes.
 const PURGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// This node's progress in applying the cluster map to one service.
@@ -36,7 +37,8 @@ pub(crate) struct Progress {
     obstacle: Option<String>,
 }
 
-/// Installs services and follows their versions, until the node stops.
+/// Installs services and keeps their guest versions in sync with the cluster map, until the node
+/// stops.
 pub async fn run(rollouts: Arc<RolloutManager>) {
     let mut views = rollouts.runtime.router.views();
     let (mut followers, mut followed) = (JoinSet::new(), 0);
@@ -109,11 +111,11 @@ pub(crate) struct AllProgress {
 }
 
 impl RolloutManager {
-    /// Checks that this node has applied the map of `epoch` to a service, by running or deleting
-    /// it.
+    /// Checks that this node has applied the cluster map of `epoch` to a service. Depending on the
+    /// map, the node must be running the service or have deleted its rows.
     ///
     /// # Errors
-    /// What the node is still waiting for.
+    /// Returns a description of what the node is still waiting for.
     pub fn has_applied(&self, service: &str, epoch: u64) -> Result<(), String> {
         let view = self.runtime.view();
         if view.map().epoch() < epoch {
@@ -149,7 +151,8 @@ impl RolloutManager {
             .collect()
     }
 
-    /// Records the outcome of following the map of an epoch.
+    /// Records whether the cluster map of `epoch` was applied to a service, and the reason if it
+    /// was not.
     pub(crate) fn note_progress(&self, service: &str, epoch: u64, outcome: Result<(), String>) {
         let mut all = self.progress.lock();
         let progress = all.services.entry(service.to_owned()).or_default();
@@ -202,7 +205,7 @@ impl RolloutManager {
     }
 }
 
-/// Creates the vnodes of a service and installs it. Blocks.
+/// Creates the vnodes of a service and installs the service. This function blocks.
 fn open(runtime: &Runtime, service: &Arc<Service>, size: RingSize) -> Result<(), String> {
     let wanted: Vec<_> = size
         .partitions()
@@ -240,7 +243,8 @@ async fn close(runtime: &Arc<Runtime>, service: &Service) {
             if let Some(vnode) = &mut vnode {
                 strong::retire(runtime, number, vnode);
             }
-            // Freeing the rows of a memory store takes time.
+            // Drop the vnode on a blocking thread, because freeing the rows of a memory store takes
+            // time.
             drop(run_blocking(move || drop(vnode)).await);
         }
         scheduler.wake(number);
@@ -278,7 +282,7 @@ async fn delete_purged_rows(runtime: &Runtime, view: &View) -> Result<(), String
     Ok(())
 }
 
-/// Deletes these partitions of a service. Blocks.
+/// Deletes these partitions of a service. This function blocks.
 fn delete(engine: &Engine, name: &str, partitions: &[u16]) -> Result<(), StoreError> {
     let wanted: Vec<_> = partitions
         .iter()

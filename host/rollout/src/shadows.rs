@@ -1,10 +1,10 @@
-//! Decides which vnodes of this node run a shadow version. A rollout's canaries shadow the old
-//! version, and an operator can request a shadow of a version under test.
+//! Decides which vnodes of this node run a shadow version. A rollout's canaries run the old version
+//! as a shadow, and an operator can request a shadow run of a version under test.
 //!
-//! Canary shadows follow from the cluster map; requested shadows are local to this node and end
-//! when it stops. Both are applied by the loop that assigns guest versions
-//! ([`versions`](crate::versions)), so a vnode is never held for two reasons at once. Results are
-//! kept only in memory.
+//! The canaries' shadows are derived from the cluster map. Requested shadows are local to this node
+//! and end when it stops. Both kinds are started by the loop that assigns guest versions
+//! ([`versions`](crate::versions)), so a version swap and a shadow change never pause the same
+//! vnode at once. Results are kept only in memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use vnode_runtime::peer::rpc::{self, Rpc};
 use crate::RolloutManager;
 use crate::swap::CommandHold;
 
-/// Maximum commands per second that a canary also runs on the old version. This keeps rollouts
-/// cheap and still finds divergence quickly.
+/// Maximum number of commands per second that a canary also runs on the old version. This keeps
+/// rollouts cheap and still finds divergence quickly.
 const CANARY_PER_SECOND: u32 = 250;
 
 /// The shadows of this node.
@@ -42,9 +42,10 @@ pub(crate) struct Shadows {
 struct ShadowTable {
     /// The current or last operator-requested shadow of each service.
     requested: BTreeMap<String, ShadowRun>,
-    /// The rollout id and comparison of each service's canary shadows.
+    /// For each service, the id of its rollout and the results of comparing both versions on that
+    /// rollout's canaries.
     canaries: BTreeMap<String, (u64, Arc<Comparison>)>,
-    /// The cells whose vnodes have a shadow.
+    /// The comparison that each shadowed vnode reports to, by the vnode's cell number.
     placed: BTreeMap<usize, Arc<Comparison>>,
     /// The accumulated counts of discarded comparisons, by service and command.
     past: BTreeMap<(String, String), Tally>,
@@ -155,8 +156,8 @@ impl RolloutManager {
         table.requested.get(service.name()).cloned()
     }
 
-    /// The comparison counts of all shadows since this node started, plus those of its current
-    /// guards, by service and command.
+    /// The comparison counts by service and command. They include all shadow runs since this node
+    /// started, and the guarded rollouts that it currently tracks.
     pub fn shadowed(&self) -> BTreeMap<(String, String), Tally> {
         let mut table = self.shadows.lock();
         let past = table.past.clone();
@@ -184,7 +185,7 @@ impl RolloutManager {
     }
 
     /// Starts and stops shadows on a service's vnodes to match the desired state. Returns whether
-    /// any shadow needs further polling.
+    /// the caller must keep polling the shadows.
     pub(crate) async fn follow_shadows(&self, view: &View, service: &Service) -> bool {
         let desired: BTreeMap<_, _> = self.desired_shadows(view, service).into_iter().collect();
         let is_requested = self
@@ -202,7 +203,7 @@ impl RolloutManager {
             let stays = |new: &Arc<Comparison>| Arc::ptr_eq(new, &old);
             if !desired.get(&number).is_some_and(stays) {
                 let ended = self.with_held_vnode(number, Vnode::end_shadow).await;
-                // A cell without a vnode has no shadow either.
+                // If the cell's vnode has been removed, its shadow is already gone.
                 if ended.is_ok() || self.runtime.scheduler.cells().is_vacant(number) {
                     self.shadows.lock().placed.remove(&number);
                 }
@@ -309,7 +310,8 @@ impl RolloutManager {
             .collect()
     }
 
-    /// Runs `act` on a vnode between two commands, holding its queued commands meanwhile.
+    /// Runs `act` on a vnode between two commands. The vnode's queued commands wait until `act`
+    /// returns.
     async fn with_held_vnode(
         &self,
         number: usize,

@@ -15,10 +15,11 @@ use vnode_runtime::blocking::run_blocking;
 use crate::RolloutManager;
 use crate::versions::Obstacle;
 
-/// How long a swap waits for a busy vnode to return to its cell before it gives up.
+/// How long a version swap waits for a busy vnode to become idle before giving up.
 const VNODE_RETURN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Upper bounds of the buckets of [`Pauses`], microseconds; the last bucket has none.
+/// Upper bounds of the buckets of [`Pauses`], in microseconds. An additional last bucket is
+/// unbounded.
 pub const PAUSE_BUCKETS_US: [u64; 10] = [
     500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 500_000, 1_000_000,
 ];
@@ -76,8 +77,8 @@ impl RolloutManager {
     /// Swaps the guest version of the vnode in a cell.
     ///
     /// # Errors
-    /// If the new version does not start, in which case the vnode keeps the old one, or if the cell
-    /// has no vnode.
+    /// If the cell has no vnode, or if the new version does not start. In the second case the vnode
+    /// keeps its old version.
     pub(crate) async fn swap(&self, number: usize, assignment: Assignment) -> Result<(), Obstacle> {
         let runtime = Arc::clone(&self.runtime);
         let since = Instant::now();
@@ -112,10 +113,11 @@ impl RolloutManager {
         }
     }
 
-    /// Waits until the vnode of a held cell has returned to it.
+    /// Waits until no thread is running the vnode of a cell. The caller must have paused the cell's
+    /// commands with a `CommandHold`.
     ///
     /// # Errors
-    /// If the cell is vacant, or its vnode does not return in time.
+    /// If the cell has no vnode, or if the vnode does not become idle in time.
     pub(crate) async fn await_vnode(&self, number: usize) -> Result<(), Obstacle> {
         let returned = self.runtime.scheduler.vnode_returned(number);
         if tokio::time::timeout(VNODE_RETURN_TIMEOUT, returned)

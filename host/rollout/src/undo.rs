@@ -1,8 +1,8 @@
-//! Lists the keys that a rolled-back version wrote, and restores them.
+//! Lists the keys that a rolled-back version wrote, and restores their earlier values.
 //!
-//! The node that coordinated a write has its [undo record](vnode::guard::undo). To restore a key,
-//! that node merges what all replicas hold, writes the earlier value if the key is still as the
-//! version left it, and sends the result to the replicas like any other row.
+//! The node that coordinated a write keeps the [undo record](vnode::guard::undo) for that write. To
+//! restore a key, that node first merges the values of all replicas. If the key has not been
+//! written again, the node writes the earlier value and replicates it like any other row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::{RolloutManager, driver};
 const PAGE_KEYS: usize = 128;
 /// Timeout for a node to restore one page of keys.
 const PAGE_WITHIN: Duration = Duration::from_secs(30);
-/// Time for all nodes to return to the old version.
+/// Timeout for all nodes to switch back to the old version.
 const RETURN_WITHIN: Duration = Duration::from_secs(5);
 
 /// One page of a node's undo record.
@@ -45,7 +45,7 @@ pub struct UndoPage {
     restarted: bool,
 }
 
-/// The keys that a version wrote without the old version's confirmation.
+/// The keys that a new guest version wrote without a check by the old version.
 #[derive(Default)]
 pub struct Writes {
     /// The keys, each with whether it has been restored.
@@ -55,13 +55,14 @@ pub struct Writes {
 }
 
 impl RolloutManager {
-    /// Collects the writes of a rollout from all members, and restores them first if asked to.
+    /// Collects from all members the keys that a rollout's new version wrote. If `restore` is set,
+    /// the members first restore the earlier values.
     pub async fn writes(&self, service: &str, rollout: u64, restore: bool) -> Writes {
         self.await_rolled_back(service).await;
         let (view, mut writes) = (self.runtime.view(), Writes::default());
         if view.map().guarding(service) == Guarding::Lifted {
             let gap =
-                "commands that both versions have are not recorded after the guard has lifted";
+                "after the guard has lifted, writes are recorded only for newly added commands";
             writes.gaps.push(gap.into());
         }
         for node in view.nodes() {
@@ -98,7 +99,8 @@ impl RolloutManager {
         drop(tokio::time::timeout(RETURN_WITHIN, returned).await);
     }
 
-    /// Adds one node's keys. The error says why some may be missing.
+    /// Adds the keys in one node's undo record to `writes`. An error explains why some keys may be
+    /// missing.
     async fn collect_writes(
         &self,
         node: &NodeName,
@@ -116,7 +118,8 @@ impl RolloutManager {
             };
             request.after = page.keys.last().map(|(key, _)| key.clone());
             for (key, restored) in page.keys {
-                // Two nodes may have coordinated writes to one key.
+                // Several nodes may have coordinated writes to the same key. The key counts as
+                // restored only if all of them restored it.
                 *writes.keys.entry(key).or_insert(true) &= restored;
             }
             match (&request.after, page.unrecorded, page.restarted) {
@@ -156,7 +159,8 @@ impl RolloutManager {
             let mut ranges = BTreeMap::<_, Vec<_>>::new();
             let (mut due, hash_of) = (entries(), |key: &[u8]| service.placement.hash_of(key));
             if service.is_strong() {
-                // A group is restored as a whole, even if the page ends among its keys.
+                // Keys that change atomically must be restored together, so also select the keys of
+                // the same atomic group that lie outside this page.
                 let group_of = |key: &[u8]| service.placement.atomic_group(hash_of(key));
                 let groups: BTreeSet<u64> = due.iter().map(|(key, _)| group_of(key)).collect();
                 due = guard.undo().select(|key| groups.contains(&group_of(key)));
@@ -205,7 +209,8 @@ impl RolloutManager {
             return self.restore_strong(service, guard, range, keys).await;
         }
         let holders = view.holders(range, service.n());
-        // Only the coordinating replica sees every later write before it restores.
+        // Restore only on the coordinating replica, because no other replica is certain to have
+        // seen every later write.
         let coordinator = view.coordinator(range, service.n());
         let Some(Holder { partition, .. }) = coordinator.filter(|one| view.is_here(one)) else {
             return Ok(());
@@ -248,14 +253,16 @@ impl RolloutManager {
         for change in Changes::new(&rows) {
             guard.undo().mark_restored(change.row.key);
         }
-        // If this fails, anti-entropy or hinted handoff completes the replication.
+        // Send the restored rows to all replicas. If this fails, anti-entropy or hinted handoff
+        // delivers them later.
         for holder in holders {
             replicas::merge_durably(runtime, service, range, To::Holder(*holder), &rows).await?;
         }
         Ok(())
     }
 
-    /// In a strong service, the range's primary restores the keys as one more log entry.
+    /// Restores keys of a strong service. The range's primary writes the earlier values as a new
+    /// log entry.
     async fn restore_strong(
         &self,
         service: &Arc<Service>,

@@ -1,8 +1,8 @@
-//! Makes each vnode of this node run the guest version that the cluster map assigns, or none.
+//! Makes each vnode of this node run the guest version that the cluster map assigns to it.
 //!
 //! The steps are the same after a restart, a join or an outage: fetch missing components from other
-//! nodes, swap each vnode to its version, and report the outcome. A vnode whose version is missing
-//! serves nothing until it arrives. The `driver` module decides when a rollout advances.
+//! nodes, swap each vnode to its version, and report the outcome. A vnode serves nothing while the
+//! component of its version is missing. The `driver` module decides when a rollout advances.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,14 +87,16 @@ impl RolloutManager {
         registry::refresh_commands(&self.runtime, map);
     }
 
-    /// Brings the vnodes of a service in line with a view. The error says what is left to do.
+    /// Switches the vnodes of a service to the versions that `view` assigns. An error describes the
+    /// work that remains.
     async fn follow_one(
         &self,
         view: &View,
         service: &Arc<Service>,
         versions: &Versions,
     ) -> Result<(), String> {
-        // Set the schema ceiling first, before any version that could write a newer schema runs.
+        // First limit the schema that writes may use, before starting any version that could write
+        // a newer schema.
         service.schemas.set_ceiling(versions.ceiling());
         let rollout = versions.rollout();
         let reports = |rollout: &&Rollout| {
@@ -140,8 +142,9 @@ impl RolloutManager {
                 }
                 Err(Obstacle::Unfit(why)) => {
                     unfit = unfit.or(Some(format!("partition {partition}: {why}")));
-                    // Stop early during a rollout. In a rollback, continue so that no vnode keeps
-                    // the abandoned version.
+                    // During a rollout, stop at the first vnode that fails. During a rollback,
+                    // continue with the remaining vnodes, so that they do not keep the abandoned
+                    // version.
                     if versions.under_way().is_some() {
                         break;
                     }
@@ -167,8 +170,8 @@ impl RolloutManager {
         }
     }
 
-    /// Stops vnodes that run a version unknown to the cluster until the right one is fetched. This
-    /// happens on a node that comes from a cluster of its own.
+    /// Stops each vnode whose running version is unknown to the cluster, until its assigned version
+    /// has been fetched. This happens after a standalone node joins a cluster.
     async fn withhold_unknown_versions(&self, service: &Arc<Service>, versions: &Versions) {
         let is_missing = |release: &Release| service.guest_version(&release.digest).is_none();
         if !versions.at_hand().into_iter().any(is_missing) {
@@ -203,7 +206,8 @@ impl RolloutManager {
             partitions.all(|partition| size.contains(*partition))
         };
         match rollout {
-            // The recorded order is unusable if the ring was resized since the rollout.
+            // The rollout's recorded partition order is unusable if the ring has been resized
+            // since.
             Some(rollout) if rollout.moved().is_empty() && in_use(rollout) => {
                 let order = rollout.order().partitions.iter();
                 order.rev().copied().collect()
@@ -246,7 +250,8 @@ impl RolloutManager {
         if let Some(rollout) = versions.under_way()
             && rollout.to.digest == **version.digest()
             && needs_dry_run(rollout, &version.guest)
-            // A change of the guard or the settings needs no second dry run.
+            // Skip the dry run if the vnode already serves this version and only its guard or
+            // settings change.
             && !cell().is_some_and(|cell| is_serving(cell.figures()))
         {
             let mut views = self.runtime.router.views();
@@ -276,12 +281,14 @@ impl RolloutManager {
         started.map_err(Obstacle::Unfit)?;
         failpoint("version-here");
         self.add_version(service, guest);
-        // Force a cleanup, because the cluster may have abandoned the version meanwhile.
+        // Force the next component cleanup, because the cluster may have abandoned this version
+        // while it was being fetched.
         self.keep_versions().await.clear();
         Ok(())
     }
 
-    /// Checks that a guest is a version of a service, and that it starts with an empty store.
+    /// Checks that a guest is a valid version of the service, and that the guest starts with an
+    /// empty store.
     ///
     /// # Errors
     /// The reason why the guest is unsuitable.
@@ -354,8 +361,8 @@ fn is_active_version(versions: &Versions, figures: &Figures) -> bool {
     known.any(|release| *release.digest == *figures.digest)
 }
 
-/// Whether a migration dry run is needed: the new version migrates values, or may be unable to read
-/// them and the rollout is not forced.
+/// Whether the new version needs a migration dry run. It does if it migrates values. It also does
+/// if it may be unable to read the stored values, unless the rollout is forced.
 fn needs_dry_run(rollout: &Rollout, guest: &Guest) -> bool {
     let may_be_unreadable = rollout.to.schema_reads_from > FIRST_SCHEMA && !rollout.terms.forced;
     guest.migrates() || may_be_unreadable

@@ -131,8 +131,8 @@ impl NodeInfo for About {
                 digest: guest_version.digest().to_string(),
                 vnodes: owned.count(),
                 restarts_total: vnodes.map(|vnode| vnode.figures.restarts).sum(),
-                // With n > 1 a vnode also stores replicas of other vnodes' keys, so the sum would
-                // overcount.
+                // Report a key count only for n = 1. With more replicas, a vnode also stores copies
+                // of other vnodes' keys, so the sum of all rows would count keys several times.
                 keys: (service.n() == 1).then_some(rows),
                 ..GuestCounters::default()
             };

@@ -1,4 +1,4 @@
-//! Access control outside the listeners: authenticates joining nodes and warns of open ports.
+//! Authenticates joining nodes, and warns about ports that can be used without credentials.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -24,12 +24,13 @@ pub(crate) async fn admit(
 ) -> Result<(), NotAdmitted> {
     let credentials = Credentials::from_header(credentials.0.as_bytes());
     let credentials = credentials.ok_or(NotAdmitted::Denied("malformed credentials".into()))?;
-    // RPCs have no client address, so all joining nodes share one limit on failures.
+    // An RPC carries no client address, so all joining nodes share one rate limit for failed
+    // logins.
     let caller = access
         .log_in(&credentials, Ipv4Addr::UNSPECIFIED.into())
         .await;
     let caller = caller.map_err(|error| match error {
-        LoginError::Wrong => NotAdmitted::Denied("the user or its secret is wrong".into()),
+        LoginError::Wrong => NotAdmitted::Denied("the user name, password or token is wrong".into()),
         LoginError::Throttled { .. } => NotAdmitted::NotYet(error.to_string()),
     })?;
     let allowed = access.authorize(&caller, Role::Admin, Resource::Cluster);

@@ -1,23 +1,25 @@
 //! Checks that operating system limits allow a given number of guest instances.
 //!
-//! Each instance takes memory mappings and address space. A process that runs out of either fails
-//! at its next allocation, wherever that is, so the need is checked beforehand.
+//! Each instance takes memory mappings and address space. A process that runs out of either one
+//! fails at an arbitrary later allocation, so the requirements are checked in advance.
 
 use bytesize::ByteSize;
 use vnode_config::Config;
 
-/// Mappings of one linear memory: stack, data image, heap and reserved remainder.
+/// Number of memory mappings that one guest instance needs: stack, data image, heap and the unused
+/// part of its reservation.
 const MAPPINGS_PER_INSTANCE: u64 = 4;
-/// Stacks and guard pages of one executor thread and one blocking-pool thread.
+/// Number of memory mappings per executor: the stacks and guard pages of its own thread and of one
+/// blocking-pool thread.
 const MAPPINGS_PER_EXECUTOR: u64 = 8;
-/// Mappings reserved for the program, its heap and compiled guests.
+/// Number of memory mappings reserved for the program, its heap and compiled guests.
 const MAPPINGS_RESERVED: u64 = 4096;
 /// Address space reserved for the program, its heap and compiled guests, in bytes.
 const ADDRESS_SPACE_RESERVED: u64 = 2 << 30;
 /// Half of the address space of a 64-bit process.
 const ADDRESS_SPACE_MAX: u64 = 1 << 46;
 
-/// A limit that the vnodes would exceed.
+/// An operating system limit that is too low for the requested number of vnodes.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Shortage {
     #[error("{vnodes} vnodes need about {needed} memory mappings, and vm.max_map_count is {limit}")]
@@ -69,7 +71,8 @@ impl Capacity {
         }
     }
 
-    /// Whether address space is limited, so that instances must not reserve more than they may use.
+    /// Whether the process has an address space limit. If it does, guest instances must not reserve
+    /// more memory than they are allowed to use.
     pub(crate) fn limits_address_space(self) -> bool {
         self.address_space.is_some()
     }

@@ -90,8 +90,9 @@ impl Certificates {
                 Err(error) => {
                     let summary = error.summary();
                     let earlier = self.failures.lock().insert(certificate, error);
-                    // Log once: every poll retries, and the error text may contain the current
-                    // time.
+                    // Log only the first of consecutive failures, because every poll retries the
+                    // reload. Errors cannot be deduplicated by their text, which may contain the
+                    // current time.
                     if force || earlier.is_none() {
                         tracing::warn!(certificate, error = summary, "certificate not reloaded");
                     }
@@ -107,7 +108,8 @@ impl Certificates {
             .collect()
     }
 
-    /// Failed reloads, and certificates that have expired or soon will.
+    /// Returns the health problems of the certificates: failed reloads, and past or imminent
+    /// expiry.
     pub(crate) fn problems(&self, now_ms: u64) -> Vec<Problem> {
         let now = Duration::from_millis(now_ms);
         let expiries = self.expiries();

@@ -1,5 +1,5 @@
-//! Items of release 0.1.0 that only forward to their successors. Nothing in the workspace uses
-//! them.
+//! Deprecated API of release 0.1.0, kept for compatibility. Each item forwards to its replacement,
+//! and nothing in the workspace uses it.
 
 #![allow(deprecated, missing_docs, reason = "old names")]
 

@@ -25,7 +25,7 @@ use crate::supervisor::Supervisor;
 pub struct Problem {
     /// A stable identifier for the kind of problem.
     pub code: &'static str,
-    /// The affected node or service; empty for this node.
+    /// The name of the affected node or service; empty if the problem concerns this node.
     about: String,
     /// A description of the problem, with names and numbers.
     pub text: String,
@@ -72,7 +72,8 @@ pub fn verdict(problems: &[Problem]) -> &'static str {
     }
 }
 
-/// When each problem was first seen, in Unix milliseconds, by code and affected node or service.
+/// When each problem was first seen, in Unix milliseconds. The key is the problem's code and the
+/// name of the affected node or service.
 pub(crate) type FirstSeen = BTreeMap<(&'static str, String), u64>;
 
 /// Collects the problems of a node and its cluster.
@@ -82,7 +83,7 @@ pub struct HealthReport {
     rollouts: Arc<RolloutManager>,
     /// Runs the background tasks; their panics are reported as problems.
     pub(crate) supervisor: Supervisor,
-    /// Set while the node starts; a simulated node has none.
+    /// The node's TLS certificates, set during startup. A simulated node has none.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
     pub(crate) clocks: clocks::PeerClocks,
     first_seen: Mutex<FirstSeen>,
@@ -136,8 +137,8 @@ impl HealthReport {
                 "no_claimant",
                 "no claimant is known: cluster changes are blocked, but causal services still \
                  answer",
-                "start the voters that are down: a majority has to be up; if it is lost for good, \
-                 stop a surviving node and run `host recover --data DIR`",
+                "start the voters that are down: a majority has to be up; if the majority is \
+                 permanently lost, stop a surviving node and run `host recover --data DIR`",
             ));
         }
         problems.extend(strong::problems(&view));
@@ -156,8 +157,8 @@ impl HealthReport {
         problems
     }
 
-    /// Adds an event saying that `commands` commands of `service` trapped, unless the count is
-    /// zero.
+    /// Reports in the event feed that `commands` commands of `service` trapped. Does nothing if the
+    /// count is zero.
     pub fn tell_of_traps(&self, service: &str, commands: u64) {
         let text = match commands {
             0 => return,
@@ -224,8 +225,8 @@ impl HealthReport {
             problems.push(Problem::new(
                 "substitutes_incomplete",
                 format!("{count} partitions of dead nodes have not been copied here yet"),
-                "stop no other node; this needs a fifth of the store free, and `host transfers` \
-                 shows the progress",
+                "stop no other node; copying needs a fifth of the store to be free, and \
+                 `host transfers` shows the progress",
             ));
         }
         for (service, why) in self.rollouts.missing_services() {
@@ -254,7 +255,7 @@ impl HealthReport {
                 Problem::new(
                     "vnodes_down",
                     format!(
-                        "{count} vnodes do not start, the first is {service} {partition}: {why}"
+                        "{count} vnodes do not start, for example {service} {partition}: {why}"
                     ),
                     "check the guest's init function; the node keeps trying to start the vnodes",
                 )
@@ -293,8 +294,9 @@ pub(crate) fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Prob
 fn membership_lost() -> Problem {
     Problem::new(
         "membership_lost",
-        "another cluster counts this node as a member, but its data directory has no record of \
-         that: it was emptied, is not mounted, or is a copy from before the others joined",
+        "another cluster counts this node as a member, but the data directory has no record of \
+         that: the directory was emptied, is not mounted, or is a copy from before the other \
+         members joined",
         "restart the node on its old directory, or with --join to take its old place and refill; \
          if that cluster is gone for good, delete the file `<data directory>.member`",
     )
@@ -368,8 +370,8 @@ fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
         Problem::new(
             "service_missing",
             format!(
-                "{} does not serve {service}, which other members do: commands fail where it has a \
-                 replica",
+                "{} does not serve {service}, although other members do: commands fail for keys \
+                 with a replica on that node",
                 lacking.join(", ")
             ),
             format!("restart that node with the guest of {service} added"),
@@ -394,8 +396,8 @@ fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// Maps each service that only some members serve to the members that lack it. Empty once the
-/// cluster map lists services, because every member then fetches all of them.
+/// Maps each service to the members that lack it although other members serve it. The result is
+/// empty once the cluster map lists the services, because every member then fetches all of them.
 pub(crate) fn lacking(map: &ClusterMap) -> BTreeMap<&str, Vec<&str>> {
     let members = map.members().iter();
     let serving = members.filter(|(_, member)| member.status == MemberStatus::Valid);

@@ -41,19 +41,19 @@ use crate::health::readiness;
 /// The counters of one command, summed over all executors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandTotals {
-    /// Calls that the guest answered successfully.
+    /// Number of calls that the guest answered successfully.
     pub ok: u64,
-    /// Calls that were refused or returned an error.
+    /// Number of calls that were refused or returned an error.
     pub error: u64,
-    /// Calls in which the guest trapped.
+    /// Number of calls in which the guest trapped.
     pub trap: u64,
-    /// Calls that exceeded their deadline.
+    /// Number of calls that exceeded their deadline.
     pub timeout: u64,
-    /// Calls that were rejected as busy and never ran.
+    /// Number of calls that were rejected as busy and never ran.
     pub busy: u64,
     /// Histogram counts: one for each of `DURATION_BUCKETS_US`, plus an overflow bucket.
     pub durations: [u64; DURATION_BUCKETS_US.len() + 1],
-    /// Sum of the durations, microseconds.
+    /// Sum of the call durations, in microseconds.
     pub duration_us: u64,
 }
 
@@ -67,7 +67,8 @@ impl CommandTotals {
         totals
     }
 
-    /// The outcomes that this node's clients saw, with the durations that its vnodes measured.
+    /// The totals of one command, with outcomes counted from the replies to this node's clients.
+    /// The durations are those measured by this node's vnodes.
     pub(crate) fn answered(service: &Service, command: u16) -> CommandTotals {
         let total = |ended| service.traffic.total(command.into(), ended);
         CommandTotals {
@@ -156,7 +157,7 @@ impl Metrics {
         Metrics { registry }
     }
 
-    /// Adds series for each vnode of `runtime`, if it is given.
+    /// Adds per-vnode metrics if `runtime` is `Some`.
     pub(crate) fn per_vnode(mut self, runtime: Option<&Arc<Runtime>>) -> Metrics {
         if let Some(runtime) = runtime {
             let node = self.registry.sub_registry_with_prefix("vnode");
@@ -218,8 +219,8 @@ impl NodeCollector {
         Ok(())
     }
 
-    /// Calls `each` for every command of every loaded guest version: those that vnodes run or may
-    /// roll back to.
+    /// Calls `each` for every command of every loaded guest version. A version stays loaded while
+    /// vnodes run it or may roll back to it.
     fn each_command_of_versions(
         &self,
         mut each: impl FnMut(&[(&str, &str)], &CommandTotals) -> fmt::Result,
@@ -244,10 +245,10 @@ impl NodeCollector {
     }
 
     fn commands(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Guest commands from this node's clients, by outcome";
+        let help = "Number of guest commands from this node's clients, by outcome";
         let mut family = encoder.encode_descriptor("commands", help, None, MetricType::Counter)?;
         self.each_command(|labels, totals| outcomes(&mut family, labels, totals))?;
-        let help = "Guest commands, by guest version and outcome";
+        let help = "Number of guest commands, by guest version and outcome";
         let name = "version_commands";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         self.each_command_of_versions(|labels, totals| outcomes(&mut family, labels, totals))
@@ -259,7 +260,7 @@ impl NodeCollector {
         let name = "command_duration";
         let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
         self.each_command(|labels, totals| duration(&mut family, labels, totals))?;
-        let help = "Time from a command's arrival to its reply, by the version that ran it";
+        let help = "Time from a command's arrival to its reply, by guest version";
         let name = "version_command_duration";
         let mut family = encoder.encode_descriptor(name, help, unit, MetricType::Histogram)?;
         self.each_command_of_versions(|labels, totals| duration(&mut family, labels, totals))
@@ -267,10 +268,10 @@ impl NodeCollector {
 
     fn clients(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let observations = &self.coordinator.runtime.observations;
-        let help = "RESP requests that were malformed or beyond a size limit";
+        let help = "Number of RESP requests that were malformed or beyond a size limit";
         let errors = observations.refusals.protocol_errors();
         family::counter(encoder, "resp_protocol_errors", help, errors)?;
-        let help = "Commands that have entered the slow log";
+        let help = "Number of commands that have entered the slow log";
         family::counter(
             encoder,
             "slow_commands",
@@ -281,7 +282,7 @@ impl NodeCollector {
 
     fn transfers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let transfers = self.coordinator.handoff.transfers();
-        let help = "Outgoing and local transfers of this node";
+        let help = "Number of outgoing and node-local transfers on this node";
         let mut family = encoder.encode_descriptor("transfers", help, None, MetricType::Gauge)?;
         for kind in Kind::ALL {
             let (running, waiting) = transfers.count(kind);
@@ -341,10 +342,10 @@ impl NodeCollector {
             )
     }
 
-    /// Encodes the comparison results of shadows on this node: trial versions, and the old version
-    /// on a rollout's canaries.
+    /// Encodes the comparison counters of this node's shadow runs. They cover versions that an
+    /// operator is testing, and the old version that a rollout runs on its canaries.
     fn shadows(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Commands that a shadow version ran, by comparison result";
+        let help = "Number of commands that a shadow version ran, by comparison result";
         let name = "shadow_commands";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         for ((service, command), seen) in self.coordinator.rollouts.shadowed() {
@@ -390,7 +391,7 @@ impl NodeCollector {
             ),
             (
                 "partitions",
-                "Partitions that this node owns, counted for each service",
+                "Number of partitions that this node owns, counted once per service",
                 {
                     let view = self.coordinator.runtime.view();
                     let owned = view.ring().partitions_of(view.me()).count();
@@ -401,7 +402,7 @@ impl NodeCollector {
             ("ready", "1 while /readyz answers 200", i64::from(ready)),
             (
                 "incomplete_partitions",
-                "Owned partitions that may lack rows until they are refilled",
+                "Number of owned partitions that may lack rows until they are refilled",
                 i64::try_from(incomplete).unwrap_or(i64::MAX),
             ),
             (
@@ -434,7 +435,7 @@ impl NodeCollector {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        let help = "Rows sent to a replica that lacked them, by repair mechanism";
+        let help = "Number of rows sent to replicas that lacked them, by repair mechanism";
         let mut family =
             encoder.encode_descriptor("healed_rows", help, None, MetricType::Counter)?;
         for (noticed, rows) in self.coordinator.runtime.repairs.counts() {
@@ -442,20 +443,20 @@ impl NodeCollector {
                 .encode_family(&[("noticed", noticed)])?
                 .encode_counter::<NoLabelSet, _, u64>(&rows, None)?;
         }
-        let help = "Tombstones that were removed from all replicas";
+        let help = "Number of tombstones that were removed from all replicas";
         encoder
             .encode_descriptor("reaped_tombstones", help, None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, _, u64>(
                 &self.coordinator.runtime.repairs.reaped_tombstones(),
                 None,
             )?;
-        let help = "Expired rows that this node has emptied or removed";
+        let help = "Number of expired rows that this node has emptied or removed";
         let services = self.coordinator.runtime.registry.all();
         let expired: u64 = services.map(|one| one.expiry.expired_rows()).sum();
         encoder
             .encode_descriptor("expired_rows", help, None, MetricType::Counter)?
             .encode_counter::<NoLabelSet, _, u64>(&expired, None)?;
-        let help = "Panics of background tasks, each followed by a restart of the task";
+        let help = "Number of times that a background task panicked and was restarted";
         let panics = self.coordinator.health.supervisor.panic_count();
         encoder
             .encode_descriptor("task_panics", help, None, MetricType::Counter)?
@@ -543,7 +544,7 @@ pub fn to_prometheus_text(text: &str) -> String {
     classic
 }
 
-/// The released name of [`to_prometheus_text`].
+/// Alias of [`to_prometheus_text`], kept for API compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `to_prometheus_text`")]
 pub fn classic(text: &str) -> String {
     to_prometheus_text(text)

@@ -1,7 +1,7 @@
 //! Assembles a node, runs it, and shuts it down in order.
 //!
-//! Nothing is global, so several nodes can live in one process. The checks that can fail a start
-//! (ports, components, data directory) are ordered so that a failed start leaves nothing on disk.
+//! There is no global state, so several nodes can run in one process. The startup checks (ports,
+//! components, data directory) are ordered so that a failed start leaves nothing on disk.
 
 mod banner;
 mod frontends;
@@ -100,7 +100,7 @@ pub enum NodeError {
         found: String,
         /// The value in this node's settings.
         wanted: String,
-        /// The directory or the cluster.
+        /// Describes the data directory or cluster in which the conflicting value was found.
         place: String,
     },
     /// The certificates cannot be used.
@@ -165,14 +165,15 @@ pub struct Node {
     frontends: Frontends,
     started_in: Duration,
     new_directory: bool,
-    /// Registered at startup, so that a SIGTERM sent right after the ready line is handled.
+    /// The SIGTERM handler. It is registered during startup, so that a signal sent right after the
+    /// node prints `ready` is handled.
     terminate: Signal,
     _data_dir: Arc<Mutex<DataDir>>,
 }
 
 impl Node {
-    /// Starts a node and returns when it serves. With `--join` that includes waiting for its
-    /// cluster.
+    /// Starts a node, and returns once it serves clients. With `--join`, this includes waiting for
+    /// the cluster.
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
     pub fn start(mut config: Config) -> Result<Node, NodeError> {
         let started = Instant::now();
@@ -192,7 +193,8 @@ impl Node {
         let control = Builder::new_multi_thread()
             .worker_threads(2)
             .thread_name("control")
-            // Rollouts and shadows start guests on this runtime's blocking threads.
+            // Use the guests' stack size, because rollouts and shadow runs start guests on this
+            // runtime's blocking threads.
             .thread_stack_size(config.limits.thread_stack_bytes())
             .enable_all()
             .build()
@@ -376,7 +378,7 @@ async fn await_idle(runtime: &Runtime) {
     for drained in waiting {
         drop(drained.await);
     }
-    // No RESP command is pending now, but HTTP requests may be.
+    // All RESP commands have finished by now. Also wait for commands that arrived over HTTP.
     while !runtime.router.is_idle() || !runtime.scheduler.cells().idle() {
         tokio::time::sleep(DRAIN_POLL).await;
     }
@@ -444,7 +446,7 @@ fn addresses(
     })
 }
 
-/// The components of a node before any of them runs.
+/// The components of a node, created but not yet started.
 struct Parts {
     config: Config,
     services: Vec<Arc<Service>>,

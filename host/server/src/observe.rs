@@ -23,13 +23,14 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// Monitoring state that no other component owns.
 #[derive(Default)]
 pub(crate) struct Observer {
-    /// Unset in a node that is embedded in another program, which does its own logging.
+    /// The handle that changes the log filter. Unset if the node is embedded in another program,
+    /// which does its own logging.
     pub(crate) log_level: OnceLock<LogLevel>,
     ring_changes: AtomicU64,
 }
 
 impl Observer {
-    /// How often this node has seen the owners of the ring change.
+    /// Number of times that this node has seen partition ownership change.
     pub(crate) fn ring_changes(&self) -> u64 {
         self.ring_changes.load(Ordering::Relaxed)
     }
@@ -82,7 +83,8 @@ pub(crate) async fn query_node<T: DeserializeOwned>(
     answer.await.ok()?
 }
 
-/// Queries all members, including this node. Returns the responses and the members that gave none.
+/// Sends a monitoring RPC to all members, including this node. Returns the responses, and the
+/// members that did not respond.
 async fn query_all<T: DeserializeOwned>(
     runtime: &Runtime,
     request: impl Fn(&NodeName) -> Observe,

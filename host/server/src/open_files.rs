@@ -1,4 +1,5 @@
-//! Divides the process's file descriptors, so that clients cannot take the ones the node needs.
+//! Divides the process's file descriptors between clients and the node itself, so that clients
+//! cannot use them all.
 
 use std::io::{Error, Result};
 
@@ -6,9 +7,11 @@ use vnode_config::Limits;
 
 /// The lowest open-file limit that leaves room for the store, a few peers and a few clients.
 const LIMIT_MIN: usize = 256;
-/// Half of the limit, up to this many, is kept for the store, peers and health checks.
+/// Maximum number of file descriptors reserved for the store, peers and health checks. The reserve
+/// is half of the open-file limit, capped at this value.
 const RESERVE_MAX: usize = 4096;
-/// If the remaining descriptors are too few for both ports, HTTP gets one in this many.
+/// If there are too few file descriptors for both client ports, HTTP gets `1 / HTTP_SHARE` of them
+/// and RESP gets the rest.
 const HTTP_SHARE: usize = 8;
 
 /// How many client connections each port accepts.
@@ -27,7 +30,8 @@ impl Budget {
     }
 }
 
-/// Raises the soft limit to the hard one, and lowers `connections_max` if it still does not fit.
+/// Raises the soft open-file limit to the hard limit. Lowers `connections_max` if that many
+/// connections still do not fit.
 pub(crate) fn fit(limits: &mut Limits) -> Result<()> {
     if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
         tracing::debug!(%error, "the open-file limit cannot be raised");

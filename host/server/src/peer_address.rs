@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use vnode_api::cluster::Cluster;
 
-/// Timeout of the lookup. A peer or RESP listener closes the connection or answers at once.
+/// Timeout of the HTTP request that looks up a peer address. If the address is a peer or RESP port
+/// instead, the request fails immediately.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The response header in which a node gives its current peer address. Release 0.1.0 lacks it.
 pub(crate) const PEER_HEADER: &str = "vnode-peer-address";
 
-/// The `HOST:PORT` of an address that may be written as a URL or as a node's default name.
+/// Extracts `HOST:PORT` from an address, which may be written as a URL or as `NAME@HOST:PORT`.
 pub(crate) fn host_and_port(address: &str) -> &str {
     let given = address
         .trim()
@@ -21,7 +22,7 @@ pub(crate) fn host_and_port(address: &str) -> &str {
     given.rsplit('@').next().unwrap_or(given)
 }
 
-/// The peer address of the node at `address`, which is its HTTP or peer address.
+/// Returns the peer address of a node, given either its HTTP address or its peer address.
 pub async fn peer_address(address: &str) -> String {
     let given = host_and_port(address).to_owned();
     let url = format!("http://{given}/v1/cluster");

@@ -65,7 +65,8 @@ pub(crate) async fn answer(node: &Coordinator, request: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Encodes the response to a newer RPC as `Ok`. Older releases that do not know the RPC send `Err`.
+/// Encodes an RPC response wrapped in `Ok`. Nodes of older releases respond to an unknown RPC with
+/// `Err`, so the caller can tell the two cases apart.
 fn encode_ok<T: Serialize>(answer: T) -> Vec<u8> {
     to_bytes(&Ok::<T, String>(answer))
 }

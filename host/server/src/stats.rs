@@ -24,8 +24,8 @@ const COMMANDS_KEPT: usize = 60;
 /// A node's activity during one second.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// When the interval ended, in Unix milliseconds. This is the precision that clients see, so
-    /// passing it back as `since` excludes this sample.
+    /// When the interval ended, in Unix milliseconds. Clients see this exact value, so a client
+    /// that passes it as `since` does not get this sample again.
     pub at_ms: u64,
     /// Number of clients connected at the end of the interval.
     pub clients: usize,
@@ -36,12 +36,12 @@ pub struct Sample {
 /// The activity of one service during one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServiceSample {
-    /// Commands that finished, with any outcome.
+    /// Number of commands that finished, with any outcome.
     pub commands: u64,
-    /// Commands that were refused or failed.
+    /// Number of commands that were refused or failed.
     pub failed: u64,
-    /// The median latency in microseconds, rounded up to a histogram bound. `None` without commands
-    /// or beyond the last bound.
+    /// The median latency in microseconds, rounded up to a histogram bucket's bound. `None` if no
+    /// commands ran, or if the median exceeds the highest bound.
     pub p50_us: Option<u64>,
     /// The 99th percentile latency, measured like `p50_us`.
     pub p99_us: Option<u64>,
@@ -81,7 +81,7 @@ fn growth(before: &ByCommand, after: &ByCommand) -> ByCommand {
     grown.filter(|(_, grown)| *grown != none).collect()
 }
 
-/// The sums for each of the first `count` services.
+/// Sums the command totals per service, for the first `count` services.
 fn by_service(commands: &ByCommand, count: usize) -> Vec<CommandTotals> {
     let mut services = vec![CommandTotals::default(); count];
     for ((service, _), totals) in commands {
@@ -104,7 +104,8 @@ fn percentile(counts: &[u64], percent: u64) -> Option<u64> {
     DURATION_BUCKETS_US.get(bucket).copied()
 }
 
-/// Bucket counts without their trailing zeros, so that an idle second takes no room.
+/// Returns the bucket counts without trailing zeros, so that the histogram of an idle second takes
+/// no memory.
 pub(crate) fn trimmed(counts: &[u64]) -> Vec<u64> {
     let last = counts.iter().rposition(|count| *count > 0);
     let length = last.map_or(0, |last| last + 1);
@@ -131,7 +132,7 @@ pub(crate) struct RecentCommands {
 #[derive(Debug, Default)]
 struct History {
     records: VecDeque<Record>,
-    /// The commands that were used in each of the last samples.
+    /// For each recent sample, the totals of the commands that ran during it.
     commands: VecDeque<ByCommand>,
 }
 
@@ -236,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_bounds_of_the_histogram() {
+    fn percentile_is_the_upper_bound_of_its_histogram_bucket() {
         let mut counts = [0; DURATION_BUCKETS_US.len() + 1];
         assert_eq!(percentile(&counts, 50), None);
         counts[1] = 98;

@@ -1,8 +1,9 @@
-//! Supervision of background tasks, so that a panic never leaves a node that only looks healthy.
+//! Supervises background tasks, so that a node does not appear healthy after one of them has
+//! panicked.
 //!
-//! A loop that can start over is restarted with backoff, and its failure shows in the log, in
-//! `host status` and in the metrics. Stopping the process instead would lose a memory store. A task
-//! that cannot start over is [essential](vnode_cluster::task::essential): its panic stops the
+//! A restartable task is restarted with backoff, and its failure shows in the log, in `host status`
+//! and in the metrics. Stopping the process instead would lose the data of a memory store. A task
+//! that cannot be restarted is [essential](vnode_cluster::task::essential), and its panic stops the
 //! process.
 
 use std::collections::BTreeMap;

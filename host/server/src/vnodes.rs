@@ -33,11 +33,11 @@ pub struct VnodeStatus {
     pub bytes: u64,
     /// Memory of the guest instance in bytes.
     pub guest_memory_bytes: usize,
-    /// How often the guest trapped.
+    /// Number of times that the guest trapped.
     pub traps: u64,
-    /// How often the guest was restarted.
+    /// Number of times that the guest was restarted.
     pub restarts: u64,
-    /// How often the guest exceeded its time budget.
+    /// Number of times that the guest exceeded its time budget.
     pub overruns: u64,
 }
 

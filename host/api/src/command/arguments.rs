@@ -1,5 +1,5 @@
-//! The `args` of a command, parsed without building a JSON tree: a tree takes forty times the
-//! memory of `[1,1,1,…]`.
+//! Parses the `args` of a command without building a JSON tree. For input such as `[1,1,1,…]`, a
+//! tree would take forty times as much memory as the text.
 
 use std::fmt;
 
@@ -8,7 +8,8 @@ use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Maximum number of arguments stored; more than any `args_max` allows. The rest are skipped.
+/// Maximum number of arguments that are stored; further arguments are skipped. This exceeds every
+/// allowed value of `args_max`.
 const KEPT_MAX: usize = 1 << 16;
 
 /// The arguments of a command.
@@ -23,8 +24,8 @@ pub enum Argument {
     Text(String),
     /// Any bytes.
     Binary(Binary),
-    /// An integer of up to 64 bits is read as its decimal text. Other numbers are refused, because
-    /// they may have lost digits.
+    /// A number that is not an integer of up to 64 bits. It is refused, because parsing may have
+    /// lost digits. Integers of up to 64 bits are converted to decimal text instead.
     Inexact(f64),
 }
 

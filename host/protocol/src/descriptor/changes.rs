@@ -58,14 +58,14 @@ impl Changes {
         }
         if new.schema_reads_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version reads schemas from {} on, and {} is stored; those values would be \
-                 unreadable",
+                "the new version reads schemas from {} on, but stored values have schema {} and \
+                 would be unreadable",
                 new.schema_reads_from, old.schema_writes
             ));
         } else if new.schema_writes < old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version reads schemas up to {}, and {} is stored; reads of those values \
-                 would be refused",
+                "the new version reads schemas up to {}, but stored values have schema {}, so \
+                 reads of them would be refused",
                 new.schema_writes, old.schema_writes
             ));
         } else if stores_from > old.schema_writes {
@@ -242,7 +242,7 @@ mod tests {
         };
         let back = Changes::new(&newer, &old, 1).needs_force;
         assert!(back.len() == 1 && back[0].contains("refused"), "{back:?}");
-        // A version that can convert its writes back to the old schema needs no force.
+        // `--force` is not needed if the new version can convert its writes back to the old schema.
         assert_eq!(
             Changes::new(&old, &newer, 1).needs_force,
             Vec::<String>::new()

@@ -3,20 +3,23 @@
 use super::CommandSpec;
 use crate::resp::wire::{Resp2Form, integer};
 
-/// Counted keys and RESP2 forms of one command. Most commands have the default.
+/// Optional properties of a command: an argument that gives its number of keys, and special RESP2
+/// encodings of its reply. Most commands use the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Details {
     /// The position of an argument that gives the number of keys that follow it.
     pub key_count: Option<u32>,
     /// Whether an array of arrays is flattened in RESP2.
     pub flat_pairs: bool,
-    /// Nil is sent as the null array in RESP2 if the call has at least this many arguments.
+    /// In RESP2, a nil reply is encoded as the null array if the call has at least this many
+    /// arguments.
     pub null_array_from: Option<u32>,
 }
 
 impl Details {
-    /// The positions of the declared keys and then of the counted keys, in a call with `words`
-    /// arguments. A non-numeric count adds no keys; the guest must refuse it.
+    /// The positions of all keys in a call with `words` arguments: first the keys declared in
+    /// `spec`, then those that follow the `key_count` argument. A non-numeric count adds no keys,
+    /// and the guest must refuse it.
     pub fn key_positions<'a, W: FnOnce(usize) -> Option<&'a [u8]>>(
         self,
         spec: &CommandSpec,

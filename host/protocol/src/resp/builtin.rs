@@ -71,7 +71,8 @@ enum Run {
     Subcommand,
 }
 
-/// Built-in commands that need the node. Their arity has been checked, their arguments have not.
+/// Built-in commands that the node must execute. Their arity has been checked, but their arguments
+/// have not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeCommand {
     /// `VNODE.PREFLIST key [SERVICE s]`
@@ -116,9 +117,10 @@ impl NodeCommand {
 pub enum Next {
     /// The reply has been appended.
     Replied(After),
-    /// Nothing has been appended: the node answers.
+    /// No reply has been appended. The node must execute the command and reply.
     Node(NodeCommand),
-    /// Nothing has been appended: the guest answers. Its arity has been checked.
+    /// No reply has been appended. The guest must execute the command, whose arity has been
+    /// checked.
     Guest(GuestCommand),
 }
 
@@ -129,7 +131,8 @@ pub enum After {
     Continue,
     /// This connection is closed once the reply is sent.
     Close,
-    /// The connections with these ids are closed; this one only after the reply is sent.
+    /// The connections with these ids are closed. The calling connection is closed only after its
+    /// reply is sent.
     Kill(Vec<u64>),
 }
 
@@ -200,7 +203,8 @@ pub fn dispatch(
     dispatch_if(words, session, facts, out, |_, _| true)
 }
 
-/// Like [`dispatch`], but the request must also pass `is_allowed`, which appends its own error.
+/// Like [`dispatch`], but also checks the request with `is_allowed`. That callback appends the
+/// error reply if it refuses the request.
 #[inline]
 pub fn dispatch_if(
     words: Words<'_>,
@@ -235,7 +239,8 @@ pub fn dispatch_if(
             facts,
             out,
         })),
-        // `admit` resolves subcommands, so reaching this means that none was given.
+        // `admit` has already resolved any subcommand, so this arm is reached only if the request
+        // names no subcommand.
         Run::Subcommand => {
             wrong_arity(builtin.name, out);
             Next::Replied(After::Continue)

@@ -1,9 +1,9 @@
-//! Every command that a client can call, by name.
+//! Looks up the commands that a client can call by name.
 //!
-//! A name resolves to a built-in first, then to `SERVICE.COMMAND`, then to a short name in the
-//! order of the services. A catalog is built once for each set of active guests, is immutable, and
-//! runs nothing.
-#![allow(clippy::disallowed_types, reason = "names are only looked up")]
+//! A name is matched first against the built-ins, then against `SERVICE.COMMAND` names, and then
+//! against the unprefixed command names of each service in order. A catalog is built once for each
+//! set of active guests and is immutable. It does not run commands.
+#![allow(clippy::disallowed_types, reason = "the map is never iterated")]
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -36,8 +36,8 @@ pub struct GuestCommand {
     pub command: usize,
 }
 
-/// A fast hasher, because every command is looked up. Hash flooding is no risk: clients cannot
-/// insert names.
+/// A fast hasher for command names, which are looked up on every request. Hash flooding is not a
+/// risk, because clients cannot insert names.
 #[derive(Default)]
 struct NameHasher(u64);
 
@@ -79,8 +79,8 @@ impl Catalog {
         Self::offering(services, |_| true)
     }
 
-    /// Like [`Self::new`], but only commands that pass `offered` get names. The others keep their
-    /// positions.
+    /// Like [`Self::new`], but only the commands for which `offered` returns true can be found by
+    /// name. The indexes of all commands stay the same.
     pub fn offering(
         services: Vec<Arc<Descriptor>>,
         offered: impl Fn(GuestCommand) -> bool,
@@ -88,8 +88,8 @@ impl Catalog {
         Self::naming(services, offered, |_, _| true)
     }
 
-    /// Like [`Self::offering`], but a command can get its short name only if it passes
-    /// `may_shorten`.
+    /// Like [`Self::offering`], but a command can be called without its `SERVICE.` prefix only if
+    /// `may_shorten` returns true for it.
     pub fn naming(
         services: Vec<Arc<Descriptor>>,
         offered: impl Fn(GuestCommand) -> bool,
@@ -99,7 +99,8 @@ impl Catalog {
             services,
             names: HashMap::default(),
         };
-        // Guests of earlier releases may have commands with these names, and keep them.
+        // These built-ins give way to a guest command of the same name, because guests written for
+        // earlier releases may already use the names.
         let yields = |builtin: &&Builtin| {
             matches!(builtin.group, "pubsub" | "transactions") && builtin.name != "multi"
                 || matches!(builtin.name, "slowlog" | "readonly" | "readwrite")
@@ -137,7 +138,7 @@ impl Catalog {
         &self.services
     }
 
-    /// The services that offer a command, in order.
+    /// The services that have at least one callable command, in order.
     pub(super) fn offered_services(&self) -> impl Iterator<Item = &Arc<Descriptor>> {
         let offers = |service: usize, descriptor: &Descriptor| {
             descriptor.commands.iter().any(|spec| {
@@ -165,7 +166,7 @@ impl Catalog {
         Some((service, service.commands.get(guest.command)?))
     }
 
-    /// Whether the command can also be called by its short name.
+    /// Whether the command can also be called without its `SERVICE.` prefix.
     pub fn has_short_name(&self, guest: GuestCommand) -> bool {
         self.guest(guest).is_some_and(|(_, spec)| {
             matches!(self.find(spec.name.as_bytes()), Some(Target::Guest(winner)) if winner == guest)

@@ -16,7 +16,7 @@ use super::write;
 /// rather than `TOOBIG`.
 const BULK_MAX: i64 = 512 * 1024 * 1024;
 
-/// Bytes of the shortest argument on the wire: `$0`, CR LF, CR LF.
+/// Size in bytes of the shortest argument on the wire: `$0`, CR LF, CR LF.
 const ARGUMENT_MIN: usize = 6;
 
 /// Default maximum size of a whole request, in bytes.
@@ -57,8 +57,9 @@ pub enum Progress {
     },
     /// The buffer ends before the request does.
     Incomplete {
-        /// The total buffer length at which parsing is worth retrying. It always exceeds the
-        /// current length, and covers all of a partly received argument.
+        /// The total buffer length that is needed before parsing should be retried. It always
+        /// exceeds the current length. If an argument is partly received, it includes the rest of
+        /// that argument.
         needed: usize,
     },
 }
@@ -248,7 +249,7 @@ fn multibulk(
         }
         _ => return Err(ProtocolError::MultibulkLength),
     };
-    // Negative counts are requests without arguments, in Redis too.
+    // As in Redis, a negative count means a request without arguments.
     let count = usize::try_from(count).unwrap_or(0);
     if count > limits.args_max {
         let max = limits.args_max;
@@ -341,9 +342,11 @@ impl Skip {
     }
 }
 
-/// Refuses a request as soon as its minimum size exceeds the limit, before any buffer grows for it.
-/// Called whenever that minimum grows, even if the bytes have not arrived, so that the error does
-/// not depend on chunking.
+/// Refuses a request if `bytes`, a lower bound on its size, exceeds the limit. This happens before
+/// any buffer grows for the request.
+///
+/// The parser calls this whenever the lower bound rises, even before the bytes arrive. The error
+/// therefore does not depend on how the input is chunked.
 fn check_request_size(bytes: usize, limits: &Limits) -> Result<(), TooBig> {
     let max = limits.request_bytes_max;
     if bytes > max {

@@ -11,7 +11,8 @@ struct Read {
     error: Option<ProtocolError>,
 }
 
-/// Reads chunks as a connection would: nothing is parsed before `needed` bytes are there.
+/// Parses chunks as a connection would: after an incomplete request, parsing is retried only once
+/// `needed` bytes have arrived.
 fn read<'a>(chunks: impl IntoIterator<Item = &'a [u8]>, limits: &Limits) -> Read {
     let (mut buf, mut args, mut needed) = (Vec::new(), Args::default(), 0);
     let mut read = Read {

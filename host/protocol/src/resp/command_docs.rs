@@ -32,7 +32,8 @@ struct Keys {
     step: i64,
 }
 
-/// All commands: built-ins, then guests' in order, each under all its names.
+/// Lists all commands: first the built-ins, then the guest commands in order. A guest command is
+/// listed once for each of its names.
 pub(super) fn entries(catalog: &Catalog) -> Vec<Entry<'_>> {
     let guests = catalog.listed().into_iter();
     let guests = guests.map(|listed| Entry::guest(listed.name, listed.service, listed.command));
@@ -133,7 +134,7 @@ impl<'a> Entry<'a> {
         names.chain([group]).collect()
     }
 
-    /// The entry of COMMAND INFO: ten elements since Redis 7.
+    /// The command's entry in the COMMAND INFO reply, in the ten-element format of Redis 7.
     pub(super) fn info(&self) -> Value {
         let keys = self.keys.unwrap_or(Keys {
             first: 0,
@@ -189,7 +190,8 @@ impl<'a> Entry<'a> {
         ])
     }
 
-    /// The entry of COMMAND DOCS. `version` is the host's, for built-ins.
+    /// The command's entry in the COMMAND DOCS reply. `version` is the host's version, which is
+    /// reported for built-ins.
     pub(super) fn docs(&self, version: &str) -> Value {
         let mut pairs = vec![
             ("summary", self.summary.into()),

@@ -1,8 +1,8 @@
 //! The node information that built-in commands read.
 //!
-//! Cheap values are plain fields; expensive ones are closures that only the command that shows them
-//! calls. There are no handles: a command cannot change the node, and can only request a change
-//! through [`super::builtin::Next`].
+//! Cheap values are plain fields. Expensive values are closures, which are called only by the
+//! commands that need them. A command cannot change the node through these values. It can only
+//! request a change by returning [`super::builtin::Next`].
 
 use super::catalog::Catalog;
 use super::session::ClientInfo;
@@ -49,7 +49,7 @@ impl Facts<'_> {
 /// The counters that INFO shows.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
-    /// Open RESP connections.
+    /// Number of open RESP connections.
     pub clients: usize,
     /// Maximum number of RESP connections.
     pub clients_max: usize,
@@ -57,19 +57,19 @@ pub struct Counters {
     pub memory_bytes: u64,
     /// Peak resident memory of the process.
     pub memory_peak_bytes: u64,
-    /// RESP connections since the start.
+    /// Number of RESP connections accepted since the node started.
     pub connections_total: u64,
-    /// RESP connections refused because of `clients_max`.
+    /// Number of RESP connections refused because of `clients_max`.
     pub connections_rejected_total: u64,
-    /// RESP commands since the start.
+    /// Number of RESP commands received since the node started.
     pub commands_total: u64,
-    /// Commands in the last second.
+    /// Number of commands in the last second.
     pub commands_per_second: u64,
     /// Bytes received from RESP clients.
     pub input_bytes_total: u64,
     /// Bytes sent to RESP clients.
     pub output_bytes_total: u64,
-    /// Error replies sent.
+    /// Number of error replies sent.
     pub errors_total: u64,
     /// The counters of each command.
     pub commands: Vec<CommandCounters>,
@@ -88,9 +88,9 @@ pub struct CommandCounters {
     pub calls: u64,
     /// Total time of the calls, in microseconds.
     pub usec: u64,
-    /// Calls refused before they ran.
+    /// Number of calls refused before they ran.
     pub rejected: u64,
-    /// Calls answered with an error.
+    /// Number of calls answered with an error.
     pub failed: u64,
 }
 
@@ -99,7 +99,7 @@ pub struct CommandCounters {
 pub struct ClusterCounters {
     /// Whether a claimant is known, which needs a majority of the Raft voters.
     pub ring_ready: bool,
-    /// Partitions of the ring.
+    /// Number of partitions in the ring.
     pub ring_size: u32,
     /// Epoch of the ring.
     pub epoch: u64,
@@ -107,11 +107,11 @@ pub struct ClusterCounters {
     pub members_valid: usize,
     /// Number of members that are reachable.
     pub members_up: usize,
-    /// Partitions that this node owns.
+    /// Number of partitions that this node owns.
     pub partitions_primary: usize,
-    /// Partitions for which this node is a fallback.
+    /// Number of partitions for which this node is a fallback.
     pub partitions_fallback: usize,
-    /// Transfers to or from this node.
+    /// Number of transfers to or from this node.
     pub transfers_running: u64,
 }
 
@@ -126,24 +126,26 @@ pub struct GuestCounters {
     pub digest: String,
     /// Number of vnodes that this node owns.
     pub vnodes: usize,
-    /// Traps since the start.
+    /// Number of guest traps since the node started.
     pub traps_total: u64,
-    /// Guest restarts of the vnodes on this node.
+    /// Number of guest restarts on this node's vnodes.
     pub restarts_total: u64,
     /// Number of keys on this node, if known.
     pub keys: Option<u64>,
 }
 
-/// INFO data that is gathered before the command runs, because some of it needs waiting.
+/// Data for INFO that is gathered before the command runs, because some of it must be collected
+/// asynchronously.
 #[derive(Clone, Debug, Default)]
 pub struct Details {
-    /// Commands that wait for their tag to change.
+    /// Number of blocking commands that are waiting for a write to their tag.
     pub blocked_clients: u64,
     /// Whether the node's disk refuses writes.
     pub has_disk_failed: bool,
     /// How each service is replicated.
     pub copies: Vec<ServiceCopies>,
-    /// The keys of the whole cluster. Without them, INFO shows [`GuestCounters::keys`].
+    /// The key counts of the whole cluster. If this is `None`, INFO shows the local
+    /// [`GuestCounters::keys`].
     pub keyspace: Option<KeyspaceDetails>,
     /// Whether the ring follows the hash slots of Redis Cluster.
     pub has_slots: bool,
@@ -156,13 +158,13 @@ pub struct ServiceCopies {
     pub name: String,
     /// Whether the service is strong rather than causal.
     pub is_strong: bool,
-    /// Replicas that each key should have.
+    /// Number of replicas that each key should have.
     pub n: u32,
     /// The minimum, over all ranges, of the number of live nodes that hold a replica.
     pub min_nodes: usize,
 }
 
-/// The keys of the whole cluster.
+/// The key counts of the whole cluster.
 #[derive(Clone, Debug, Default)]
 pub struct KeyspaceDetails {
     /// The key counts of each service.
@@ -173,13 +175,13 @@ pub struct KeyspaceDetails {
     pub avg_ttl_ms: u64,
 }
 
-/// The keys of one service.
+/// The key count of one service.
 #[derive(Clone, Debug)]
 pub struct ServiceKeys {
     /// Name of the service.
     pub name: String,
     /// Number of keys, not counting replicas.
     pub keys: u64,
-    /// Ranges that are counted only in part, or not at all.
+    /// Number of ranges whose keys were counted only partly or not at all.
     pub uncounted_ranges: u64,
 }

@@ -17,13 +17,14 @@ pub struct Session {
     pub client: ClientInfo,
     /// Whether the client may run commands; initially true if no password is set.
     pub authenticated: bool,
-    /// The replica count of the client's last `WAIT`.
+    /// The number of replicas reported by the client's last `WAIT`.
     pub replicas: u8,
     /// Whether a transaction is open: commands are queued until EXEC or DISCARD.
     pub follows_multi: bool,
     /// The user that the client has logged in as.
     pub user: Option<Arc<str>>,
-    /// The users of the other clients by id, for the next `CLIENT LIST` or `CLIENT KILL`.
+    /// The user names of the other connections, by connection id. The node supplies them before a
+    /// `CLIENT LIST` or `CLIENT KILL` runs.
     pub other_users: BTreeMap<u64, Arc<str>>,
     /// Whether the client has asked for the hash slots, or sent `READONLY` or `READWRITE`.
     #[doc(hidden)]
@@ -104,7 +105,7 @@ impl Session {
         self.client.protocol
     }
 
-    /// The user of the client with this id, which may be this one.
+    /// The user name of the connection with this id, which may be the session's own connection.
     pub(super) fn user_of(&self, id: u64) -> &str {
         let user = match id == self.client.id {
             true => self.user.as_ref(),
@@ -113,7 +114,8 @@ impl Session {
         user.map_or("default", |user| user)
     }
 
-    /// Supplies what the next `INFO` shows besides the [`Facts`](super::facts::Facts).
+    /// Supplies the details that the next `INFO` shows in addition to the
+    /// [`Facts`](super::facts::Facts).
     pub fn set_info_details(&mut self, details: Details) {
         self.info_details = Some(Box::new(details));
     }

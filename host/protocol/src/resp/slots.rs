@@ -9,10 +9,11 @@ use super::value::Value;
 pub const NO_SLOTS: &str = "this node is not a Redis Cluster: any node serves any key; see \
                             VNODE.RING. Cluster clients need a cluster founded with --hash slots";
 
-/// The members, each as a master without replicas. Together they have every slot.
+/// The assignment of all hash slots to members. Each member is presented as a master without
+/// replicas.
 #[derive(Clone, Debug)]
 pub struct SlotMap {
-    /// Rises with each change of the cluster.
+    /// The cluster's epoch, which increases with each change.
     pub epoch: u64,
     /// The members.
     pub nodes: Vec<SlotNode>,
@@ -27,9 +28,9 @@ pub struct SlotNode {
     pub host: String,
     /// The member's RESP port.
     pub port: u16,
-    /// Whether this member is the answering node.
+    /// Whether this member is the node that sends the reply.
     pub is_me: bool,
-    /// Whether the answering node sees this member as up.
+    /// Whether the node that sends the reply sees this member as up.
     pub is_up: bool,
     /// The slots whose commands the member runs, in order.
     pub slots: Vec<RangeInclusive<u16>>,

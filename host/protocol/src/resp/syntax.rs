@@ -126,7 +126,8 @@ fn words(line: &str) -> Vec<&str> {
         .collect()
 }
 
-/// Arguments up to a closing bracket, a bar or the end, which stays in `rest`.
+/// Parses arguments up to the next closing bracket, `|` or the end of input. The terminating token
+/// is left in `rest`.
 fn sequence(rest: &mut &[&str], depth: usize) -> Option<Vec<Argument>> {
     let mut arguments: Vec<Argument> = Vec::new();
     while let Some((word, after)) = rest.split_first() {
@@ -175,8 +176,8 @@ fn optional(rest: &mut &[&str], depth: usize, before: &mut Vec<Argument>) -> Opt
     Some(())
 }
 
-/// Parses alternatives up to the closing bracket. Returns them as one argument, plus the members of
-/// the alternative if there is only one.
+/// Parses `|`-separated alternatives up to the closing bracket, and returns them as one argument.
+/// If there is only one alternative, its arguments are also returned as a list.
 fn one_of(rest: &mut &[&str], close: &str, depth: usize) -> Option<(Argument, Vec<Argument>)> {
     let depth = depth.checked_sub(1)?;
     let mut alternatives = Vec::new();

@@ -34,8 +34,8 @@ fn tree() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Trees that the reference decoder can represent: it hashes set members and map keys, so those are
-/// scalars.
+/// Generates values that the reference decoder can represent. It hashes set members and map keys,
+/// so only scalars are used for them.
 fn plain_tree() -> impl Strategy<Value = Value> {
     scalar().prop_recursive(4, 40, 6, |inner| {
         let key = || "[a-z]{1,5}".prop_map(Value::Simple);
@@ -97,7 +97,7 @@ proptest! {
     }
 
     #[test]
-    fn direct_and_transcoded_resp2_are_equal_and_decodable(value in tree()) {
+    fn encoding_as_resp2_gives_the_same_valid_bytes_as_transcoding_from_resp3(value in tree()) {
         let direct = encoded(&value, Protocol::Resp2);
         let mut converted = Vec::new();
         wire::transcode(&encoded(&value, Protocol::Resp3), Protocol::Resp2, &mut converted);

@@ -14,7 +14,7 @@ use super::{Protocol, write};
 /// How deep aggregates may nest.
 pub const DEPTH_MAX: usize = 32;
 
-/// Bytes of the shortest value on the wire: a null.
+/// Size in bytes of the shortest value on the wire, which is a null.
 const VALUE_MIN: usize = 3;
 
 /// Size limits of one reply.
@@ -152,7 +152,7 @@ impl Token<'_> {
     }
 }
 
-/// Whether the bytes are exactly one well-formed RESP3 value within the limits.
+/// Checks that the bytes are exactly one well-formed RESP3 value within the limits.
 pub fn check(resp3: &[u8], limits: &ReplyLimits) -> Result<(), ReplyError> {
     if resp3.len() > limits.bytes_max {
         return Err(ReplyError::TooLong {
@@ -179,7 +179,8 @@ pub fn check(resp3: &[u8], limits: &ReplyLimits) -> Result<(), ReplyError> {
             open.push(members);
             continue;
         }
-        // A value is complete, and with it every aggregate whose last member it is.
+        // One value is complete. Close each enclosing aggregate that has now received all its
+        // members.
         while let Some(remaining) = open.last_mut() {
             *remaining -= 1;
             if *remaining > 0 {
@@ -198,11 +199,11 @@ pub fn check(resp3: &[u8], limits: &ReplyLimits) -> Result<(), ReplyError> {
     }
 }
 
-/// Appends a checked value in the client's protocol. It is copied if both protocols encode it
-/// alike; otherwise RESP3 types are downgraded as Redis does.
+/// Appends a validated RESP3 value in the client's protocol. The bytes are copied if both protocols
+/// encode the value in the same way. Otherwise RESP3 types are downgraded as Redis does.
 ///
-/// Output would stop at malformed bytes, but none occur: [`check`] refuses them, and the typed
-/// guest interface produces none.
+/// The value must be well formed, or the output is cut short. [`check`] refuses malformed values,
+/// and the typed guest interface never produces them.
 pub fn transcode(resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
     if proto == Protocol::Resp3 || matches!(resp3.first(), Some(b'+' | b':' | b'$' | b'-')) {
         out.extend_from_slice(resp3);
@@ -214,14 +215,14 @@ pub fn transcode(resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
 /// How the RESP2 form of a reply differs from the plain downgrade of its RESP3 form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resp2Form {
-    /// An array of arrays becomes one array.
+    /// Whether an array of arrays is flattened into one array.
     pub flat_pairs: bool,
-    /// Nil becomes the null array.
+    /// Whether nil is encoded as the null array.
     pub null_array: bool,
 }
 
 impl Resp2Form {
-    /// [`transcode`] for a reply of this form.
+    /// Like [`transcode`], but applies these special encodings for a RESP2 client.
     #[inline]
     pub fn transcode(self, resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
         match resp3.first() {
@@ -257,7 +258,7 @@ pub fn each_member(aggregate: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The members of a well-formed array, back to back, and their number.
+/// Returns the concatenated encodings of a well-formed array's members, and the number of members.
 pub fn array_members(resp3: &[u8]) -> Option<(&[u8], usize)> {
     let (Token::Array(count), members) = token(resp3).ok()? else {
         return None;
@@ -302,8 +303,8 @@ fn counted<'a>(bytes: &'a [u8], kind: &'static str) -> Result<(&'a [u8], &'a [u8
     Ok((content, after_crlf(rest)?))
 }
 
-/// The length of an aggregate whose members start at `rest`. Never more than `rest` has room for,
-/// so that it may be trusted for an allocation.
+/// Parses the length of an aggregate whose members start at `rest`. Fails if `rest` is too short
+/// for that many members, so the result is safe to use as an allocation size.
 fn members(line: &[u8], values: usize, rest: &[u8]) -> Result<usize, ReplyError> {
     let count = natural(line).ok_or(ReplyError::Malformed("length of an aggregate"))?;
     match count.checked_mul(values * VALUE_MIN) {

@@ -7,7 +7,7 @@ fn checked(text: &str) -> Result<(), ReplyError> {
 }
 
 #[test]
-fn well_formed_values_pass() {
+fn well_formed_replies_are_accepted() {
     let values = [
         "_\r\n",
         "#t\r\n",
@@ -83,7 +83,7 @@ fn malformed_replies_are_refused() {
 }
 
 #[test]
-fn depth_and_size_are_bounded() {
+fn replies_beyond_the_depth_or_size_limits_are_refused() {
     let nested = |depth: usize| format!("{}_\r\n", "*1\r\n".repeat(depth));
     assert_eq!(checked(&nested(DEPTH_MAX)), Ok(()));
     assert_eq!(checked(&nested(DEPTH_MAX + 1)), Err(ReplyError::TooDeep));
@@ -155,7 +155,7 @@ proptest! {
 }
 
 #[test]
-fn resp2_form_does_not_affect_resp3_output() {
+fn resp2_encoding_options_do_not_affect_resp3_output() {
     let form = Resp2Form {
         flat_pairs: true,
         null_array: true,

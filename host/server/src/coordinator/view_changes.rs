@@ -19,7 +19,8 @@ use vnode_runtime::{registry, strong};
 
 use crate::coordinator::Coordinator;
 
-/// How often commands queued on a frozen partition are checked for timeouts.
+/// How often to check for timed-out commands on a partition that is frozen for an ownership
+/// handoff.
 const FROZEN_TIMEOUT_POLL: Duration = Duration::from_millis(100);
 
 impl Vnodes for Coordinator {

@@ -18,7 +18,8 @@ use crate::observe::query_node;
 
 /// How often the clocks are compared for skew reports.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// How often the clocks are compared while the system clock is ignored or the time is untrusted.
+/// How often the members' clocks are compared while this node ignores its system clock or has not
+/// yet verified its time.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Timeout for a clock RPC. A slower reply is too imprecise to use.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -41,7 +42,8 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// The member read `theirs_ms` at some time between this node's `sent_ms` and `received_ms`.
+    /// Computes the skew from one RPC, sent at `sent_ms` and answered at `received_ms` by this
+    /// node's clock. `theirs_ms` is the time that the member reported.
     fn new(sent_ms: u64, theirs_ms: u64, received_ms: u64, round_trip: Duration) -> Reading {
         let skew = theirs_ms.checked_signed_diff(sent_ms.midpoint(received_ms));
         Reading {
@@ -57,12 +59,12 @@ impl Reading {
     }
 }
 
-/// The latest readings of the members that answered.
+/// The latest clock measurement of each member that responded.
 #[derive(Default)]
 pub(crate) struct PeerClocks(Mutex<BTreeMap<NodeName, Reading>>);
 
 impl PeerClocks {
-    /// The readings of the members that are up.
+    /// Returns the clock measurements of the members that are up.
     pub(crate) fn readings(&self, view: &View) -> BTreeMap<NodeName, Reading> {
         let mut readings = self.0.lock().clone();
         readings.retain(|node, _| view.is_seen(node));
@@ -89,8 +91,9 @@ pub(super) fn own_problem(runtime: &Runtime) -> Option<Problem> {
     let distance = distance(error_ms);
     Some(Problem::new(
         "clock_ignored",
-        format!("the system clock is {distance} the time in use, and is ignored"),
-        "correct it; if it is right, set most members' clocks like it and wait up to 5 minutes",
+        format!("the system clock is {distance} the time that this node uses, and is ignored"),
+        "correct this clock; if it is already right, correct the clocks of most other members and \
+         wait up to 5 minutes",
     ))
 }
 
@@ -99,8 +102,8 @@ fn distance(ms: i64) -> String {
     format!("{:.1} s {side}", ms.unsigned_abs() as f64 / 1000.0)
 }
 
-/// Compares the clocks whenever the time is untrusted or the system clock is ignored. Runs until
-/// the node stops.
+/// Compares the members' clocks whenever this node has not verified its time or is ignoring its
+/// system clock. Runs until the node stops.
 pub(crate) async fn keep_time(health: Arc<HealthReport>) {
     let (clock, mut views) = (&health.runtime.clock, health.runtime.router.views());
     let (mut cluster, mut was_ignored) = (views.borrow().map().cluster(), false);
@@ -166,7 +169,8 @@ async fn read(
     let answer = Extension::Clocks.call(runtime, node, ANSWER_WITHIN).await;
     let report = match answer.ok()? {
         Some(report) => report,
-        // An older release uses its system clock, and has never checked it.
+        // The member runs an older release, which reports only its system clock and has not checked
+        // that clock against the cluster.
         None => ClockReport {
             system_ms: query_node(runtime, node, Observe::Clock).await?,
             time_ms: None,
@@ -183,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn skew_is_reported_only_beyond_the_round_trip_error() {
+    fn clock_skew_is_reported_only_if_it_exceeds_the_limit_plus_the_measurement_error() {
         for (theirs_ms, received_ms, skew_ms, is_skewed) in [
             (10_001, 10_002, 0, false),
             (13_001, 10_002, 3000, true),

@@ -6,8 +6,8 @@ use vnode_runtime::tasks::census;
 
 use super::Problem;
 
-/// Reports dead letters, and tasks whose command no longer exists, in the ranges that this node
-/// leads.
+/// Reports dead letters, and pending tasks that call a command which no longer exists. Only the
+/// ranges that this node leads are counted.
 pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in runtime.services() {
@@ -26,8 +26,8 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
         }
         if let Some(stranded) = census::stranded(runtime, service, &census).first() {
             let hint = format!(
-                "restore the command, or its tasks become dead letters; \
-                 `host effects pause {name}` holds them meanwhile"
+                "deploy a version that has the command, or its pending tasks become dead letters; \
+                 `host effects pause {name}` keeps them from running until then"
             );
             problems.push(Problem::new("effects_stranded", stranded.to_string(), hint).about(name));
         }
@@ -35,7 +35,7 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
     problems
 }
 
-/// The services whose effects an operator has paused.
+/// Reports a problem for each service whose effects an operator has paused.
 pub(super) fn paused(view: &View) -> impl Iterator<Item = Problem> {
     let names = view.map().services().hosted().into_iter();
     let paused = names.filter(|(name, _)| view.map().has_paused_effects(name));

@@ -22,8 +22,8 @@ pub async fn tell(health: Arc<HealthReport>) {
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
-            // Report the end of a refill at once, so that all nodes show it when the cluster
-            // settles.
+            // Gossip immediately when this node's replicas have been refilled, so that other nodes
+            // stop showing the problem as soon as it is resolved.
             _ = replicas.changed(), if had_problems => {}
         }
         let view = health.runtime.view();

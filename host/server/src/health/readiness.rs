@@ -7,8 +7,8 @@ use vnode_runtime::replication::state::ReplicaState;
 
 use crate::health::Problem;
 
-/// How long a pending handover goes unreported. Flap damping can delay marking a restarted node as
-/// up by several seconds.
+/// How long a restarted node may wait for its peers to route commands to it again before a problem
+/// is reported. Flap damping can delay marking the node as up by several seconds.
 const HANDOVER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// The checks of `/readyz` by name, each with whether it passes.
@@ -23,10 +23,10 @@ pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
             "cluster",
             !runtime.cluster.is_orphaned() && !runtime.cluster.is_restored_and_alone(),
         ),
-        // A full store stays ready, because it must still accept deletes.
+        // A node whose store is full stays ready, because it must still accept deletes.
         ("storage", !runtime.engine.has_failed()),
-        // Until every peer's state is known, commands for a dead peer's vnodes fail here, while
-        // other nodes already use fallbacks.
+        // The node is not ready until it knows which peers are up. Before that, commands for a down
+        // peer's vnodes would fail here instead of going to fallbacks.
         ("peers", view.unheard().is_empty() && !lacks_links),
         (
             "vnodes",
@@ -71,12 +71,13 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
     ))
 }
 
-/// The health problem to report while a node that has caught up cannot take its ranges back.
+/// The health problem to report if this node has caught up after a restart, but a peer still routes
+/// commands to other replicas instead.
 pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
     let peer = runtime.handover.blocked_by(HANDOVER_PATIENCE)?;
     Some(Problem::new(
         "handover_pending",
-        format!("{peer} still routes around this node, which forwards its commands meanwhile"),
+        format!("{peer} still routes around this node, so this node forwards commands to others"),
         format!("check that {peer} can reach this node's peer address; see `host status` there"),
     ))
 }

@@ -35,7 +35,7 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
     }
     for (name, entry) in view.map().services().hosted() {
         if entry.settings.mode == Mode::Converting {
-            let text = format!("{name} is being converted to strong, and its commands wait");
+            let text = format!("{name} is being converted to strong, so its commands are delayed");
             let hint = format!(
                 "this needs every member up and no transfers; `host service set {name} \
                  --consistency causal` cancels the conversion"

@@ -35,7 +35,7 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// The user, if the cluster has any.
+    /// The authenticated user; `None` if the cluster has no users.
     pub(super) fn caller(&self) -> Option<&Caller> {
         self.caller.as_ref()
     }
@@ -47,7 +47,8 @@ impl Identity {
         Ok(self.caller.as_ref().map_or(Ok(()), check)?)
     }
 
-    /// Whether the user's grant allows an action. It is not counted as a refusal.
+    /// Whether the user's grant allows an action. Unlike `authorize`, this does not count a denial
+    /// in the metrics.
     pub(super) fn may(&self, role: Role, resource: Resource<'_>) -> bool {
         let allows = |caller: &Caller| caller.grant().allows(role, resource).is_ok();
         self.caller.as_ref().is_none_or(allows)
@@ -63,7 +64,8 @@ impl Identity {
     }
 }
 
-/// Checks a request against its route, and records it if it is an administrative action.
+/// Checks that the sender has the role that the route requires, and writes an audit record for
+/// administrative actions.
 pub(super) async fn check(
     State(node): Node,
     route: MatchedPath,
@@ -167,12 +169,12 @@ fn not_logged_in() -> Problem {
         )
 }
 
-/// The response to a failed login. It offers no Basic challenge, for which a browser would open
-/// its own dialog over the dashboard.
+/// Builds the response to a failed login. It has no Basic challenge, because that would make a
+/// browser open its own login dialog over the dashboard.
 fn challenge(node: &Shared, problem: Problem) -> Response {
     let scheme = HeaderValue::from_static(r#"Bearer realm="vnode""#);
-    // A joining node that knows only the HTTP address needs the peer address to present its
-    // credentials.
+    // Include this node's peer address. A joining node may know only the HTTP address, and must
+    // present its credentials on the peer port.
     let peer = [(PEER_HEADER, node.config.advertised(node.addresses.peer))];
     ([(header::WWW_AUTHENTICATE, scheme)], peer, problem).into_response()
 }

@@ -32,7 +32,8 @@ use super::{Node, services};
 use crate::shared::Shared;
 
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// Time for in-flight messages to leave their outboxes. Slower messages are sent again.
+/// How long a backup waits, after pausing message delivery, for in-flight messages to be removed
+/// from their outboxes. A message that takes longer is sent again.
 const HOLD_GRACE: Duration = Duration::from_millis(250);
 const DONE: Json<StepDone> = Json(StepDone { done: true });
 
@@ -119,7 +120,8 @@ fn describe(
     }
 }
 
-/// Returns a warning if the down owners of some causal range could form a whole write quorum.
+/// Returns a warning if enough owners of some causal range are down to form a write quorum.
+/// Acknowledged writes may then exist only on those nodes.
 fn shortfall(view: &View, settings: &Settings) -> Option<String> {
     let (ring, w) = (view.ring(), settings.w);
     let mut ranges = ring
@@ -141,7 +143,8 @@ fn shortfall(view: &View, settings: &Settings) -> Option<String> {
     })
 }
 
-/// Returns a warning if a down member may have accepted causal writes while this node was down too.
+/// Returns a warning if a member is down and may have causal writes that it accepted while this
+/// node was also down.
 fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Option<String> {
     let members = view.map().members().iter();
     let mut members = members.filter(|_| settings.mode == Mode::Causal);
@@ -151,8 +154,8 @@ fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Optio
             && !node.runtime().replica_state.has_caught_up_with(name)
     })?;
     Some(format!(
-        "{name} is down, and has not passed its writes on since {} started; if it has none, run \
-         `host cluster down {name}`",
+        "{name} is down, and has not passed its writes on since {} started; if it has no \
+         unreplicated writes, run `host cluster down {name}`",
         view.me()
     ))
 }
@@ -239,15 +242,15 @@ pub(super) async fn read_rows(
     Ok(page.encode())
 }
 
-/// Hold back the messages of services during a backup
+/// Pause message delivery of services during a backup
 #[utoipa::path(
     post,
     path = "/v1/backups/holds",
     tag = "backups",
     request_body = HoldRequest,
     responses(
-        (status = 200, description = "Every range has applied the action", body = StepDone),
-        (status = 409, description = "The hold was broken, or too many backups are running"),
+        (status = 200, description = "The pause was begun, renewed or ended on every range", body = StepDone),
+        (status = 409, description = "The pause was interrupted, or too many backups are running"),
         (status = 503, description = "A range is unavailable"),
     ),
 )]
@@ -298,7 +301,7 @@ fn require_upgraded(node: &Shared) -> Result<(), Problem> {
     }
 }
 
-/// Finds a service that has rows, including a removed one.
+/// Finds a service by name, including a removed service whose rows were kept.
 fn hosted(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
     require_upgraded(node)?;
     let service = node.runtime().registry.service(name).cloned();

@@ -9,8 +9,8 @@ use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 
 use super::problem::Problem;
 
-/// Size limit for bodies that carry no client data. Parsing may need many times their size in
-/// memory.
+/// Size limit for the bodies of admin requests. It is low because parsing can take many times a
+/// body's size in memory.
 const ADMIN_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a parser error, which may quote the body.
 const ERROR_CHARS_MAX: usize = 500;
@@ -63,7 +63,8 @@ async fn read(request: Request, bytes_max: usize) -> Result<Vec<u8>, Problem> {
         body = body.filter(|_| received <= bytes_max);
         if let Some(body) = &mut body {
             if received > ADMIN_BYTES_MAX {
-                // The body really is large: allocate once instead of doubling.
+                // The client has actually sent a large body, so trust `Content-Length` and allocate
+                // the whole buffer once.
                 body.reserve_exact(announced.saturating_sub(body.len()));
             }
             body.extend_from_slice(&part);

@@ -124,8 +124,8 @@ async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> 
             .hint("give the peer or HTTP address of a member, such as 127.0.0.1:7380"));
     }
     let peer = peer_address(&address).await;
-    // A join does not move the rows of strong services, so suspend them: none may be written after
-    // the check.
+    // A join does not move the rows of strong services. Suspend those services, so that no row is
+    // written after the `has_rows` check.
     let suspension = strong::control::suspend_if_alone(node.runtime()).await;
     let (cluster, has_rows) = (Arc::clone(&node.cluster), node.has_rows());
     let joined = uncancellable(async move {
@@ -133,7 +133,8 @@ async fn join(node: &Shared, address: String) -> Result<ChangeOutcome, Problem> 
         cluster.join(&peer, has_rows).await
     });
     joined.await?.map_err(join_problem)?;
-    // A member that lost its data directory resumes its old place, and no change is staged.
+    // If the node was already a member and only lost its data directory, it resumes its membership
+    // and no change is staged.
     let returned = node.cluster.map().is_some_and(|map| {
         let status = map.members().get(&node.name).map(|member| member.status);
         map.members().len() > 1 && status.is_some_and(|now| now != MemberStatus::Joining)
@@ -166,7 +167,8 @@ async fn abandon_join(node: &Shared) -> Result<ChangeOutcome, Problem> {
     })
 }
 
-/// Finishes a change even if the client disconnects: half a join leaves the node in no cluster.
+/// Runs a change to completion even if the client disconnects. An interrupted join would leave the
+/// node outside any cluster.
 async fn uncancellable<T: Send + 'static>(
     change: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, Problem> {
@@ -180,7 +182,8 @@ fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem>
     let present = view.ring().size().get();
     let refuse = |detail: String| Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail);
     if partitions > present {
-        // The old vnodes run until both of their successors have taken over.
+        // Each old vnode keeps running until the two vnodes that replace it have taken over, so
+        // three times as many vnodes exist at once.
         let at_once =
             3 * node.runtime().services().len() * view.ring().partitions_of(view.me()).count();
         Capacity::of_process()
@@ -197,7 +200,8 @@ fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem>
     Ok(partitions)
 }
 
-/// The `n` shared by all causal services. A resize depends on `n`, so it fails if they differ.
+/// Returns the replica count `n` that all causal services share. Fails if they have different
+/// values, because a resize needs a single `n`.
 fn common_replica_count(node: &Shared) -> Result<u16, Problem> {
     let mut services = node.runtime().causal_services();
     let n = services.next().map_or(1, |service| service.n());
@@ -250,7 +254,7 @@ pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Pr
 /// Commits an event to the cluster map and returns the new epoch.
 pub(super) async fn propose(node: &Shared, event: MapEvent) -> Result<u64, Problem> {
     let epoch = node.cluster.propose(event).await.map_err(propose_problem)?;
-    // The client's next request to this node must see the change.
+    // Wait until this node's view includes the change, so that the client's next request sees it.
     let mut views = node.runtime().router.views();
     drop(views.wait_for(|view| view.map().epoch() >= epoch).await);
     Ok(epoch)

@@ -26,7 +26,8 @@ use crate::shared::Shared;
     responses((status = 200, description = "The cluster as this node sees it", body = Cluster)),
 )]
 pub(super) async fn cluster(State(node): Node) -> impl IntoResponse {
-    // The map may still list the address at which this node ran before.
+    // Report the current peer address in a header, because the cluster map may still list an
+    // address from before this node's restart.
     let peer_address = node.config.advertised(node.addresses.peer);
     ([(PEER_HEADER, peer_address)], describe(&node))
 }
@@ -109,7 +110,8 @@ fn resize(resize: &vnode_ring::Resize) -> Resize {
     }
 }
 
-/// The guests that a member serves: the cluster's services, plus local guests not yet adopted.
+/// The guests that a member serves: those of the cluster's services, plus any that the member was
+/// started with and that are not in the cluster map yet.
 fn guests(map: &ClusterMap, own: &BTreeMap<String, GuestCard>) -> Vec<MemberGuest> {
     let mut cards = own.clone();
     cards.retain(|name, _| map.services().get(name).is_none());
@@ -130,7 +132,8 @@ fn guests(map: &ClusterMap, own: &BTreeMap<String, GuestCard>) -> Vec<MemberGues
         .collect()
 }
 
-/// The version that the cluster has agreed on, or else the one that the member was started with.
+/// Describes a member's guest. The version comes from the cluster map if the map has one, and
+/// otherwise from the guest that the member was started with.
 fn guest(map: &ClusterMap, name: &str, card: &GuestCard) -> MemberGuest {
     let (current, next) = match map.versions().get(name) {
         Some(versions) => (
@@ -158,7 +161,7 @@ pub(super) fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeName>) -> Vec<St
 
 /// The fraction of the ring that `partitions` make up, from 0 to 1.
 pub(super) fn share(partitions: usize, view: &View) -> f64 {
-    // A ring has at most 4096 partitions.
+    // The cast is exact, because a ring has at most 4096 partitions.
     #[allow(clippy::cast_precision_loss, reason = "counts of partitions are small")]
     let partitions = partitions as f64;
     partitions / f64::from(view.ring().size().get())

@@ -162,7 +162,8 @@ fn options(request: &CommandRequest) -> RequestOptions {
 fn long_array(pieces: Vec<Items>, replicas: Option<Vec<TraceStep>>) -> Response {
     let members = pieces.into_iter().enumerate().map(|(nth, piece)| {
         let mut text = items(&piece.bytes, piece.count).to_string();
-        // Replace each piece's brackets with the prefix or comma that joins it to the others.
+        // Strip the piece's own JSON brackets, so that all pieces form one array. The first piece
+        // opens the reply object, and later pieces start with a comma.
         text.pop();
         text.replace_range(..1, if nth == 0 { r#"{"value":["# } else { "," });
         text
@@ -252,7 +253,7 @@ fn refused(code: String, message: String) -> Problem {
         "BUSY" | "TRYAGAIN" | "LOADING" => (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff"),
         "NOREPLICAS" | "CLUSTERDOWN" => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "too few replicas answer: GET /v1/status says why; this attempt wrote nothing",
+            "too few replicas are available, and nothing was written; GET /v1/status says why",
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,

@@ -29,7 +29,7 @@ use crate::shared::Shared;
 
 /// Body limit that fits a whole configuration, even if JSON escapes every byte of it.
 const CHANGE_BYTES_MAX: usize = 8 * vnode_ring::service::CONFIG_BYTES_MAX;
-/// How long a request for fewer replicas waits for the nodes to catch up.
+/// How long a request to lower `n` or to make a service strong waits for all replicas to catch up.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// How often the nodes are polled while they catch up.
 const CATCH_UP_POLL: Duration = Duration::from_millis(100);
@@ -56,9 +56,10 @@ pub(super) async fn deploy_service(
     deploy(&node, &identity, None, query, body).await
 }
 
-/// Deploy a service under a name
+/// Deploy a service under a given name
 ///
-/// A removed service gets its rows back. Repeating a deploy changes nothing.
+/// Redeploying a removed service makes its kept rows available again. Repeating a deploy changes
+/// nothing.
 #[utoipa::path(
     put,
     path = "/v1/services/{service}",
@@ -118,8 +119,8 @@ async fn deploy(
     Ok(Json(services::describe(node, &service)))
 }
 
-/// Checks the caller's role. Allowing HTTP endpoints needs an admin, because they may be inside the
-/// node's network.
+/// Checks the caller's role. Only an admin may allow a guest to call HTTP endpoints, because the
+/// endpoints may be on the node's internal network.
 fn authorize(identity: &Identity, name: &str, change: &Change) -> Result<(), Problem> {
     let allows_http = change.endpoints.iter().any(|(_, is_allowed)| *is_allowed);
     let role = if allows_http {
@@ -130,14 +131,15 @@ fn authorize(identity: &Identity, name: &str, change: &Change) -> Result<(), Pro
     identity.authorize(role, Resource::Service(name))
 }
 
-/// Refuses to serve the kept rows of a removed service with an unrelated guest.
+/// Refuses to redeploy a removed service with a guest of another name, because that guest would be
+/// given the old guest's rows.
 fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
     let (name, last) = (removed.name(), removed.base_version());
     let (old, new) = (last.guest.declared_name(), guest.declared_name());
     if old == new {
         return Ok(());
     }
-    let detail = format!("{name} has kept the rows of a guest of {old}, not of {new}");
+    let detail = format!("{name} has kept the rows of a guest named {old}, but this is {new}");
     let hint =
         format!("choose another name with --as, or run `host service remove {name} --purge --yes`");
     Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
@@ -153,8 +155,8 @@ fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
 }
 
-/// Refuses a lower `n`, or a conversion to strong, if a replica may still lack a write after
-/// `CATCH_UP_WITHIN`.
+/// Refuses to lower `n` or to make a service strong if a replica may still be missing a write after
+/// waiting for `CATCH_UP_WITHIN`.
 async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<(), Problem> {
     let service = node
         .runtime()
@@ -215,7 +217,7 @@ pub(super) async fn change_service(
 
 /// Remove a service
 ///
-/// Its rows stay, and follow the ring, unless `purge` is set.
+/// Unless `purge` is set, its rows are kept and are still handed off when the ring changes.
 #[utoipa::path(
     delete,
     path = "/v1/services/{service}",
@@ -240,8 +242,8 @@ pub(super) async fn remove_service(
             .hint("the only parameter is purge=true")
     })?;
     require_unleased(&node, &name, None).await?;
-    // Use the name as the cluster map spells it. A service that this node cannot run is not in the
-    // registry, so keep the given name then.
+    // Normalize the name to the spelling in the cluster map. If this node cannot run the service,
+    // the registry does not have it, so use the name as given.
     let known = node.runtime().registry.service(&name);
     let name = known.map_or(name, |service| service.name().to_owned());
     node.rollouts()
@@ -313,7 +315,7 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
     })
 }
 
-/// Parses an endpoint as the HTTP client will.
+/// Checks that an endpoint URL is valid, parsing it in the same way as the guests' HTTP client.
 fn check_endpoint(url: &str) -> Result<(), Problem> {
     let uri = url.parse::<axum::http::Uri>();
     let uri = uri.map_err(|error| invalid(format!("{url:.128} is not a URL: {error}")))?;

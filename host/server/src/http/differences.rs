@@ -1,4 +1,4 @@
-//! How the two versions of a rollout compare.
+//! The HTTP route that compares the old and the new guest version of a rollout.
 
 use axum::Json;
 use axum::extract::{Path, State};
@@ -7,9 +7,9 @@ use vnode_api::differences::{CommandDifferences, Differences};
 use super::problem::Problem;
 use super::{Node, rollouts, services};
 
-/// Compare the versions of the current or last rollout
+/// Compare the two guest versions of the current or last rollout
 ///
-/// Nodes keep these records in memory.
+/// The comparison results are kept only in the nodes' memory.
 #[utoipa::path(
     get,
     path = "/v1/services/{service}/rollouts/current/differences",

@@ -75,7 +75,8 @@ pub(super) async fn resume_effects(
 }
 
 async fn set_paused(node: &Shared, name: &str, paused: bool) -> Result<Json<Effects>, Problem> {
-    // Removed services are included, so that one can be paused before it is deployed again.
+    // The lookup includes removed services, so that an operator can pause a service's effects
+    // before redeploying it.
     let service = node.runtime().registry.service(name);
     let service = service.ok_or_else(|| services::not_found(node, name))?;
     let changed = node.rollouts().pause_effects(service.name(), paused).await;

@@ -15,7 +15,7 @@ use vnode_api::node::Event;
 
 use super::Node;
 
-/// Events that are buffered for a slow client.
+/// Number of events that are buffered for a slow client.
 const EVENTS_WAITING: usize = 64;
 /// Idle time after which an SSE comment is sent, so that proxies keep the stream open.
 pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -58,7 +58,8 @@ pub(super) async fn events(State(node): Node, headers: HeaderMap) -> Response {
     let since = headers
         .get("last-event-id")
         .and_then(|id| id.to_str().ok()?.parse().ok())
-        // Event ids restart when the node does, so ignore an id from the future.
+        // Event ids start over when the node restarts, so ignore a `Last-Event-ID` that is higher
+        // than the latest id.
         .filter(|id| *id <= *last.borrow())
         .unwrap_or(0);
     tokio::spawn(async move {

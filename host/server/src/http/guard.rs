@@ -1,9 +1,11 @@
 //! Protects the HTTP API from cross-site requests and DNS rebinding.
 //!
-//! A cross-site request carries an `Origin` other than its `Host`. A page whose own name was
-//! rebound to the node's address sends that name as `Host`, so a node answers only to IP addresses,
-//! `localhost`, its own names and those of the `http_allow` setting. Health checks and metrics are
-//! served under any name, because probes and scrapers use names that the node cannot know.
+//! A cross-site request is recognized by an `Origin` header that differs from its `Host` header.
+//!
+//! In a DNS rebinding attack, `Host` contains the attacker's domain name. A node therefore accepts
+//! as `Host` only IP addresses, `localhost`, its own names and the names in `http_allow`. Health
+//! checks and metrics accept any `Host`, because probes and scrapers use names that the node cannot
+//! know.
 
 use std::net::IpAddr;
 
@@ -50,7 +52,7 @@ fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-/// Whether the request is for this node, and not from the page of another site.
+/// Checks that the request's `Host` names this node, and that its `Origin` is not another site.
 fn check(
     request: &Request,
     allowed: &AllowList,
@@ -77,8 +79,8 @@ fn check(
     let Some(origin) = text(header::ORIGIN) else {
         return Ok(());
     };
-    // An https origin may reach a plaintext listener through a proxy. An http origin on a TLS
-    // listener is another site.
+    // Accept an https origin on a plaintext listener, because a proxy may terminate TLS. Treat an
+    // http origin on a TLS listener as another site.
     let is_plaintext = request.extensions().get::<OverTls>().is_none();
     let is_same = origin.strip_prefix("https://") == Some(host)
         || (is_plaintext && origin.strip_prefix("http://") == Some(host));
@@ -111,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn only_non_browser_same_origin_and_allowed_requests_pass() {
+    fn request_is_refused_if_its_host_or_origin_header_names_a_site_that_is_not_allowed() {
         let cases = [
             (Some("127.0.0.1:7380"), None, true),
             (Some("localhost:7380"), Some("http://localhost:7380"), true),
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn probes_and_metrics_pass_under_any_host() {
+    fn health_checks_and_metrics_are_served_with_any_host_header() {
         for path in ["/healthz", "/readyz?verbose", "/metrics"] {
             assert!(
                 passes(&request(path, Some("other.example"), None)),

@@ -1,7 +1,7 @@
-//! Serves HTTP while a node is starting: reports it as alive but not ready, with the reason.
+//! Serves HTTP while a node is starting, and reports the node as alive but not ready, with the
+//! reason.
 //!
-//! One server runs for the life of the node and switches to the full API, so that no connection is
-//! dropped at the switch.
+//! The same server switches to the full API once the node has started, so no connection is dropped.
 
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;

@@ -22,7 +22,7 @@ use vnode_api::problem::{self, Problem};
 )]
 struct Root;
 
-/// Get this document
+/// Get this OpenAPI document
 #[utoipa::path(
     get,
     path = "/v1/openapi.json",
@@ -35,7 +35,7 @@ pub(super) async fn openapi() -> impl IntoResponse {
 }
 
 fn document() -> Value {
-    // The body limit does not appear in the document.
+    // Pass 0 as the body size limit, because the limit does not appear in the document.
     let routes = super::routes(0).into_openapi();
     let mut document = json!(Root::openapi().merge_from(routes));
     for (route, path) in named_members(document.get_mut("paths")) {
@@ -78,7 +78,8 @@ fn add_security(operation: &mut Value, method: &str, route: &str) {
     }
 }
 
-/// Adds the default error response, and the problem body to every response that names no body.
+/// Adds a default error response to an operation. Every response without a declared body gets the
+/// `Problem` schema as its body.
 fn add_problems(operation: &mut Value) {
     let Some(Value::Object(responses)) = operation.get_mut("responses") else {
         return;
@@ -95,9 +96,9 @@ fn add_problems(operation: &mut Value) {
 
 /// Marks the fields that a node always sends as required.
 ///
-/// Responses have `#[serde(default)]` so that a client can read other versions, and utoipa takes
-/// that to mean that every field is optional. In fact a field is left out only if its default is
-/// `None` and it is not nullable.
+/// Response types have `#[serde(default)]`, so that clients can read responses of other releases.
+/// This makes utoipa mark every field as optional. In fact, a field is omitted only if its default
+/// is `None` and it is not nullable.
 fn require_sent_fields(schema: &mut Value) {
     if let Some(Value::Array(flattened)) = schema.get_mut("allOf") {
         flattened.iter_mut().for_each(require_sent_fields);
@@ -105,7 +106,7 @@ fn require_sent_fields(schema: &mut Value) {
     let Some(schema) = schema.as_object_mut() else {
         return;
     };
-    // A flattened field has a default too.
+    // Also remove the `default` that utoipa adds to the schema of a flattened field.
     schema.shift_remove("default");
     let declared = schema.get("required").and_then(Value::as_array).cloned();
     let declared = declared.unwrap_or_default();
@@ -151,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reference_resolves() {
+    fn every_schema_reference_in_the_openapi_document_resolves() {
         let document = document();
         let mut found = Vec::new();
         references(&document, &mut found);
@@ -180,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn null_fields_are_required_and_omitted_ones_are_not() {
+    fn schema_marks_fields_sent_as_null_as_required_and_omitted_fields_as_optional() {
         let schemas = &document()["components"]["schemas"];
         assert_eq!(schemas["Storage"]["required"], json!(["backend", "sync"]));
         assert_eq!(schemas["ChangeRequest"]["required"], json!(["action"]));

@@ -84,8 +84,8 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
     let lacking = lacking(&plan.after).into_iter().map(|(service, nodes)| {
         let nodes = nodes.join(", ");
         format!(
-            "{nodes} does not serve {service}, which other members do, and its partitions may wait \
-             for that; restart that node with the guest added"
+            "{nodes} does not serve {service}, although other members do, so its partition \
+             transfers may stall; restart that node with the guest added"
         )
     });
     let force_removed = plan.changes.iter().filter(|staged| {
@@ -135,7 +135,8 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// The total size of a group of moves, as far as their owners have reported it.
+/// The total size of a group of partition moves. Sizes that an owner has not reported are counted
+/// as unknown.
 #[derive(Clone, Copy, Default)]
 struct Load {
     partitions: usize,
@@ -205,7 +206,7 @@ fn plan_body(view: &View, plan: &Plan, holdings: &BTreeMap<NodeName, PartitionSi
     }
 }
 
-/// The members that own partitions now or remain after the plan.
+/// Describes each member that owns partitions now or is still a member after the plan.
 fn members(view: &View, plan: &Plan) -> Vec<PlannedMember> {
     let after = plan.after.members();
     let names = view.map().members().keys();
@@ -226,7 +227,7 @@ fn members(view: &View, plan: &Plan) -> Vec<PlannedMember> {
     members.collect()
 }
 
-/// The moves summed for each pair of nodes, and in total.
+/// Sums the partition moves for each pair of nodes, and over the whole plan.
 fn transfers(
     plan: &Plan,
     holdings: &BTreeMap<NodeName, PartitionSizes>,
@@ -268,8 +269,8 @@ fn transfers(
     (pairs.collect(), total)
 }
 
-/// Describes a way to restore replica safety. If members have locations, it says where new nodes
-/// must be.
+/// Describes a change that would spread the replicas safely. If members have locations, the text
+/// also says in which location new nodes must be.
 fn cure(cure: &Cure, located: bool) -> String {
     match cure {
         Cure::AddNodes { count, location } => {
@@ -293,7 +294,7 @@ fn cure(cure: &Cure, located: bool) -> String {
     post,
     path = "/v1/plan/{id}/commit",
     tag = "cluster",
-    params(("id" = String, Path, description = "A plan id, or `shown` for this node's last plan")),
+    params(("id" = String, Path, description = "A plan id, or `shown` for the plan that this node returned last")),
     responses(
         (status = 200, description = "The plan is committed", body = Committed),
         (status = 409, description = "The cluster has changed since the plan was made"),
@@ -334,8 +335,8 @@ async fn plan_with_id(node: &Shared, id: PlanId) -> Result<Plan, Problem> {
     if let Some(plan) = plan().ok().filter(|plan| plan.id == id) {
         return Ok(plan);
     }
-    // Another node may have shown the plan from a newer map. Propose a no-op event to bring this
-    // node's map up to date.
+    // The client may have got the plan from a node with a newer cluster map. Propose a no-op event
+    // to bring this node's map up to date.
     propose(node, MapEvent::TransfersRenewed(BTreeMap::new())).await?;
     let plan = plan().map_err(refused)?;
     if plan.id != id {
@@ -350,7 +351,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn safety_advice_names_the_location_of_new_nodes() {
+    fn advice_to_add_nodes_says_in_which_location_to_add_them() {
         let nodes = |count, location: Option<&str>, located| {
             let location = location.map(str::to_owned);
             cure(&Cure::AddNodes { count, location }, located)

@@ -80,7 +80,8 @@ pub(super) async fn start_rollout(
         guest.descriptor(),
         guest.stores_from(),
     );
-    // Only a change that already needs `force` can remove a command that pending tasks use.
+    // Look for pending tasks that would lose their command. Removing a command always requires
+    // `force`, so the search is skipped for other changes.
     if !changes.needs_force.is_empty() && (query.plan || !query.force) {
         let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
         let why = |tasks| format!("{tasks}; they would become dead letters");
@@ -156,8 +157,8 @@ pub(super) async fn load(
         .is_some_and(|entry| entry.pinned);
     match n.filter(|n| *n != has && u32::from(view.map().n()) != has && !is_pinned) {
         Some(n) => Err(unfit(format!(
-            "the component wants n={n}, and keys of the service have {has} replicas; a rollout \
-             cannot change that, `host service set --n` can"
+            "the component wants n={n}, but the service has {has} replicas; a rollout cannot \
+             change the replica count, so use `host service set --n`"
         ))),
         None => Ok(guest),
     }
@@ -275,7 +276,7 @@ pub(super) async fn control_rollout(
     let lists_writes =
         action == RolloutAction::Rollback && view.map().guarding(service.name()) != Guarding::Off;
     if restore && !lists_writes {
-        let detail = "only the rollback of a guarded rollout can restore; nothing was changed";
+        let detail = "only the rollback of a guarded rollout can restore keys; nothing was changed";
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("an unguarded rollout keeps no undo record; roll it back without --restore"));
     }
@@ -314,9 +315,10 @@ pub(super) async fn control_rollout(
     }))
 }
 
-/// List the keys whose writes the old version did not confirm
+/// List the keys that the new version wrote without a check by the old version
 ///
-/// These are the writes of new commands and of commands with a declared divergence.
+/// These writes come from commands that only the new version has, or that are listed in
+/// `expect_divergence`.
 #[utoipa::path(
     get,
     path = "/v1/services/{service}/rollouts/current/writes",

@@ -75,7 +75,7 @@ pub(super) async fn start_shadow(
     );
     if reads > written {
         let detail = format!(
-            "version {} reads schemas from {reads} on, and {written} is stored",
+            "version {} reads schemas from {reads} on, but stored values have schema {written}",
             guest.descriptor().version
         );
         return Err(Problem::new(StatusCode::CONFLICT, detail)
@@ -138,7 +138,8 @@ pub(super) async fn stop_shadow(
     Ok(Json(current_report(&node, &service)?))
 }
 
-/// Refuses a shadow during a rollout, whose canaries already run the old version as a shadow.
+/// Refuses to start a shadow run during a rollout, because the rollout's canaries already run the
+/// old version as their shadow.
 fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> {
     let versions = view.map().versions().get(service.name());
     match versions.and_then(Versions::under_way) {
@@ -262,8 +263,8 @@ fn timing(times: &Times) -> Timing {
     }
 }
 
-/// Lists the commands that are not compared: those that only one version has, that the versions
-/// declare differently, or that cover the whole ring.
+/// Lists the commands that a shadow run does not compare: coverage commands, commands that only one
+/// version has, and commands that the versions declare differently.
 fn not_compared(asked: &ShadowRun, service: &Service) -> Vec<SkippedCommand> {
     let (running, tried) = (&asked.running, &asked.comparison.edition);
     let mut left_out = Vec::new();

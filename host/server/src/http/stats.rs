@@ -1,4 +1,4 @@
-//! The recent history of one node, for charts.
+//! The HTTP route that returns a node's recent statistics, for charts.
 
 use std::time::{Duration, UNIX_EPOCH};
 

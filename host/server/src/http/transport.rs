@@ -35,7 +35,8 @@ pub(super) struct OverTls;
 /// The TLS settings of the HTTP listener, and the peer address that it reports.
 pub(super) struct Transport {
     pub(super) tls: Option<ListenerTls>,
-    /// Returned to a node that names this HTTP address in `--join` and has no CA to verify it with.
+    /// This node's peer address. It is included when a plaintext request is refused, so that a
+    /// joining node without the HTTP listener's CA can still find the peer port.
     pub(super) peer_address: String,
 }
 

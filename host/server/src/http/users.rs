@@ -24,7 +24,7 @@ use super::changes::propose_problem;
 use super::problem::Problem;
 use crate::shared::Shared;
 
-/// How long a change waits for each live member to apply it, and how often members are polled.
+/// How long a change to a user waits for each live member to apply it.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(3);
 const CONFIRM_POLL: Duration = Duration::from_millis(10);
 
@@ -248,7 +248,7 @@ async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserC
     }))
 }
 
-/// Whether a member reaches the map of this epoch in time.
+/// Whether `member` applies the cluster map of `epoch` within `CONFIRM_WITHIN`.
 async fn confirms(node: &Shared, member: &NodeName, epoch: u64) -> bool {
     let deadline = Instant::now() + CONFIRM_WITHIN;
     while Instant::now() < deadline && node.runtime().view().is_seen(member) {

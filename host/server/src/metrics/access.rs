@@ -15,8 +15,8 @@ pub(super) fn encode(counts: &Counts, encoder: &mut DescriptorEncoder<'_>) -> fm
         ("throttled", &counts.throttled),
     ];
     let logins = outcomes.map(|(outcome, count)| ([("outcome", outcome)], count.load(Relaxed)));
-    let help = "Checks of credentials; HTTP has one for each request";
+    let help = "Number of authentication attempts; every HTTP request counts as one";
     counters(encoder, "access_logins", help, logins)?;
-    let help = "Requests that their user's role or limits did not allow";
+    let help = "Number of requests denied because of the user's role or limits";
     counter(encoder, "access_denied", help, counts.denied.load(Relaxed))
 }

@@ -65,7 +65,7 @@ fn ring(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) ->
         && view.ring().owners().iter().all(|owner| view.is_seen(owner));
     let help = "1 while all owners are up, a claimant is known and no partition is changing owner";
     gauge(encoder, "ring_ready", help, i64::from(is_ready))?;
-    let help = "Changes of partition owners that this node has seen";
+    let help = "Number of changes of partition owners that this node has seen";
     counter(encoder, "ring_changes", help, node.observer.ring_changes())?;
 
     let owned = || view.ring().partitions_of(view.me());
@@ -78,10 +78,10 @@ fn ring(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) ->
         ("handing_off", leaving),
         ("fallback", fallbacks.len()),
     ];
-    let help = "Partitions that this node owns, is giving to a new owner, or holds hints for";
+    let help = "Number of partitions that this node owns, hands off, or holds hints for";
     let series = kinds.map(|(kind, count)| ([("kind", kind)], int(count)));
     gauges(encoder, "ring_partitions", help, series)?;
-    let help = "Live rows that this node holds for partitions of other nodes";
+    let help = "Number of live rows that this node holds for partitions of other nodes";
     let keys: u64 = hints.iter().map(|hint| hint.objects).sum();
     gauge(encoder, "hinted_keys", help, int(keys))
 }
@@ -95,17 +95,17 @@ fn replication(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::R
             ([("kind", role.word()), ("outcome", label)], count)
         })
     });
-    let help = "Quorum reads and writes of causal services, counted for each replica";
+    let help = "Number of quorum reads and writes of causal services, one per replica";
     counters(
         encoder,
         "replica_requests",
         help,
         series.into_iter().flatten(),
     )?;
-    let help = "Commands of this node's clients that were answered with NOREPLICAS";
+    let help = "Number of commands from this node's clients that failed with NOREPLICAS";
     let failures = observations.refusals.no_replicas();
     counter(encoder, "quorum_failures", help, failures)?;
-    let help = "Rows sent to a replica because a read found it behind";
+    let help = "Number of rows sent to a replica because a read found it behind";
     let [(_, by_reads), ..] = runtime.repairs.counts();
     counter(encoder, "read_repairs", help, by_reads)
 }

@@ -10,7 +10,7 @@ use super::family::{gauge, histogram, int};
 
 pub(super) fn encode(engine: &Engine, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
     if let Some(times) = engine.sync_times() {
-        let help = "Time of one sync of the journal";
+        let help = "Duration of each sync of the journal to disk";
         let name = "storage_sync_duration_seconds";
         let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         histogram(&mut metric, &times)?;

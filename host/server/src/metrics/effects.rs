@@ -22,7 +22,7 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
     }
     let gauge = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
 
-    let help = "Timers, messages and HTTP requests in the ranges that this node leads";
+    let help = "Number of pending timers, messages and HTTP requests in ranges this node leads";
     let mut family = encoder.encode_descriptor("tasks_pending", help, None, MetricType::Gauge)?;
     for (service, backlog) in &services {
         for (kind, count) in Kind::ALL.into_iter().zip(backlog.pending) {
@@ -30,7 +30,7 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
             family.encode_family(&labels)?.encode_gauge(&gauge(count))?;
         }
     }
-    let help = "Dead letters in the ranges that this node leads";
+    let help = "Number of dead letters in the ranges that this node leads";
     let mut family = encoder.encode_descriptor("dead_letters", help, None, MetricType::Gauge)?;
     for (service, backlog) in &services {
         let labels = [("service", service.name())];
@@ -44,7 +44,7 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
         ([("service", service.name())], i64::from(is_paused))
     });
     super::family::gauges(encoder, "effects_paused", help, series)?;
-    let help = "Attempts to run a timer, message or HTTP request";
+    let help = "Number of attempts to run a timer, message or HTTP request";
     let mut family = encoder.encode_descriptor("task_attempts", help, None, MetricType::Counter)?;
     for (service, _) in &services {
         for kind in Kind::ALL {
@@ -67,17 +67,17 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
     for (name, help, count) in [
         (
             "publications",
-            "Messages that commands on this node have published",
+            "Number of messages that commands on this node have published",
             figures.published,
         ),
         (
             "publications_lost",
-            "Notifications that another node may have missed",
+            "Number of notifications that may not have reached another node",
             figures.lost_notices,
         ),
         (
             "subscribers_dropped",
-            "Subscribers disconnected for being too slow",
+            "Number of subscribers disconnected for being too slow",
             figures.dropped_subscribers,
         ),
     ] {
@@ -87,12 +87,12 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
     for (name, help, count) in [
         (
             "subscriptions",
-            "Channels and patterns of this node's clients",
+            "Number of channel and pattern subscriptions of this node's clients",
             figures.subscriptions,
         ),
         (
             "waiting_commands",
-            "Commands that wait for their tag to change",
+            "Number of blocking commands that are waiting for a write to their tag",
             figures.waiting,
         ),
     ] {

@@ -11,11 +11,12 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::family::{gauge, int};
 
-/// Lines of `/proc/self/status`, with the factor to the metric's unit, its name and help text.
+/// The metrics read from `/proc/self/status`: the line's prefix, a unit conversion factor, the
+/// metric name and the help text.
 const STATUS: [(&str, i64, &str, &str); 3] = [
     ("VmRSS:", 1024, "resident_memory_bytes", "Resident memory"),
     ("VmSize:", 1024, "virtual_memory_bytes", "Virtual memory"),
-    ("Threads:", 1, "threads", "Threads of the operating system"),
+    ("Threads:", 1, "threads", "Number of OS threads"),
 ];
 
 #[derive(Debug)]

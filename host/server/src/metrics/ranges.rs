@@ -13,17 +13,17 @@ type Field = fn(&RangeTotals) -> &AtomicU64;
 const COUNTERS: [(&str, &str, Field); 3] = [
     (
         "range_calls",
-        "Range reads and deletes of guests, one for each page",
+        "Number of range reads and range deletes by guests; each page counts as one",
         |totals| &totals.calls,
     ),
     (
         "range_rows",
-        "Rows that range reads have returned and range deletes have deleted",
+        "Number of rows returned by range reads or removed by range deletes",
         |totals| &totals.rows,
     ),
     (
         "range_examined_rows",
-        "Stored rows that range reads and deletes have examined, deleted and expired ones included",
+        "Number of rows scanned by range reads and deletes, including deleted and expired rows",
         |totals| &totals.examined,
     ),
 ];

@@ -7,28 +7,28 @@ use prometheus_client::metrics::MetricType;
 use vnode_ring::View;
 use vnode_runtime::strong::health::{self, RangeCounts};
 
-/// Name, help text and value.
+/// A gauge: its name, its help text, and a function that reads its value.
 type Gauge = (&'static str, &'static str, fn(&RangeCounts) -> usize);
 
 const GAUGES: [Gauge; 4] = [
     (
         "strong_ranges_unavailable",
-        "Ranges with too few in-sync copies up",
+        "Number of ranges with too few in-sync copies up",
         |counts| counts.unavailable,
     ),
     (
         "strong_ranges_degraded",
-        "Ranges whose in-sync set lacks a node",
+        "Number of ranges with fewer in-sync copies than they should have",
         |counts| counts.degraded,
     ),
     (
         "strong_ranges_primary",
-        "Ranges of which this node is the primary",
+        "Number of ranges of which this node is the primary",
         |counts| counts.primary_here,
     ),
     (
         "strong_ranges_in_sync",
-        "Ranges whose in-sync set has this node",
+        "Number of ranges whose in-sync set includes this node",
         |counts| counts.in_sync_here,
     ),
 ];

@@ -12,7 +12,7 @@ use vnode_runtime::scheduler::cell::CellView;
 
 use super::family::{counter, counters, gauge, gauges, histogram, int};
 
-/// Name, help text and value.
+/// A gauge: its name, its help text, and a function that reads its value.
 type Gauge = (&'static str, &'static str, fn(&CellView) -> i64);
 
 const OF_SERVICE: [Gauge; 2] = [
@@ -29,7 +29,7 @@ const OF_SERVICE: [Gauge; 2] = [
 ];
 
 const OF_PARTITION: [Gauge; 4] = [
-    ("partition_keys", "Live rows of the vnode", |cell| {
+    ("partition_keys", "Number of live rows of the vnode", |cell| {
         int(cell.figures.store.live)
     }),
     ("partition_bytes", "Size of the vnode's rows", |cell| {
@@ -37,7 +37,7 @@ const OF_PARTITION: [Gauge; 4] = [
     }),
     (
         "partition_mailbox_commands",
-        "Commands that wait for the vnode",
+        "Number of commands queued for the vnode",
         |cell| int(cell.mailbox),
     ),
     (
@@ -47,7 +47,7 @@ const OF_PARTITION: [Gauge; 4] = [
     ),
 ];
 
-/// The vnodes of the services that exist, each with the name of its service.
+/// This node's vnodes, each with the name of its service. Purged services are left out.
 fn cells(runtime: &Runtime) -> Vec<(&str, CellView)> {
     let cells = runtime.scheduler.cells().views(runtime.ring_size());
     let named = cells.filter_map(|cell| {
@@ -75,10 +75,10 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
         ];
         *versions.entry(labels).or_default() += 1;
     }
-    let help = "Vnodes that this node owns, by the version of their guest";
+    let help = "Number of vnodes that this node owns, by the version of their guest";
     gauges(encoder, "guest_vnodes", help, versions)?;
 
-    let help = "Commands in the fullest mailbox";
+    let help = "Number of commands in the fullest mailbox";
     let fullest = cells.iter().map(|(_, cell)| cell.mailbox).max();
     gauge(
         encoder,
@@ -86,7 +86,7 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
         help,
         int(fullest.unwrap_or(0)),
     )?;
-    let help = "Requests that were refused because a mailbox was full";
+    let help = "Number of requests that were refused because a mailbox was full";
     let rejected = runtime.observations.refusals.full_mailbox();
     counter(encoder, "mailbox_rejected", help, rejected)?;
     guests(runtime, encoder)
@@ -97,11 +97,11 @@ fn guests(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
         let failures = service.guest_stats.failures();
         failures.map(|(reason, count)| ([("service", service.name()), ("reason", reason)], count))
     });
-    let help = "Calls and starts of guest instances that failed";
+    let help = "Number of failed guest calls and failed instance starts";
     counters(encoder, "guest_traps", help, series)?;
     let services = runtime.services();
     let series = services.map(|one| ([("service", one.name())], one.guest_stats.restarts()));
-    let help = "Guest instances that were started again after a failure or an overrun";
+    let help = "Number of guest instance restarts after a failure or an exceeded time budget";
     counters(encoder, "guest_restarts", help, series)?;
 
     let help = "Time of a command inside its guest, for a sample of the calls";

@@ -60,7 +60,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         if service.settings().last_write_wins {
             writeln!(
                 out,
-                "          note: last write wins for {}: of concurrent writes all but one are lost",
+                "          note: last write wins for {}: only one of concurrent writes survives",
                 descriptor.name
             )?;
         }
@@ -121,7 +121,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         own,
         node.started_in().as_millis(),
         if down > 0 {
-            "   note: the others do not start; `host status` says why"
+            "   note: some vnodes do not start; `host status` says why"
         } else {
             ""
         }
@@ -136,8 +136,8 @@ fn redis_cli_flags(tls: &ClientTls) -> String {
     }
 }
 
-/// The shortest usable name of each of the service's commands. Another service may own the short
-/// name.
+/// The shortest name by which each of the service's commands can be called. That is
+/// `SERVICE.COMMAND` if another service already uses the plain command name.
 fn command_names(catalog: &Catalog, service: &Service) -> Vec<String> {
     let commands = service.commands().into_iter().enumerate();
     let name = |(command, spec): (usize, CommandSpec)| {

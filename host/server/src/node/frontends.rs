@@ -76,10 +76,12 @@ impl Frontends {
         self.reason.clone()
     }
 
-    /// Starts serving, also on the connections that are open already.
+    /// Switches both listeners to normal operation, including the connections that are already
+    /// open.
     pub(super) fn serve(&self, shared: Arc<Shared>, about: Arc<About>) {
-        // `/readyz` must not pass while RESP still answers `LOADING`, nor may a client from the
-        // backlog get `LOADING` over HTTP. Readers of the stage wait until both have switched.
+        // Switch RESP and HTTP together, under the stage's lock. Otherwise `/readyz` could report
+        // ready while RESP still answers `LOADING`, or an HTTP client waiting in the listen backlog
+        // could get `LOADING`.
         self.stage.send_modify(|stage| {
             *stage = Stage::Serving(about);
             self.http.open(shared);

@@ -13,7 +13,7 @@ use vnode_wasm::{CompileCache, Engine, Guest, Limits, LoadError};
 use crate::capacity::Capacity;
 use crate::node::NodeError;
 
-/// Guests that are part of the program: name and component.
+/// The name and component of each guest that is built into the program.
 pub const BUILT_IN: &[(&str, &[u8])] = &[
     ("kv", include_bytes!(concat!(env!("OUT_DIR"), "/kv.wasm"))),
     (
@@ -98,17 +98,17 @@ fn names() -> String {
     names.join(", ")
 }
 
-/// Whether a node would have nothing to serve: it has no `--vnode`, no cluster to join, and no data
-/// directory that knows its services.
+/// Whether a node would have nothing to serve: it has no `--vnode`, no cluster to join, and no
+/// services recorded in its data directory.
 pub fn lacks_guests(config: &Config, path: &Path) -> bool {
     config.vnodes.is_empty() && config.join.is_none() && !path.join("node.toml").exists()
 }
 
 /// Loads every configured guest and opens the data directory.
 ///
-/// A new directory is created only after all guests have loaded. An existing directory is opened
-/// first, because its cache avoids recompiling. A cache that was copied to the new directory's path
-/// in advance is used too.
+/// A new data directory is created only after all guests have loaded. An existing directory is
+/// opened before the guests are loaded, so that its cache of compiled code can be used. A cache
+/// that was placed at the path of a new directory in advance is also used.
 pub(super) fn load(
     config: &Config,
     path: &Path,
@@ -126,8 +126,8 @@ pub(super) fn load(
         keep(&components, &sources, &guests);
         return Ok((data_dir, components, guests));
     }
-    // A new node owns the whole ring. Check before creating the directory, which fixes the ring
-    // size.
+    // A new node owns the whole ring, so check that it has the capacity for all vnodes. Do this
+    // before creating the data directory, which makes the ring size permanent.
     Capacity::of_process().check(config, sources.len() * config.ring_size as usize)?;
     let preloaded_cache = DataDir::brought_cache(path);
     let first = components(engine.clone(), PathBuf::new(), preloaded_cache)?;
@@ -138,7 +138,8 @@ pub(super) fn load(
     Ok((data_dir, components, guests))
 }
 
-/// Loads one guest for inspection, even if it needs `guest_gc`. Nothing is written to disk.
+/// Loads one guest for inspection, with WebAssembly GC enabled regardless of the `guest_gc`
+/// setting. Nothing is written to disk.
 pub fn inspect(config: &Config, source: &GuestSource) -> Result<Arc<Guest>, GuestError> {
     let sources = read(std::slice::from_ref(source))?;
     let components = components(engine(config, true)?, PathBuf::new(), None)?;
@@ -186,9 +187,10 @@ fn engine(config: &Config, gc: bool) -> Result<Engine, GuestError> {
         value_bytes_max: limits.value_bytes_max,
     };
     let instances_max = match Capacity::of_process().limits_address_space() {
-        // Makes each instance reserve only the memory that it may use.
+        // Declaring an unlimited number of instances makes the engine reserve only as much address
+        // space for each instance as its memory limit.
         true => usize::MAX,
-        // The ring may be resized while the node runs.
+        // Allow for the largest ring, because the ring may be resized while the node runs.
         false => config.vnodes.len().max(1) * RingSize::MAX as usize,
     };
     Engine::with_gc(limits, instances_max, gc)

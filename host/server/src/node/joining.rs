@@ -25,8 +25,9 @@ use super::{Addresses, NodeError, Shared, membership, system};
 
 /// The pause between two rounds of probes.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause between probe rounds while a member stays unreachable. A member with an
-/// emptied data directory must receive a probe within its quiet period, or it founds a new cluster.
+/// The longest pause between probe rounds while a member is unreachable. It must be short: a member
+/// that restarts with an empty data directory creates a new cluster unless it is probed within
+/// `QUIET_PERIOD`.
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a node waits for its cluster before it warns, and between warnings.
 const WARN_AFTER: Duration = Duration::from_secs(30);
@@ -41,7 +42,7 @@ pub(super) struct Search {
     discovery: Arc<Discovery>,
     /// Answers probes on the peer port until the node is a member.
     listener: JoinSet<()>,
-    /// A decision that has not been carried out yet.
+    /// The decision to join or create a cluster, if it has been made but not yet carried out.
     outcome: Option<Outcome>,
     /// The reason, reported to clients, why the node does not serve yet.
     reason: watch::Sender<String>,
@@ -85,7 +86,8 @@ impl Search {
         })
     }
 
-    /// The ring of the cluster to join, or `None` if this node is to found one.
+    /// Returns the ring size and hash of the cluster to join, or `None` if this node will create a
+    /// new cluster.
     pub(super) async fn ring(&mut self) -> Result<Option<(RingSize, HashId)>, NodeError> {
         let outcome = self.decide().await?;
         self.progress("it is loading its guests and opening its store");
@@ -95,7 +97,7 @@ impl Search {
         })
     }
 
-    /// Returns once the node has joined or founded its cluster and the peer port is free.
+    /// Joins or creates the cluster. Returns once the probe listener has released the peer port.
     pub(super) async fn finish(mut self, node: &Shared) -> Result<(), NodeError> {
         node.cluster
             .set_join_credentials(crate::access::join_credentials(None));
@@ -107,7 +109,8 @@ impl Search {
             }
             sleep(ROUND_PAUSE).await;
         }
-        // Publish before accepting peers: the vnodes still have the view of a single-node cluster.
+        // Publish the joined cluster's view before accepting peers, because the vnodes still use
+        // the view of a single-node cluster.
         if let Some(view) = node.cluster.first_view() {
             Vnodes::publish(&*node.coordinator, view);
         }
@@ -132,7 +135,7 @@ impl Search {
         }
     }
 
-    /// Reports a step of an ordinary join. Its time does not count towards a warning.
+    /// Reports normal progress of the join, and restarts the timer that warns about a stalled join.
     fn progress(&mut self, step: &str) {
         self.warn_at = Instant::now() + WARN_AFTER;
         self.report(step);
@@ -168,7 +171,8 @@ pub(super) async fn complete(node: &Arc<Shared>) {
     }
     let is_complete = || {
         let commits = node.config.auto_commit && !held_back.load(Ordering::Relaxed);
-        // Clients are answered from the view, which follows the map with a delay.
+        // Check the view instead of the cluster map, because client commands use the view, which
+        // lags behind the map.
         let view = node.runtime().view();
         !(commits && auto_commit::is_due(view.map(), &node.name)) && node.cluster.is_established()
     };

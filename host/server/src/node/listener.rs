@@ -18,7 +18,8 @@ use crate::certificates::ListenerTls;
 
 const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 const TLS_REQUIRED: &[u8] = b"-ERR this port requires TLS, as with redis-cli --tls\r\n";
-/// The most input that is discarded from a client without TLS, so that it can read the refusal.
+/// Maximum number of bytes read and discarded from a refused plaintext client. Draining its input
+/// lets the client receive the error before the connection closes.
 const DISCARDED_BYTES_MAX: u64 = 1 << 20;
 
 /// Accepts RESP clients and assigns each to an executor.
@@ -32,7 +33,8 @@ pub(super) async fn accept(
         let socket = match listener.accept().await {
             Ok((socket, _)) => socket,
             Err(error) => {
-                // Most likely out of file descriptors, which resolves when clients disconnect.
+                // The process has most likely run out of file descriptors. Retry, because
+                // disconnecting clients free them.
                 tracing::warn!(%error, "a client could not be accepted");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
@@ -43,8 +45,8 @@ pub(super) async fn accept(
             admit(PeerStream::plain(socket), &about);
             continue;
         };
-        // Handshakes count as clients. One extra is allowed, so that a full node can send its
-        // refusal over TLS.
+        // TLS handshakes in progress count towards the connection limit. One extra handshake is
+        // allowed, so that a node at its limit can send the error over TLS.
         let has_room = connected(&about) <= handshakes.available_permits();
         let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
         let Some(permit) = permit.filter(|_| has_room) else {
@@ -87,7 +89,7 @@ pub(super) async fn negotiate(socket: TcpStream, tls: &ListenerTls) -> io::Resul
 }
 
 /// Waits for the first byte, and returns whether it begins a TLS handshake.
-#[allow(unused_mut, reason = "the simulator's socket needs it to peek")]
+#[allow(unused_mut, reason = "the simulator's socket needs `mut` to peek")]
 async fn sniff(mut socket: TcpStream) -> io::Result<(TcpStream, bool)> {
     let mut first = [0];
     socket.peek(&mut first).await?;
@@ -119,7 +121,8 @@ fn connected(about: &About) -> usize {
     inboxes.iter().map(|inbox| inbox.connected()).sum()
 }
 
-/// Counts a refused client, and sends it the error if that does not block.
+/// Counts a client that was refused at the connection limit, and sends it an error if that is
+/// possible without blocking.
 fn refuse(stream: &PeerStream, about: &About) {
     about.refused.fetch_add(1, Ordering::Relaxed);
     drop(stream.try_write(TOO_MANY, TcpStream::try_write));

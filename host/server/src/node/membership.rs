@@ -32,7 +32,7 @@ use super::{Addresses, NodeError, Shared, services, system, tasks};
 /// How long a starting node waits for the other members to confirm its membership.
 const MEMBERSHIP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An opened cluster in which the node does not participate yet.
+/// The cluster state loaded at startup, before the node starts talking to its peers.
 pub(super) struct Membership {
     cluster: Arc<Cluster>,
     gone: mpsc::Receiver<NodeName>,
@@ -40,7 +40,7 @@ pub(super) struct Membership {
     rng: SmallRng,
 }
 
-/// The local node's details that are needed to open its cluster.
+/// The details of this node that are needed to load or create its cluster state.
 pub(super) struct LocalNode {
     /// The directory that holds the node's cluster state.
     pub(super) path: PathBuf,
@@ -50,7 +50,7 @@ pub(super) struct LocalNode {
     pub(super) tls: Option<Arc<Tls>>,
 }
 
-/// Opens the cluster recorded in the data directory, or founds a new one.
+/// Loads the cluster state from the data directory, or creates a new cluster.
 pub(super) async fn open(
     config: &Config,
     local: LocalNode,
@@ -138,8 +138,8 @@ impl Membership {
         let sight = liveness.sight();
         let handlers = peer_handlers(&cluster, &liveness, shared);
         let coordinator = Arc::clone(&shared.coordinator);
-        // Must come first: it freezes the partitions whose handoff was proposed before this node
-        // last stopped.
+        // Call this before accepting peers or publishing views. It freezes the partitions whose
+        // handoff was proposed before this node last stopped.
         let tended = driver::tend(
             Arc::clone(&cluster),
             Arc::clone(&coordinator),
@@ -190,11 +190,12 @@ fn peer_handlers(
     }
 }
 
-/// Checks with the other members before this node serves.
+/// Asks the other members, before this node serves clients, whether its membership and settings are
+/// still valid.
 ///
 /// A node that was removed while it was down refuses commands, because its writes would never reach
-/// the cluster. A node whose `n` differs from the cluster's fails to start. If no member answers in
-/// time, the node serves anyway, like any minority.
+/// the cluster. A node whose `n` differs from the cluster's fails to start. If no member responds
+/// in time, the node serves anyway, as it would on the minority side of a network split.
 pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterError> {
     let Some(map) = shared.cluster.map() else {
         return Ok(());
@@ -209,13 +210,14 @@ pub(super) async fn check_with_others(shared: &Shared) -> Result<(), ClusterErro
     replicas.unwrap_or(Ok(()))
 }
 
-/// Keeps a member whose data directory was emptied from serving as a cluster of its own.
+/// Prevents a member whose data directory was emptied from serving as a new single-node cluster.
 pub(super) async fn guard_against_emptying(shared: &Shared, path: &Path, is_new: bool) {
     let (config, cluster) = (&shared.config, &shared.cluster);
     let file = MemberFile::open(path, Arc::clone(cluster));
     tokio::spawn(essential("member file", file.keep()));
-    // The member file is lost with the machine, so also wait for former peers to connect. They can
-    // only do so if this node has a stable address.
+    // The `.member` file that records earlier membership is lost if the whole machine is replaced.
+    // So also wait for former peers to connect, which they can do only if this node has a stable
+    // address.
     let is_named = config.name.is_some() || config.advertise.is_some();
     let is_addressed = config.peer.port() != 0 && (is_named || !config.peer.ip().is_loopback());
     if is_new && is_addressed && config.join.is_none() {
@@ -253,7 +255,8 @@ pub(super) fn ring_of(
         place: place.clone(),
     };
     let is_set = |key| config.origin(key) != Origin::Default;
-    // After a resize, the setting only describes the original size.
+    // After a resize, the `ring_size` setting describes only the original ring, so a mismatch is
+    // not an error.
     let resized = size.generation() > 0;
     if is_set("ring_size") && !resized && u32::from(size.get()) != config.ring_size {
         let wanted = config.ring_size.to_string();
@@ -270,8 +273,8 @@ pub(super) fn ring_of(
     Ok((size, hash))
 }
 
-/// Records the map's ring size, by which stored rows are numbered, in the data directory. The node
-/// uses that size if it ever founds a cluster of its own.
+/// Records the current ring size in the data directory, because stored partitions are numbered by
+/// that size. The node reuses the size if it ever creates a new cluster.
 pub(super) fn keep_ring(data_dir: &mut DataDir, size: RingSize) -> Result<(), DataDirError> {
     data_dir.update(|identity| {
         identity.ring_size = Some(size.get());
@@ -287,7 +290,7 @@ pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
             let mut data_dir = data_dir.lock();
             keep_ring(&mut data_dir, size)
         }
-        // The node has stopped, and another process may own the directory.
+        // Write nothing: the node has stopped, and another process may now own the directory.
         None => Ok(()),
     })
 }

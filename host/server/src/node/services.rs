@@ -20,7 +20,7 @@ const INSTALL_WITHIN: Duration = Duration::from_secs(60);
 /// How often the installation is checked for completion.
 const INSTALL_POLL: Duration = Duration::from_millis(10);
 
-/// The settings that the node's flags give a guest of `--vnode`.
+/// The service settings that the node's command-line flags specify for a `--vnode` guest.
 pub(super) fn flags_of(config: &Config, guest: &Guest) -> Settings {
     settings::from_flags(config, &guest.descriptor().name, guest)
 }
@@ -38,8 +38,8 @@ fn may_have_keys(engine: &Engine, service: &str) -> bool {
     })
 }
 
-/// Creates the services for the guests of `--vnode`, and for those in the map whose component is in
-/// the data directory. The node fetches the others once it has contact with its cluster.
+/// Creates a service for each `--vnode` guest, and for each service in the cluster map whose
+/// component is in the data directory. Missing components are fetched later from other nodes.
 pub(super) fn at_start(
     config: &Config,
     view: &View,
@@ -64,7 +64,7 @@ pub(super) fn at_start(
                 settings.mode = entry.settings.mode;
                 settings.placement = entry.settings.placement;
             }
-            // Existing rows stay causal until an operator converts the service.
+            // A service that already has causal rows stays causal until an operator converts it.
             None if settings.mode != Mode::Causal && may_have_keys(engine, name) => {
                 (settings.mode, settings.placement) = (Mode::Causal, Placement::Sharded);
             }
@@ -108,7 +108,8 @@ pub(super) fn at_start(
 /// Waits until each service of the cluster is installed on this node or has failed to install.
 pub(super) async fn await_installed(node: &Shared) {
     let (runtime, deadline) = (node.runtime(), Instant::now() + INSTALL_WITHIN);
-    // A map that the node has just fetched from a peer reaches the view with a delay.
+    // Also wait for the view to reach this epoch, because the view lags behind a cluster map that
+    // was just fetched from a peer.
     let epoch = node.cluster.map().map_or(0, |map| map.epoch());
     let is_installed = || {
         let view = runtime.view();

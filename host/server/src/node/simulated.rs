@@ -27,7 +27,7 @@ use super::{Addresses, GuestError, NodeError, Parts, Shared, services, system, t
 
 /// The injected dependencies of a simulated node.
 pub struct Setup {
-    /// The node's settings. One executor is run, whatever they specify.
+    /// The node's settings. A simulated node always runs one executor, regardless of these.
     pub config: Config,
     /// The node's guests. Several nodes may share them.
     pub guests: Vec<Arc<Guest>>,
@@ -52,12 +52,12 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
     run_with(setup, Vec::new(), ready).await
 }
 
-/// Like [`run`], but the `deployable` guests are precompiled, so that deploying them compiles
-/// nothing.
+/// Like [`run`], but also takes the precompiled guests in `deployable`, which can then be deployed
+/// without compiling them.
 ///
 /// # Errors
 /// As for [`run`].
-#[allow(clippy::disallowed_methods, reason = "the uptime is only shown")]
+#[allow(clippy::disallowed_methods, reason = "the real clock is used only to display uptime")]
 pub async fn run_with(
     setup: Setup,
     deployable: Vec<Arc<Guest>>,
@@ -139,7 +139,8 @@ pub async fn run_with(
     health
         .supervisor
         .spawn("time", health, crate::health::clocks::keep_time);
-    // A simulated node has no node.toml to raise.
+    // A simulated node has no `node.toml`, so there is nothing to update when the feature level
+    // rises.
     let prepare = |_| std::io::Result::Ok(());
     tokio::spawn(vnode_cluster::features::track(
         Arc::clone(&shared.cluster),

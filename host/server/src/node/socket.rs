@@ -9,7 +9,8 @@ use socket2::{SockRef, TcpKeepalive};
 /// Length of the listen backlog. A client pool opens many connections at once.
 const BACKLOG: i32 = 1024;
 
-/// Closes the connection to an unreachable machine after two minutes.
+/// TCP keepalive settings that close a connection after the peer has been unreachable for two
+/// minutes.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(15))

@@ -33,7 +33,8 @@ pub(super) struct Startup<'a> {
 }
 
 impl Startup<'_> {
-    /// Finds the ring of the cluster that a new node will join; `None` if it founds its own.
+    /// Finds the ring size and hash of the cluster that a new node will join. Returns `None` if the
+    /// node creates a new cluster.
     pub(super) fn ring_to_join(
         &mut self,
         config: &Config,
@@ -66,7 +67,8 @@ impl Startup<'_> {
         }
         let peer = self.peer.try_clone();
         self.run(async {
-            // A founding node raises the feature level here, before any other node can join.
+            // A node that creates a new cluster raises the feature level here, before any other
+            // node can join.
             let feature_level = track_feature_level(data_dir, &node.cluster);
             tokio::spawn(essential("feature level", feature_level));
             let peer = peer.and_then(net::listen);
@@ -74,7 +76,8 @@ impl Startup<'_> {
             let supervisor = &node.health().supervisor;
             supervisor.spawn("member discovery", node, joining::find_moved_members);
             supervisor.spawn("time", node.health(), clocks::keep_time);
-            // Check the clocks first, so that no client sees the time of a wrong system clock.
+            // Compare clocks with the other members before serving, so that clients never see times
+            // from a wrong system clock.
             let clocks = clocks::check(node.health());
             tokio::join!(membership::check_with_others(node), clocks).0?;
             tasks::start_adoption(node).await;

@@ -6,7 +6,8 @@ use vnode_config::{Config, Origin, StorageKind, SyncMode};
 use vnode_store::data_dir::DataDir;
 use vnode_store::{DiskSettings, Durability, Engine, MemoryLimits, StoreError};
 
-/// A smaller write buffer would flush tiny tables and stall on a few large values.
+/// Minimum size of the write buffer. A smaller buffer would flush tiny tables, and a few large
+/// values would stall writes.
 const WRITE_BUFFER_BYTES_MIN: u64 = 8 << 20;
 
 pub(super) fn open_store(config: &Config, data_dir: &DataDir) -> Result<Engine, StoreError> {
@@ -24,9 +25,11 @@ pub(super) fn redis_maxmemory(engine: &Engine) -> Option<(String, String)> {
     Some(("maxmemory".into(), max.to_string()))
 }
 
-/// The memory limits for rows. By default half of the cgroup's limit is left to guests,
-/// connections, hash trees and the allocator. Replicated writes have a much higher limit, so that a
-/// node that held more data without a limit can refill after a restart.
+/// Computes the memory limits for stored rows.
+///
+/// By default, client writes may fill half of the cgroup's limit. The rest is left for guests,
+/// connections, hash trees and the allocator. Replicated writes have a higher limit, so that a node
+/// that held more data before it was limited can still be refilled after a restart.
 fn memory_limits(config: &Config, cgroup_limit: Option<u64>) -> Option<MemoryLimits> {
     match config.memory_max.map(|bytes| bytes as u64) {
         None => cgroup_limit.map(|limit| MemoryLimits {

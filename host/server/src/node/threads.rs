@@ -33,7 +33,8 @@ pub(super) fn start(
 ) -> Result<Vec<JoinHandle<()>>, NodeError> {
     let view = coordinator.runtime.view();
     let owned = view.ring().partitions_of(view.me()).count();
-    // Instances start on demand. Only the services named with `--vnode` are certain to need them.
+    // Check capacity only for the `--vnode` services. Guest instances start on demand, so other
+    // services may never need any.
     Capacity::of_process().check(config, config.vnodes.len() * owned)?;
     let stack_bytes = config.limits.thread_stack_bytes();
     let threads = coordinator.runtime.scheduler.inboxes().len();
@@ -112,7 +113,8 @@ pub(super) fn start(
         handles.push(thread);
     }
     drop(started);
-    // The executors keep their senders, so the channel never closes: take one result per thread.
+    // Read exactly one startup result per thread. The channel never closes, because the executors
+    // keep their senders.
     for outcome in all_started.iter().take(handles.len()) {
         outcome?;
     }

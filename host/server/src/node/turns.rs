@@ -32,7 +32,7 @@ pub(super) fn request_short_time_slice() {}
 
 /// The scheduling attributes of the calling thread.
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "neither std nor rustix has this call")]
+#[expect(unsafe_code, reason = "neither std nor rustix wraps this system call")]
 fn attributes() -> Option<libc::sched_attr> {
     let mut attributes = libc::sched_attr {
         size: 0,
@@ -52,7 +52,7 @@ fn attributes() -> Option<libc::sched_attr> {
 }
 
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "neither std nor rustix has this call")]
+#[expect(unsafe_code, reason = "neither std nor rustix wraps this system call")]
 fn set(attributes: &libc::sched_attr) -> bool {
     // SAFETY: the kernel only reads `attributes`, which holds its own size. Pid 0 is this thread.
     let outcome = unsafe {

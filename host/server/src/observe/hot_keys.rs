@@ -8,7 +8,7 @@ use vnode_runtime::peer::rpc::observe::{KeyRate, Observe};
 
 use super::{query_all, text};
 
-/// The hot keys of this node's clients.
+/// The keys that this node's clients use most often.
 pub(super) fn local(runtime: &Runtime) -> Vec<KeyRate> {
     let now_ms = runtime.clock.steady_ms();
     let rates = runtime.observations.hot_keys.rates(now_ms).into_iter();

@@ -1,7 +1,8 @@
 //! Merges the guest logs of all members.
 //!
-//! Clocks differ between nodes, so a reader's position is not a time but the id of the last line
-//! that it has from each node. Any member can continue from it.
+//! Clocks differ between nodes, so a client's position in the merged log is not a timestamp. It is
+//! a cursor with the id of the last line received from each node. Any member can continue from that
+//! cursor.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,10 +16,10 @@ use vnode_runtime::peer::rpc::observe::{LogLine, LogLines, Observe};
 
 use super::query_all;
 
-/// The end of the year 9999, after which RFC 3339 has no times.
+/// The end of the year 9999 in Unix milliseconds, the latest time that RFC 3339 can represent.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
-/// The id of the last line that a reader has, by node.
+/// A client's position in the merged log: for each node, the id of the last line received.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Cursor(BTreeMap<String, u64>);
 
@@ -53,7 +54,8 @@ pub(super) fn local(runtime: &Runtime, service: &str, after: Option<u64>, limit:
     }
 }
 
-/// The cluster's first `limit` lines after the cursor, or its last `limit` lines without a cursor.
+/// Returns the first `limit` log lines after the cursor, merged from all nodes. Without a cursor,
+/// returns the newest `limit` lines.
 pub(crate) async fn of_cluster(
     runtime: &Runtime,
     service: &str,
@@ -147,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_page_has_the_newest_lines_and_its_cursor_skips_the_rest() {
+    fn request_without_a_cursor_returns_the_newest_log_lines_and_a_cursor_past_all_lines() {
         let pages = [page("a", 10, &[1, 2]), page("b", 20, &[3, 4])];
         let logs = merge(&pages, Vec::new(), None, 2);
         assert_eq!(messages(&logs), ["b3", "b4"]);
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn later_page_skips_no_lines_and_keeps_the_cursor_of_an_unresponsive_node() {
+    fn request_with_a_cursor_skips_no_log_lines_and_keeps_the_position_of_a_down_node() {
         let pages = [page("a", 10, &[5, 1, 9]), page("b", 20, &[3, 7])];
         let before = cursor(&[("a", 10), ("b", 20), ("down", 30), ("removed", 40)]);
         let logs = merge(&pages, vec!["down".into()], before, 3);

@@ -213,9 +213,9 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
             "    Return information about client connections. Options: TYPE <type>, ID <id> [<id> \
              ...].",
             "NO-EVICT (ON|OFF)",
-            "    Accepted; no connection is evicted.",
+            "    Has no effect, because connections are never evicted.",
             "NO-TOUCH (ON|OFF)",
-            "    Accepted; keys have no LRU age.",
+            "    Has no effect, because keys have no LRU age.",
             "REPLY (ON|OFF|SKIP)",
             "    Control the replies sent to the current connection.",
             "SETINFO (LIB-NAME|LIB-VER) <value>",
@@ -226,7 +226,8 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
     )
 }
 
-/// All connections, with the current state of this one.
+/// Lists all connections. The calling connection's entry is taken from its session, so it is up to
+/// date.
 fn clients(call: &Call<'_>) -> Vec<ClientInfo> {
     let own = &call.session.client;
     let mut clients = (call.facts.clients)();
@@ -241,8 +242,8 @@ fn client_id(word: &[u8]) -> Option<u64> {
     u64::try_from(integer(word)?).ok().filter(|id| *id > 0)
 }
 
-/// Whether connections match a client type; all are `normal`. `None` for a type that Redis does not
-/// know either.
+/// Whether connections match the client type `word`. Every connection has the type `normal`.
+/// Returns `None` if `word` is not a Redis client type.
 fn has_type(word: &[u8]) -> Option<bool> {
     let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     if ["master", "replica", "slave", "pubsub"].into_iter().any(is) {

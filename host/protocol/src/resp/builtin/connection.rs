@@ -1,4 +1,5 @@
-//! PING, ECHO, HELLO, AUTH, QUIT, RESET, SELECT, TIME, WAIT, and the replies around MULTI.
+//! Connection commands: PING, ECHO, HELLO, AUTH, QUIT, RESET, SELECT, TIME, WAIT, and the immediate
+//! replies of transaction commands.
 
 use super::client::set_name;
 use super::info::REDIS_VERSION;
@@ -71,8 +72,8 @@ pub(super) fn time(call: &mut Call<'_>) -> After {
     call.reply(&Value::array(parts))
 }
 
-/// Validates the arguments and replies with the previous replica count. A node then waits and
-/// counts again.
+/// Validates the arguments of `WAIT`, and replies with the replica count stored in the session. The
+/// actual waiting is done by the node, which then counts the replicas again.
 pub(super) fn wait(call: &mut Call<'_>) -> After {
     if integer(call.word(1)).is_none() {
         return call.err("value is not an integer or out of range");
@@ -86,11 +87,11 @@ pub(super) fn wait(call: &mut Call<'_>) -> After {
     After::Continue
 }
 
-/// The user, if one is named, and the password of an `AUTH` or `HELLO`.
+/// The credentials in an `AUTH` or `HELLO` request: an optional user name and a password.
 pub type Presented<'a> = (Option<&'a [u8]>, &'a [u8]);
 
-/// Extracts the credentials from a request. The node verifies them before dispatch, because that is
-/// too slow to do here.
+/// Extracts the credentials from a request. The node verifies them before dispatch, because
+/// password verification is too slow to run inside a built-in.
 #[inline]
 pub fn presented(words: Words<'_>) -> Option<Presented<'_>> {
     match (words.get(0)?, words.len()) {

@@ -23,7 +23,7 @@ const SECTIONS: &[(&str, Section)] = &[
     ("Keyspace", keyspace),
 ];
 
-/// Which of the costlier [`Details`] an INFO request shows.
+/// Which of the expensive [`Details`] must be gathered for an INFO request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InfoNeeds {
     /// Whether [`Details::keyspace`] is needed.
@@ -137,7 +137,8 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// The journal stands for Redis's append-only file. Nothing is ever saved or rewritten on request.
+/// Writes the Persistence section of INFO. The journal is reported as Redis's append-only file.
+/// Background saves and rewrites are never in progress, because the node has none.
 fn persistence(text: &mut String, facts: &Facts<'_>, _: &Counters, details: &Details) {
     let settings = (facts.settings)();
     let setting = |name: &str| {
@@ -147,7 +148,7 @@ fn persistence(text: &mut String, facts: &Facts<'_>, _: &Counters, details: &Det
     let is_on_disk = setting("storage") == "disk";
     let status = if details.has_disk_failed { "err" } else { "ok" };
     let rows = [
-        // A node that is loading answers LOADING instead.
+        // Always 0, because a node that is still loading answers INFO with a `LOADING` error.
         ("loading", "0"),
         ("async_loading", "0"),
         ("rdb_bgsave_in_progress", "0"),

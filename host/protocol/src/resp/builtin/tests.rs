@@ -306,7 +306,7 @@ fn simple_built_in_commands_reply_as_in_redis() {
 }
 
 #[test]
-fn names_resolve_to_built_ins_first_and_then_to_services_in_order() {
+fn command_name_resolves_to_a_built_in_first_and_then_to_the_earliest_service() {
     let mut node = Node::new();
     for (line, service, command) in [
         ("get k", 0, 0),
@@ -337,7 +337,7 @@ fn names_resolve_to_built_ins_first_and_then_to_services_in_order() {
 }
 
 #[test]
-fn hello_switches_the_protocol() {
+fn hello_command_switches_the_resp_version() {
     let mut node = Node::new();
     let reply = node.send("hello 3 setname me");
     assert!(

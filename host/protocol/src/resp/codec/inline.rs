@@ -8,8 +8,8 @@ pub(super) fn parse(
     limits: &Limits,
     args: &mut Args,
 ) -> Result<Progress, ProtocolError> {
-    // The line end may be two bytes; `contains` is much faster than `position`, and usually all
-    // that runs.
+    // Search two bytes past the limit to allow for CR LF. Try `contains` first, because it is much
+    // faster than `position` when there is no line end yet.
     let window = buf
         .get(..limits.inline_bytes_max.saturating_add(2))
         .unwrap_or(buf);
@@ -135,7 +135,8 @@ fn single_quoted<'a>(quoted: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
     }
 }
 
-/// A closing quote ends the word: nothing or a space must follow.
+/// Returns `rest` if it can follow a closing quote, which means that it is empty or starts with
+/// whitespace.
 fn closed(rest: &[u8]) -> Option<&[u8]> {
     match rest.first() {
         Some(byte) if !is_space(*byte) => None,

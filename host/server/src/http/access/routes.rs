@@ -8,11 +8,12 @@ use self::Needs::{AllServices, Cluster, Service};
 /// The role that a route requires, and the scope that the grant must cover.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::http) enum Needs {
-    /// The role in any scope: the route shows no stored data, or its handler checks the scope.
+    /// Requires the role, however the user's grant is limited. Used for routes that show no stored
+    /// data, or whose handler checks the limits itself.
     Cluster(Role),
-    /// The role on every key of the `{service}` in the path.
+    /// Requires the role for all keys of the `{service}` named in the path.
     Service(Role),
-    /// The role on every key of every service.
+    /// Requires the role for all keys of all services.
     AllServices(Role),
 }
 
@@ -52,7 +53,8 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/services/{service}/rollouts/current/differences", Service(Read)),
     ("GET", "/v1/services/{service}/rollouts/current/writes", Service(Read)),
     ("GET", "/v1/services/{service}/shadow", Service(Read)),
-    // A failed HTTP request may quote a secret from the configuration.
+    // Dead letters need the deploy role, because a guest's failed HTTP request may contain a secret
+    // from the service's configuration.
     ("GET", "/v1/services/{service}/dead-letters", Service(Deploy)),
     ("POST", "/v1/services/{service}/dead-letters/{id}/retry", Service(Deploy)),
     ("DELETE", "/v1/services/{service}/dead-letters/{id}", Service(Deploy)),

@@ -97,7 +97,8 @@ fn describe(node: &Shared, caller: Option<&Caller>) -> Json<Session> {
     })
 }
 
-/// Includes the port, because browsers share cookies among all nodes on one host.
+/// The name of the session cookie. It includes the port, because browsers share cookies among all
+/// nodes on one host.
 fn cookie_name(node: &Shared) -> String {
     format!("vnode_session_{}", node.addresses.http.port())
 }
@@ -117,7 +118,8 @@ fn set_cookie(
     id: &str,
     seconds: u64,
 ) -> [(HeaderName, String); 1] {
-    // `Origin` has the right scheme even behind a TLS-terminating proxy.
+    // Detect HTTPS from the `Origin` header, which shows the browser's scheme even behind a
+    // TLS-terminating proxy.
     let origin = request.get(header::ORIGIN);
     let is_https = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https:"));
     let (name, secure) = (cookie_name(node), if is_https { "; Secure" } else { "" });

@@ -48,8 +48,10 @@ pub(in crate::http) async fn step_lease(
     taken.map(|()| DONE).map_err(refused)
 }
 
-/// Refuses an operation on a service while another operation holds a lease on it. Checking whether
-/// the holder is alive takes a few seconds. `own` is the caller's lease, for a repeated request.
+/// Refuses an operation on a service while another operation holds a lease on the service. It may
+/// take a few seconds to check whether the lease holder is alive.
+///
+/// `own` is the id of the caller's own lease, so that a repeated request is not refused.
 pub(in crate::http) async fn require_unleased(
     node: &Shared,
     service: &str,
@@ -71,7 +73,7 @@ pub(super) fn holder(node: &Shared, service: &str) -> Option<u64> {
     view.map().lease_on(service).map(|(id, _)| id)
 }
 
-/// The response to a step of an operation that has lost its lease.
+/// Builds the error response for a restore or import request whose lease has ended.
 pub(super) fn lapsed(operation: &str) -> Problem {
     let detail =
         format!("this {operation} is no longer under way; it has ended or its lease expired");

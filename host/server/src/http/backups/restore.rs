@@ -73,7 +73,7 @@ pub(in crate::http) async fn offer_component(
     request_body = RestoreRequest,
     responses(
         (status = 200, description = "The rows can be loaded", body = StepDone),
-        (status = 409, description = "A service exists or is busy, a member is down, or the hash differs"),
+        (status = 409, description = "A service already exists or is busy, a member is down, or the backup uses another key hash"),
         (status = 422, description = "A definition is invalid"),
     ),
 )]
@@ -113,7 +113,7 @@ pub(in crate::http) async fn begin_restore(
 
 fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<(), Problem> {
     if request.hash != view.ring().hash() {
-        let detail = "the backup is of a ring that hashes keys differently";
+        let detail = "the backup comes from a cluster that hashes keys differently";
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("nothing was changed; start the new cluster with the --hash of the old one"));
     }
@@ -180,11 +180,12 @@ pub(in crate::http) async fn load_rows(
     Ok(DONE)
 }
 
-/// The service into which the restore with this id loads the rows of `name`.
+/// Finds the staged service that receives the rows of service `name` during the restore `id`.
 fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> {
     let view = node.runtime().view();
     let all = view.map().services();
-    // Below feature level 3 the restored service is not staged, and has its final name already.
+    // Below feature level 3 there are no staged services, so the rows are loaded into a service
+    // that already has its final name.
     let mut entries = all
         .staged(name)
         .into_iter()

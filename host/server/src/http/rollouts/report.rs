@@ -55,7 +55,8 @@ pub(super) fn plan(
         ));
         if view.map().guarding(service.name()) == Guarding::On {
             warnings.push(format!(
-                "{to} is still guarded and will count as correct; roll it back first if in doubt"
+                "{to} is still guarded, but will be accepted as correct without further checks; \
+                 roll it back first if in doubt"
             ));
         }
     }
@@ -174,7 +175,7 @@ fn digest_start(digest: &str) -> String {
     digest.chars().take(12).collect()
 }
 
-/// The versions of a service, once the cluster has agreed on them.
+/// Describes the guest versions of a service; `None` until the cluster map records them.
 pub(in crate::http) fn versions(view: &View, service: &Service) -> Option<service::Versions> {
     let versions = view.map().versions().get(service.name())?;
     let mut running: BTreeMap<String, usize> = BTreeMap::new();

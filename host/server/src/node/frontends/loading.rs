@@ -18,13 +18,14 @@ use crate::node::listener::{admit, negotiate};
 
 /// Maximum number of connections while joining. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
-/// A larger request is answered too, but its connection is closed rather than buffered.
+/// Maximum size of a request that is buffered while the node is joining. A larger request also gets
+/// `LOADING`, and its connection is then closed.
 const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// How long a client may take to complete a request and read the reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// Accepts clients until the future is dropped. Their connections outlive it.
+/// Accepts clients until the future is dropped. Accepted connections stay open after that.
 pub(super) async fn accept(
     listener: &TcpListener,
     tls: Option<ListenerTls>,
@@ -47,7 +48,8 @@ pub(super) async fn accept(
     }
 }
 
-/// Refuses commands until the node serves, then hands the connection over between two requests.
+/// Refuses commands with `LOADING` until the node has started. The connection is then passed to an
+/// executor between two requests.
 async fn serve(
     socket: TcpStream,
     tls: Option<ListenerTls>,

@@ -14,8 +14,8 @@ use crate::node::Shared;
 /// The pause between attempts while the view does not change.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether the node's join is staged and only joins are staged. Any other staged change is left for
-/// the operator to commit.
+/// Whether this node should commit its own join: the join is staged, and all other staged changes
+/// are joins too. Other kinds of change are left for the operator to commit.
 pub(super) fn is_due(map: &ClusterMap, node: &NodeName) -> bool {
     is_staged(map, node)
         && map
@@ -29,8 +29,8 @@ fn is_staged(map: &ClusterMap, node: &NodeName) -> bool {
     member.is_some_and(|member| member.status == MemberStatus::Joining)
 }
 
-/// Runs until the node's join has been committed or withdrawn. Sets `held_back` when the plan would
-/// leave rows behind, which takes an operator to fix.
+/// Tries to commit this node's join until it has been committed or withdrawn. Sets `held_back` if
+/// the plan would not move all rows, in which case an operator must intervene.
 pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
     let mut views = node.runtime().router.views();
     loop {
@@ -38,7 +38,8 @@ pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
         if !is_staged(view.map(), &node.name) {
             return;
         }
-        // Wait until every member's state is known: only live members are asked for objections.
+        // Wait until this node knows which members are up, because only live members are asked
+        // whether the plan is safe.
         if is_due(view.map(), &node.name)
             && view.unheard().is_empty()
             && let Ok(plan) = view.map().plan()
@@ -49,7 +50,8 @@ pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
                     held_back.store(true, Ordering::Relaxed);
                 }
             } else if let Err(error) = node.cluster.propose(plan.commit()).await
-                // Refused if another node has joined or committed in the meantime.
+                // A refusal is not logged: it only means that another node has joined or committed
+                // a plan in the meantime.
                 && !matches!(error, ProposeError::Refused(_))
             {
                 tracing::warn!(%error, "this node's join is not committed yet; retrying");

@@ -12,10 +12,11 @@ use vnode_config::Config;
 use crate::node::Addresses;
 use crate::peer_address::{host_and_port, peer_address};
 
-/// The most probes in flight at once.
+/// Maximum number of concurrent probes.
 const PROBES_MAX: usize = 16;
 
-/// The `--join` addresses of a node, and what it needs to recognise its own among them.
+/// The `--join` addresses of a node. Also holds the node's own addresses, so that the node can
+/// recognize itself in the list.
 pub(super) struct Seeds {
     names: Vec<String>,
     listeners: Addresses,
@@ -44,8 +45,8 @@ impl Seeds {
         &self.names
     }
 
-    /// Probes the seeds, the prober's leads, and every address to which a reply refers. Names are
-    /// resolved again on each call.
+    /// Probes the seed addresses, the additional addresses from `prober.leads()`, and every address
+    /// named in a response. Host names are resolved again on each call.
     pub(super) async fn survey(&self, prober: &Prober) -> Survey {
         let mut visited = Visited::default();
         visited.names.insert(self.advertised.clone());
@@ -85,8 +86,9 @@ impl Seeds {
         results
     }
 
-    /// All addresses of a name. If it has both IPv4 and IPv6 addresses, as `localhost` does, only
-    /// the family of the peer listener counts: the others would look like nodes that never answer.
+    /// Resolves a host name to all its addresses. If the name has both IPv4 and IPv6 addresses, as
+    /// `localhost` does, only those in the peer listener's address family are returned. The others
+    /// would look like nodes that never respond.
     async fn resolve(&self, name: &str) -> Result<Vec<SocketAddr>, JoinError> {
         let resolved = lookup_host(name).await.map_err(|error| JoinError::Failed {
             address: name.to_owned(),
@@ -98,7 +100,7 @@ impl Seeds {
     }
 
     fn is_own(&self, address: SocketAddr) -> bool {
-        // Only an address of this machine can be bound.
+        // Test whether the IP address belongs to this machine by trying to bind it.
         let is_local = || UdpSocket::bind((address.ip(), 0)).is_ok();
         [self.listeners.peer, self.listeners.http]
             .iter()

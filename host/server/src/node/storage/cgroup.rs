@@ -12,8 +12,8 @@ pub(super) fn memory_limit() -> Option<u64> {
     limit_in(Path::new("/sys/fs/cgroup"), &membership)
 }
 
-/// The lowest limit of the listed groups and their ancestors. In a container the group's own path
-/// may be missing, because the group is mounted as the root.
+/// Returns the lowest memory limit among the cgroups in `membership` and their ancestors. In a
+/// container, a cgroup's own directory may be missing, because that cgroup is mounted as the root.
 fn limit_in(mount: &Path, membership: &str) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
