@@ -34,7 +34,8 @@ impl Caller {
         &self.user.grant
     }
 
-    /// Whether the login still holds: the user has the same grant, and the secret is still valid.
+    /// Whether the login is still valid: the user's permissions are unchanged, and the password or
+    /// token has not been replaced or revoked.
     pub fn is_current(&self, users: &Users) -> bool {
         users.get(&self.name).is_some_and(|now| {
             now.grant == self.user.grant

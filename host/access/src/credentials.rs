@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::secret;
 
-/// The user of `AUTH password`, as in Redis.
+/// The user name assumed when a client sends `AUTH password` without one, as in Redis.
 const DEFAULT_USER: &str = "default";
 
 /// A user's name, and a password or token. The secret is never printed.
@@ -21,8 +21,8 @@ impl Credentials {
     /// The environment variables that [`from_environment`](Self::from_environment) reads.
     pub const VARIABLES: [&str; 3] = ["VNODE_USER", "VNODE_PASSWORD", "VNODE_TOKEN"];
 
-    /// Credentials with a password or a token. Without `user`, the user is the one that the token
-    /// names, or `default`.
+    /// Creates credentials from a password or a token. If `user` is `None`, the user name is taken
+    /// from the token, or is `default` for a password.
     pub fn new(user: Option<&[u8]>, secret: &[u8]) -> Credentials {
         let user = user.filter(|user| !user.is_empty());
         let user = match user {
@@ -42,7 +42,7 @@ impl Credentials {
             value.map(std::ffi::OsString::into_encoded_bytes)
         });
         match token {
-            // A file that holds a token usually ends with a newline.
+            // Trim whitespace, because a token read from a file usually ends with a newline.
             Some(token) => Some(Credentials::new(None, token.trim_ascii())),
             None => Some(Credentials::new(user.as_deref(), &password?)),
         }
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_may_have_any_bytes_in_a_header() {
+    fn password_with_arbitrary_bytes_round_trips_through_an_authorization_header() {
         let credentials = Credentials::new(Some(b"ada"), b"a:b \xff");
         let header = credentials.to_header();
         assert_eq!(
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_names_its_user() {
+    fn user_name_is_taken_from_the_token() {
         let (token, _) = secret::new_token("ada_1").unwrap();
         let header = format!("bEARER  {token}");
         let credentials = Credentials::from_header(header.as_bytes()).unwrap();

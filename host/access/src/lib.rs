@@ -27,7 +27,7 @@ pub use self::sessions::Sessions;
 /// The tracing target of audit log lines.
 pub const AUDIT: &str = "audit";
 
-/// The users as this node knows them, and its logins.
+/// This node's copy of the cluster's users, and its login state.
 pub struct AccessControl {
     users: watch::Sender<Users>,
     version: AtomicU64,
@@ -38,16 +38,17 @@ pub struct AccessControl {
     pub counts: Counts,
 }
 
-/// Totals since the node started.
+/// Login and authorization counters since the node started.
 #[derive(Default)]
 pub struct Counts {
-    /// Successful logins.
+    /// Number of successful logins.
     pub accepted: AtomicU64,
-    /// Logins with wrong credentials.
+    /// Number of logins with wrong credentials.
     pub failed: AtomicU64,
-    /// Logins rejected unchecked, after too many failures.
+    /// Number of logins rejected without checking the credentials, because of too many earlier
+    /// failures.
     pub throttled: AtomicU64,
-    /// Requests that a user's grant did not allow.
+    /// Number of requests denied because the user lacked permission.
     pub denied: AtomicU64,
 }
 

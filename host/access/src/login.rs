@@ -1,4 +1,4 @@
-//! Checks credentials. Every listener logs its clients in here.
+//! Checks login credentials. All listeners use this module to log their clients in.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ const FAILURE_TAKES: Duration = Duration::from_millis(200);
 /// Why a login failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// The user, the password or the token is wrong. The text is that of Redis.
+    /// The user name, the password or the token is wrong. The error text is the same as in Redis.
     #[error("invalid username-password pair or user is disabled.")]
     Wrong,
     /// The credentials were not checked, after too many failed logins.
@@ -33,23 +33,25 @@ pub enum LoginError {
 #[derive(Default)]
 pub(crate) struct Logins {
     state: Mutex<State>,
-    /// Argon2 runs for one client at a time, so a flood of logins takes one core and 19 MiB.
+    /// Lets Argon2 run for only one client at a time, so that a flood of logins uses at most one
+    /// core and 19 MiB.
     hashing: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
 struct State {
     throttle: Throttle,
-    /// By user: the stored hash and a fast hash of the password that matched it. HTTP clients send
-    /// their password with every request, and Argon2 would limit them to some tens a second.
+    /// A cache of verified passwords. For each user it has the stored Argon2 hash and a fast hash
+    /// of the matching password. HTTP clients send their password with every request, and Argon2
+    /// alone would limit them to a few dozen requests per second.
     verified: BTreeMap<String, (SecretHash, SecretHash)>,
 }
 
 /// One attempt to log in.
 struct Attempt<'a> {
     address: IpAddr,
-    /// Empty if there is no such user, because the name that the client sent may be a misplaced
-    /// secret.
+    /// The user name for the audit log. It is empty if there is no such user, because the client
+    /// may have sent a secret in place of the name.
     name: &'a str,
     user: Option<&'a Arc<User>>,
     secret: &'a [u8],
@@ -89,10 +91,11 @@ impl AccessControl {
 }
 
 impl Logins {
-    /// Failures count under the `claimed` name, so that unknown users are throttled like others.
+    /// Checks one login attempt. Failures are counted under the `claimed` user name, so that
+    /// unknown users are throttled like existing ones.
     async fn check(&self, attempt: &Attempt<'_>, claimed: &str) -> Result<Caller, LoginError> {
         if let Some(caller) = attempt.by_token() {
-            // A token cannot be guessed, so other clients' failures need not hold it back.
+            // A valid token bypasses the login throttle, because tokens cannot be guessed.
             return Ok(caller);
         }
         let claimed = secret::digest(&[claimed.as_bytes()]).0;
@@ -101,8 +104,8 @@ impl Logins {
             return outcome;
         }
         let turn = Arc::clone(&self.hashing).lock_owned().await;
-        // Check again: a connection pool logs in all at once, and the first login may have cached
-        // the result.
+        // Check the password cache again after waiting for the lock. A connection pool logs in many
+        // times at once, and the first login may have filled the cache meanwhile.
         if let Some(outcome) = judge(None) {
             return outcome;
         }
@@ -112,8 +115,8 @@ impl Logins {
 }
 
 impl State {
-    /// Decides an attempt. Returns `None` if Argon2 must run first; its result is then passed as
-    /// `is_right`.
+    /// Decides whether a login attempt succeeds. Returns `None` if the password must first be
+    /// verified with Argon2; the caller then calls again with that result in `is_right`.
     fn judge(
         &mut self,
         attempt: &Attempt<'_>,
@@ -142,7 +145,8 @@ impl State {
     }
 
     fn remember(&mut self, name: &str, hashes: (SecretHash, SecretHash)) {
-        // The cache can exceed this size only through entries of removed users.
+        // Clear the cache if it has more entries than there can be users, which means that some
+        // belong to removed users.
         if self.verified.len() > vnode_ring::access::USERS_MAX {
             self.verified.clear();
         }
@@ -163,9 +167,9 @@ impl Attempt<'_> {
             && secret::user_of_token(self.secret).is_none()
     }
 
-    /// Runs Argon2 on the blocking pool, which holds the `turn` lock even if the client
-    /// disconnects.
-    #[allow(clippy::disallowed_methods, reason = "not simulated")]
+    /// Verifies the password with Argon2 on the blocking pool. The blocking task owns the `turn`
+    /// lock, so that the lock stays held even if the client disconnects.
+    #[allow(clippy::disallowed_methods, reason = "never runs in the simulator")]
     async fn verify<T: Send + 'static>(&self, turn: T) -> (bool, Option<T>) {
         let (user, password) = (self.user.cloned(), self.secret.to_vec());
         let verified = tokio::task::spawn_blocking(move || {
@@ -206,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_remembered_password_stops_working_when_it_is_changed() {
+    async fn cached_password_is_rejected_after_the_password_is_changed() {
         let access = with_ada();
         let caller = log_in(&access, "first").await.unwrap();
         let password = secret::hash_password(b"second").unwrap();

@@ -11,8 +11,8 @@ use vnode_ring::access::SecretHash;
 /// The longest password, in bytes.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 
-/// A token is this prefix, its user's name, `_` and the random part. Secret scanners can search for
-/// it.
+/// The prefix of every token, which secret scanners can search for. It is followed by the user's
+/// name, `_` and the random part.
 const TOKEN_PREFIX: &str = "vnode_";
 const RANDOM_BYTES: usize = 32;
 const SALT_BYTES: usize = 16;
@@ -21,7 +21,7 @@ const SALT_BYTES: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     /// The password is empty or too long.
-    #[error("a password has 1 to {PASSWORD_BYTES_MAX} bytes")]
+    #[error("a password must have 1 to {PASSWORD_BYTES_MAX} bytes")]
     Length,
     /// The password has the form of a token.
     #[error("a password must not have the form of a token")]
@@ -64,14 +64,15 @@ pub fn new_token(user: &str) -> Result<(String, SecretHash), SecretError> {
     Ok((token, hash))
 }
 
-/// The user that a token names; `None` if `secret` is not a token.
+/// The user name embedded in a token; `None` if `secret` is not a token.
 pub(crate) fn user_of_token(secret: &[u8]) -> Option<&str> {
     let rest = str::from_utf8(secret).ok()?.strip_prefix(TOKEN_PREFIX)?;
     let (user, random) = rest.rsplit_once('_')?;
     (random.len() == 2 * RANDOM_BYTES).then_some(user)
 }
 
-/// A fast hash. The time taken to compare two of them reveals nothing about their inputs.
+/// The SHA-256 hash of `parts`. Comparing such hashes, unlike comparing secrets, leaks nothing
+/// useful through timing.
 pub(crate) fn digest(parts: &[&[u8]]) -> SecretHash {
     let hasher = parts.iter().fold(Sha256::new(), Sha256::chain_update);
     SecretHash(URL_SAFE_NO_PAD.encode(hasher.finalize()))
@@ -83,7 +84,7 @@ pub(crate) fn random_text() -> Result<String, SecretError> {
     Ok(bytes.map(|byte| format!("{byte:02x}")).concat())
 }
 
-#[allow(clippy::disallowed_methods, reason = "not simulated")]
+#[allow(clippy::disallowed_methods, reason = "never runs in the simulator")]
 fn random<const N: usize>() -> Result<[u8; N], SecretError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| SecretError::System(error.to_string()))?;

@@ -41,7 +41,8 @@ impl Sessions {
         Ok(id)
     }
 
-    /// The caller of a session that has not expired. Its user may have changed since.
+    /// The logged-in user of a session, unless the session has expired. The user's permissions or
+    /// password may have changed since the login.
     pub fn caller(&self, id: &str) -> Option<Caller> {
         let (caller, deadline) = self.0.lock().get(&key(id)).cloned()?;
         (Instant::now() < deadline).then_some(caller)

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The burst of failures allowed, and the time after which one failure is forgotten.
+/// The limit for one user at one address: the number of failed logins allowed in a burst, and the
+/// time after which one failure is forgotten.
 const PER_USER: (u32, Duration) = (10, Duration::from_secs(3));
 const PER_ADDRESS: (u32, Duration) = (100, Duration::from_millis(300));
-/// Maximum entries. The entry that would expire first is evicted.
+/// Maximum number of tracked clients. Beyond it, the entry that would expire first is evicted.
 const ENTRIES_MAX: usize = 4096;
 
 /// A client address, with a user name for the per-user limit.
@@ -51,7 +52,7 @@ impl Throttle {
 }
 
 fn limits(address: IpAddr, user: &str) -> [(Key, (u32, Duration)); 2] {
-    // One IPv6 client usually has a whole /64.
+    // Throttle IPv6 addresses by their /64 prefix, because one client usually controls a whole /64.
     let address = match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,

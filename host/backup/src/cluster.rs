@@ -1,4 +1,4 @@
-//! The interface to the cluster that the caller of a backup or restore provides.
+//! The trait through which backup and restore code talks to the cluster. The caller implements it.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +11,8 @@ pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
 /// cancel the operation.
 pub type Progress<'a> = dyn FnMut(&str, u64) -> ControlFlow<()> + 'a;
 
-/// The routes under `/v1/backups`. The implementation retries where that is safe.
+/// A client for the HTTP routes under `/v1/backups`. Implementations retry requests where that is
+/// safe.
 pub trait Cluster: Sync {
     /// Lists the cluster's services.
     fn catalog(&self) -> Result<Catalog, ClusterError>;
@@ -28,12 +29,13 @@ pub trait Cluster: Sync {
     fn hold(&self, request: &HoldRequest) -> Result<(), ClusterError>;
     /// Uploads a component for a restore.
     fn offer(&self, component: &[u8]) -> Result<(), ClusterError>;
-    /// Renews or ends a lease. With the default implementation, a restore's lease is renewed only
-    /// by its loads, and ends by expiring.
+    /// Renews or ends the lease of a restore. The default implementation does nothing, so the lease
+    /// is renewed only by loading rows, and ends by expiring.
     fn lease(&self, _request: &LeaseRequest) -> Result<(), ClusterError> {
         Ok(())
     }
-    /// Stages the services of a restore, beside those that they will replace.
+    /// Creates staging copies of the services to restore, alongside the existing services that they
+    /// will replace.
     fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError>;
     /// Stores rows in a staged service.
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError>;

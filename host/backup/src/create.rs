@@ -61,7 +61,9 @@ pub fn create(
             .filter(|one| one.has_tasks)
             .map(|one| one.name.clone()),
     );
-    // A causal receiver may get a message twice anyway, so it can be read after the hold.
+    // Read strong services, and services that send messages, while message delivery is paused.
+    // Other causal services can be read afterwards, because they must tolerate duplicate messages
+    // anyway.
     let (held, others): (Vec<_>, Vec<_>) =
         definitions().partition(|one| one.has_tasks || one.settings.mode == Mode::Strong);
     while_held(cluster, &senders, || {
@@ -95,15 +97,15 @@ fn serving_catalog(cluster: &dyn Cluster) -> Result<Catalog, Error> {
     Ok(catalog)
 }
 
-/// Fails if the cluster cannot be backed up now. Returns the possible gaps that `allow_incomplete`
-/// tolerates.
+/// Fails if the cluster cannot be backed up now. With `allow_incomplete`, returns a warning for
+/// each service whose backup may lack acknowledged writes.
 fn check(catalog: &Catalog, options: CreateOptions) -> Result<BTreeSet<String>, Error> {
     let mut shortfalls = BTreeSet::new();
     for entry in &catalog.services {
         let name = &entry.definition.name;
         if let Some(obstacle) = &entry.obstacle {
             let why = format!("{name} cannot be backed up now: {obstacle}");
-            let next = "start the backup when that is over";
+            let next = "start the backup again once that has finished";
             return Err(Error::Refused { why, next });
         }
         if let Some(shortfall) = &entry.shortfall {
@@ -118,8 +120,8 @@ fn check(catalog: &Catalog, options: CreateOptions) -> Result<BTreeSet<String>, 
     Ok(shortfalls)
 }
 
-/// Checks that no service's definition changed during the backup, and that every service that sends
-/// messages was held.
+/// Checks that no service's definition changed during the backup, and that no new service has
+/// appeared whose message delivery should have been paused.
 fn check_unchanged(before: &Catalog, after: &Catalog) -> Result<(), Error> {
     let essentials = |catalog: &Catalog, name: &str| {
         let mut all = catalog.services.iter();
@@ -217,7 +219,8 @@ impl Copier<'_, '_> {
             for change in format::decode_rows(page.corrections)? {
                 writer.correct(change)?;
             }
-            // Do not throttle corrections: pausing would only produce more of them.
+            // Count only the page's rows against the rate limit, not its corrections (rows that
+            // changed during the read). Slowing down would only cause more corrections.
             self.pacer.pass(name, page.rows.len())?;
             if page.next.is_empty() {
                 return writer.finish().map(Some);

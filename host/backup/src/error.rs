@@ -34,11 +34,11 @@ pub enum Error {
         why: FormatError,
     },
     /// There is no such backup, or it was not finished.
-    #[error("{why}\n  in: {place}\n  next: `host backup list` shows what is there")]
+    #[error("{why}\n  in: {place}\n  next: `host backup list` shows the available backups")]
     Absent {
         /// The destination.
         place: String,
-        /// Whether the backup is missing or unfinished.
+        /// A message that says whether the backup is missing or unfinished.
         why: String,
     },
     /// The cluster's state does not allow the operation.
@@ -50,7 +50,7 @@ pub enum Error {
         next: &'static str,
     },
     /// A node's response could not be decoded.
-    #[error("the node's answer is invalid: {0}\n  next: use a CLI of the nodes' version")]
+    #[error("the node's answer is invalid: {0}\n  next: use the same CLI version as the nodes")]
     Answer(#[from] FormatError),
     /// A restore has failed while it loaded rows. The old services are unchanged.
     #[error(transparent)]

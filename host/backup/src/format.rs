@@ -19,9 +19,10 @@ use vnode_api::backup::ServiceDefinition;
 use vnode_ring::{HashId, ObjectRef};
 use vnode_store::{Change, Changes, KEY_BYTES_MAX, OBJECT_BYTES_MAX};
 
-/// The version that is written, and the only one that is read.
+/// The version of the backup format. No other version is written or read.
 pub const VERSION: u8 = 1;
-/// The limit on a chunk's content: a full segment and one row of the largest size.
+/// Size limit for a chunk's content, large enough for a full segment plus one row of the maximum
+/// size.
 pub const CHUNK_BYTES_MAX: usize = OBJECT_BYTES_MAX + 8 * 1024 * 1024;
 /// The limit on a manifest, which is enough for about a terabyte of rows.
 pub const MANIFEST_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -64,7 +65,8 @@ pub struct Manifest {
     pub hash: HashId,
     /// The bytes that the backup added to its repository.
     pub written_bytes: u64,
-    /// Why the backup may lack acknowledged writes, if that was allowed.
+    /// The reasons why the backup may lack acknowledged writes. Empty unless an incomplete backup
+    /// was allowed.
     pub shortfalls: Vec<String>,
     /// The services, in the order in which they were deployed.
     pub services: Vec<ServiceBackup>,
@@ -80,9 +82,11 @@ pub struct ServiceBackup {
     pub component: Chunk,
     /// The number of rows in the segments, including the host's internal rows.
     pub rows: u64,
-    /// Consecutive runs of rows. In each, a chunk overrides the ones before it.
+    /// The service's rows, split into consecutive segments. Each segment is a list of chunks, in
+    /// which later chunks override rows of earlier ones.
     pub segments: Vec<Vec<Chunk>>,
-    /// Changes made to large tags while they were read. They are loaded last, in order.
+    /// Changes made to the rows of large tags while the backup was reading those tags. A restore
+    /// loads them last, in order.
     pub corrections: Vec<Chunk>,
 }
 
@@ -158,7 +162,7 @@ pub fn decode_manifest(file: &[u8]) -> Result<Manifest, FormatError> {
 }
 
 fn check_service(service: &ServiceBackup) -> Result<(), FormatError> {
-    // A digest becomes part of a path.
+    // Accept only hexadecimal digests, because a digest becomes part of a file path.
     let is_hex = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     let is_valid = |chunk: &Chunk| chunk.digest.len() == 64 && chunk.digest.bytes().all(is_hex);
     let is_well_formed = service.chunks().all(is_valid)
@@ -235,7 +239,7 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
 pub struct Page<'a> {
     /// The position of the next page; empty after the last.
     pub next: &'a [u8],
-    /// Later states of rows of this or an earlier page, oldest first.
+    /// Newer versions of rows that were returned in this or an earlier page, oldest first.
     pub corrections: &'a [u8],
     /// The next rows, in order.
     pub rows: &'a [u8],

@@ -30,7 +30,8 @@ pub fn check(input: &[u8]) {
     }
 }
 
-/// The fuzzer cannot guess a checksum, so the JSON gets a correct one.
+/// Fuzzes manifest decoding. The input is given a correct checksum, which the fuzzer could not
+/// guess.
 fn check_manifest(json: &[u8]) {
     drop(format::decode_manifest(json));
     let head = format!("vnode-backup {VERSION} {}\n", format::digest(json));
@@ -115,6 +116,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_properties_hold_for_the_seeds_and_for_damaged_copies() {
+fn fuzz_checks_pass_for_the_seed_inputs_and_for_corrupted_copies_of_them() {
     seeds::exercise(&seeds(), check);
 }

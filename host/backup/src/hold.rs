@@ -1,4 +1,5 @@
-//! Holds: pause the delivery of services' messages while a backup reads them.
+//! Pauses the delivery of services' messages while a backup reads those services. Such a pause is
+//! called a *hold*.
 
 use std::time::Duration;
 
@@ -8,10 +9,12 @@ use crate::error::random_id;
 use crate::lease::renewing;
 use crate::{Cluster, Error};
 
-/// The renewal interval: a sixth of a hold's lifetime.
+/// Interval at which the pause of message delivery is renewed. It is a sixth of the time after
+/// which the pause expires.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 
-/// Runs `work`, and fails unless no message of these services has left an outbox meanwhile.
+/// Runs `work` while the delivery of these services' messages is paused. Fails if the pause lapsed
+/// before `work` finished.
 pub(crate) fn while_held(
     cluster: &dyn Cluster,
     services: &[String],
@@ -32,11 +35,12 @@ pub(crate) fn while_held(
             .map_err(Error::from)
     };
     let outcome = take(HoldAction::Begin).and_then(|()| {
-        // Ignore failed renewals here: the final renewal detects whether the hold lapsed.
+        // Ignore failures of the periodic renewals. The final renewal below fails if message
+        // delivery resumed at any point.
         renewing(RENEW_EVERY, || drop(take(HoldAction::Renew)), work)??;
         take(HoldAction::Renew)
     });
-    // If ending the hold fails, it expires by itself.
+    // Ignore a failure to end the pause of message delivery, since the pause expires by itself.
     drop(take(HoldAction::End));
     outcome
 }

@@ -11,13 +11,13 @@ use crate::{Cluster, Error};
 /// The renewal interval: a third of the time after which another operation may take the lease.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 
-/// Runs `work` with the id of a lease that it may take. The lease is renewed meanwhile, and ended
-/// afterwards.
+/// Generates a lease id and passes it to `work`, which may use it to acquire the lease. The lease
+/// is renewed while `work` runs, and released afterwards.
 #[doc(hidden)]
 pub fn with_lease<T>(cluster: &dyn Cluster, work: impl FnOnce(u64) -> T) -> Result<T, Error> {
     let id = random_id()?;
-    // Ignore failures. After a failed renewal, the next request detects whether the lease was lost;
-    // after a failed end, the lease expires.
+    // Ignore failed lease requests. If a renewal fails, the next request detects whether the lease
+    // was lost. If the release fails, the lease expires.
     let take = |step| drop(cluster.lease(&LeaseRequest { id, step }));
     let outcome = renewing(RENEW_EVERY, || take(LeaseStep::Renew), || work(id))?;
     take(LeaseStep::End);

@@ -7,7 +7,7 @@ use vnode_ring::{Actor, Content, Context, Dot, FIRST_SCHEMA, HashId, Hlc, Object
 
 /// The version of the format.
 pub const VERSION: u32 = 1;
-/// The schema of the host's own rows.
+/// The schema number that marks the host's internal rows.
 const INTERNAL: u32 = u32::MAX;
 
 /// The first line of an export.
@@ -37,7 +37,7 @@ pub enum Line {
 /// The last line of an export.
 pub const END: &str = r#"{"vnode_export_end":true}"#;
 
-/// A row, or one of its siblings, which has no key.
+/// The JSON form of a row. Siblings use the same type, but without a key.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Row {
@@ -76,8 +76,8 @@ fn from_fields(name: &str, fields: (Option<String>, Option<String>)) -> Result<V
 }
 
 /// Encodes a row as a line, without the line break. Returns `None` for the host's internal rows,
-/// and for rows that a client would not see at `now_ms`. Older siblings are included only if
-/// `merges`.
+/// and for rows that a client would not see at `now_ms`. If `merges` is false, only the newest
+/// sibling is exported.
 pub fn encode_row(key: &[u8], object: &Object, now_ms: u64, merges: bool) -> Option<String> {
     let mut versions = Vec::from_iter(object.versions().iter().filter(|one| one.value.is_some()));
     versions.sort_by_key(|one| std::cmp::Reverse((one.hlc, one.dot)));
@@ -134,7 +134,7 @@ fn decode_row(mut row: Row) -> Result<Line, String> {
     // Add the versions oldest first. The importing node assigns its own dots and timestamps.
     for (seq, row) in (1..).zip(siblings.into_iter().rev().chain([row])) {
         if row.key.is_some() || row.key_base64.is_some() || !row.siblings.is_empty() {
-            return Err("a sibling has neither a key nor siblings".into());
+            return Err("a sibling must not have a key or siblings of its own".into());
         }
         let value = from_fields("value", (row.value, row.value_base64))?;
         let content = Content {
@@ -145,7 +145,7 @@ fn decode_row(mut row: Row) -> Result<Line, String> {
         let ((schema, value), actor) = (content.encode(), Actor(1));
         let value = (schema, value.map(std::borrow::Cow::into_owned));
         let put = object.put(&Context::default(), Dot { actor, seq }, Hlc(seq), value);
-        put.map_err(|_| format!("a row has at most {VERSIONS_MAX} values"))?;
+        put.map_err(|_| format!("a row may have at most {VERSIONS_MAX} values"))?;
     }
     let mut bytes = Vec::new();
     object.encode(&mut bytes);
@@ -186,14 +186,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_expired_value_is_left_out_and_hides_older_ones_unless_they_merge() {
+    fn export_omits_an_expired_value_and_keeps_older_siblings_only_if_values_are_merged() {
         let line = r#"{"key":"k","value":"b","expires_at_ms":9,"siblings":[{"value":"a"}]}"#;
         assert_eq!(again(line, 9, false), None);
         assert_eq!(again(line, 9, true).unwrap(), r#"{"key":"k","value":"a"}"#);
     }
 
     #[test]
-    fn a_bad_line_is_explained() {
+    fn invalid_export_line_gives_an_error_that_names_the_problem() {
         assert_eq!(decode_line(END.as_bytes()), Ok(Line::End));
         for (line, why) in [
             (r#"{"key":"k"}"#, "either value or value_base64"),

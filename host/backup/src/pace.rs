@@ -12,7 +12,8 @@ pub(crate) struct Pacer<'a, 'b> {
     bytes_per_second: u64,
     progress: &'a mut Progress<'b>,
     bytes: u64,
-    /// When the last pause ended. Time lost in a stall is not made up with a burst.
+    /// When the last rate-limiting sleep ended. The next sleep is measured from this time, so that
+    /// a stall is not followed by a burst.
     resumed: Instant,
 }
 
@@ -26,7 +27,7 @@ impl<'a, 'b> Pacer<'a, 'b> {
         }
     }
 
-    /// A page size that keeps the pauses short.
+    /// A page size small enough that the rate limit needs only a short sleep after each page.
     pub(crate) fn page_bytes(&self) -> Option<u64> {
         (self.bytes_per_second > 0).then_some(self.bytes_per_second / 16)
     }

@@ -44,8 +44,8 @@ pub struct Listed {
 }
 
 impl Repository {
-    /// Opens a directory, or `s3://BUCKET[/PREFIX]` with the settings that `env` gives. With
-    /// `create`, a directory is made if there is none.
+    /// Opens a repository in a directory, or at `s3://BUCKET[/PREFIX]` with the S3 settings read
+    /// through `env`. With `create`, a missing directory is created.
     pub fn open(
         destination: &str,
         create: bool,
@@ -81,7 +81,8 @@ impl Repository {
             self.runtime
                 .block_on(store.list_with_delimiter(Some(&folder)))
         };
-        // Every command begins with a listing, so this is where a wrong address should fail fast.
+        // Try the S3 client with few retries first, so that a wrong address fails fast. This is
+        // done here because every command begins by listing the backups.
         let probed = self.probe.as_ref().map(|probe| list(probe));
         let listed = probed.filter(|listed| {
             listed
@@ -131,7 +132,7 @@ impl Repository {
         let manifest = manifest.and_then(|manifest| match manifest.id == id {
             true => Ok(manifest),
             false => Err(FormatError::Malformed(
-                "it belongs to another backup".into(),
+                "the manifest belongs to another backup".into(),
             )),
         });
         manifest.map_err(|why| self.damaged(&file, why))
@@ -145,8 +146,8 @@ impl Repository {
         let file = format!("backups/{}.{MANIFEST}", manifest.id);
         let bytes = format::encode_manifest(manifest).map_err(|why| self.failed(&file, &why))?;
         self.put(&file, bytes)?;
-        // The manifest alone marks a backup as finished, so credentials without delete permission
-        // suffice.
+        // Ignore a failure to delete the marker file. The manifest alone marks a backup as
+        // finished, so backups work without delete permission.
         let marker = self.path(&format!("backups/{}.{UNFINISHED}", manifest.id));
         drop(self.runtime.block_on(self.store.delete(&marker)));
         Ok(())
@@ -162,7 +163,8 @@ impl Repository {
     /// The verified content of a chunk.
     pub(crate) fn chunk(&self, chunk: &Chunk) -> Result<Vec<u8>, Error> {
         let file = file_of(chunk);
-        // Content that does not compress grows a little.
+        // Allow the file to be slightly larger than the content limit, because incompressible
+        // content grows when it is compressed.
         let bytes = self.get(&file, CHUNK_BYTES_MAX + CHUNK_BYTES_MAX / 64)?;
         format::decode_chunk(&bytes, chunk).map_err(|why| self.damaged(&file, why))
     }

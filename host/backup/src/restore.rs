@@ -88,7 +88,8 @@ fn load(
     Ok(())
 }
 
-/// Refuses to delete a service, unless it is left from an interrupted restore.
+/// Fails if the restore would replace an existing service. Services left over from an interrupted
+/// restore do not count.
 fn check_unused(catalog: &Catalog, manifest: &Manifest) -> Result<(), Error> {
     let is_restored = |name: &&str| {
         manifest

@@ -10,7 +10,8 @@ use vnode_store::{Batch, Change, Changes, RowKey};
 use crate::format::{CHAIN_MAX, Chunk};
 use crate::{Error, Repository};
 
-/// The size of a new segment. An old one may grow to four times that.
+/// The target size of a new segment. A segment carried over from an earlier backup may grow to four
+/// times this size.
 const SEGMENT_BYTES: usize = 1024 * 1024;
 
 /// The rows of a segment, given the contents of its chunks.
@@ -49,7 +50,7 @@ fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) {
     }
 }
 
-/// A segment of the last backup.
+/// A segment of the previous backup, with which the new rows are compared.
 struct Earlier<'a> {
     chain: &'a [Chunk],
     rows: Batch,
@@ -68,7 +69,7 @@ pub(crate) struct Stored {
 
 pub(crate) struct SegmentWriter<'a> {
     repository: &'a Repository,
-    /// The segments of the last backup after `earlier`.
+    /// The segments of the previous backup that come after the one loaded in `earlier`.
     ahead: &'a [Vec<Chunk>],
     earlier: Option<Earlier<'a>>,
     rows: Batch,
@@ -108,7 +109,7 @@ impl<'a> SegmentWriter<'a> {
         Ok(())
     }
 
-    /// Adds a later state of a row.
+    /// Adds a newer version of a row that was already added.
     pub(crate) fn correct(&mut self, change: Change<'_>) -> Result<(), Error> {
         if self.corrections.as_bytes().len() >= SEGMENT_BYTES {
             self.cut_corrections()?;
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn every_generation_reads_back_as_it_was_written() {
+    fn each_incremental_backup_reads_back_exactly_the_rows_that_were_written() {
         let folder = tempfile::tempdir().unwrap();
         let repository =
             Repository::open(folder.path().to_str().unwrap(), false, |_| None).unwrap();

@@ -63,11 +63,11 @@ pub enum ClusterError {
         /// The addresses that were tried.
         contacts: Vec<String>,
     },
-    /// The data directory is a copy of a running member's.
+    /// The data directory is a copy of the directory of a member that is still running.
     #[error(
-        "{node} is running at {address}, and this data directory is a copy of its own\n  next: for \
-         one more node, use another --name and an empty directory; to move that node, stop it and \
-         copy again"
+        "{node} is running at {address}, and this data directory is a copy of that node's\n  \
+         next: to add a node, use another --name and an empty directory; to move that node, stop \
+         it and copy again"
     )]
     Copy {
         /// The member.
@@ -111,8 +111,8 @@ pub trait Vnodes: Send + Sync + 'static {
     /// Whether the vnodes hold hints, which must be delivered before this node may leave.
     fn holds_hints(&self) -> bool;
 
-    /// Stops writing rows that a standalone node could not bring into another cluster, until the
-    /// result is dropped.
+    /// Suspends the writes that would keep a standalone node from joining another cluster. The
+    /// writes resume when the returned guard is dropped.
     fn suspend_for_join(&self) -> impl Future<Output = impl Send> + Send {
         async {}
     }
@@ -123,7 +123,7 @@ pub trait Vnodes: Send + Sync + 'static {
         _node: &NodeName,
         _credentials: JoinCredentials,
     ) -> impl Future<Output = Result<(), NotAdmitted>> + Send {
-        async { Err(NotAdmitted::Denied("this node cannot check them".into())) }
+        async { Err(NotAdmitted::Denied("this node cannot check credentials".into())) }
     }
 
     /// Serves another node's request to the local vnodes.
@@ -153,9 +153,11 @@ pub struct Cluster {
     pub(crate) gives_up: AtomicBool,
     /// See [`Cluster::is_orphaned`].
     pub(crate) orphaned: AtomicBool,
-    /// The cluster whose connection attempt revealed that this node is an orphan.
+    /// The cluster that still treats this node as a member although the node has no record of it.
+    /// Set when a member of that cluster dials this node.
     pub(crate) orphaned_by: watch::Sender<Option<ClusterId>>,
-    /// Set if the [`MemberFile`](crate::join::MemberFile) shows that this node is an orphan.
+    /// Set if the [`MemberFile`](crate::join::MemberFile) shows that this node was a cluster member
+    /// and has lost its data directory.
     pub(crate) lost_membership: AtomicBool,
     memory: Arc<Mutex<Memory>>,
     /// See [`Cluster::is_restored_and_alone`].
@@ -274,8 +276,8 @@ impl Cluster {
             let location = self.location.clone();
             let map = ClusterMap::new(cluster, n, size, hash, name, card, location);
             match self.propose(MapEvent::Founded(Box::new(map))).await {
-                // `NotTheBeginning`: the log already had a founding event, which was applied only
-                // now.
+                // `NotTheBeginning` is not a failure. It means that the log already had a founding
+                // event, which had not been applied when the map was checked above.
                 Ok(_) | Err(ProposeError::Refused(MapError::NotTheBeginning)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -307,8 +309,9 @@ impl Cluster {
         }));
     }
 
-    /// Adopts a map, unless it predates this node's membership or the current map. A node with an
-    /// empty log replays the whole history, in which it may own partitions that it no longer owns.
+    /// Adopts a map, unless it is older than the current map or than this node's join. Older maps
+    /// appear while a node with an empty log replays the history, and may assign it partitions that
+    /// it no longer owns.
     pub(crate) fn learn(&self, map: Arc<ClusterMap>) {
         let since = self.standing().now().since;
         self.maps.send_if_modified(|known| {
@@ -374,8 +377,8 @@ impl Cluster {
         let text = format!("Raft failed on {} and is restarting: {why}", self.name);
         self.feed
             .add("member", Some(self.name.as_str()), old.epoch(), text);
-        // Stop it explicitly: only one of its tasks may have failed, and the others still use the
-        // log.
+        // Stop the old Raft instance explicitly. If only one of its tasks has failed, the others
+        // are still using the log.
         old.stop().await;
         if let Err(error) = self.start_consensus().await {
             tracing::error!(%error, "cannot start Raft; retrying");
@@ -474,7 +477,7 @@ impl Cluster {
             // The peer runs another version and has not executed the request.
             _ => Err(PeerError::Unreachable {
                 node: node.clone(),
-                why: "it does not support this request".into(),
+                why: "the node does not support this request".into(),
             }),
         }
     }
@@ -492,8 +495,8 @@ impl Cluster {
         let consensus = self.consensus();
         match rpc {
             ControlRequest::Vnodes(request) => Answer::Vnodes(vnodes.answer(request).await),
-            // Promises made under an earlier member number do not bind this membership, which began
-            // with an empty log.
+            // Reject Raft requests addressed to an earlier member number of this node. The node has
+            // since started with an empty log, so it no longer has that member's votes and entries.
             ControlRequest::Raft { to, .. } if to != consensus.number() => {
                 Answer::Failed(format!("{} now has a different member number", self.name))
             }
@@ -529,8 +532,8 @@ impl Cluster {
         }
     }
 
-    /// This node's view of the cluster; `None` until the map is known. The `unheard` members are
-    /// presumed to be up.
+    /// This node's view of the cluster; `None` until the map is known. Members in `unheard` have
+    /// not been heard from yet, and are presumed to be up.
     pub fn view(&self, up: &BTreeSet<NodeName>, unheard: BTreeSet<NodeName>) -> Option<View> {
         let view = View::new(self.name.clone(), self.map()?, up, self.claimant());
         Some(view.presuming(unheard))
@@ -562,7 +565,7 @@ pub struct DataLinkDialer {
     relocations: Arc<Relocations>,
 }
 
-/// The released name of [`DataLinkDialer`].
+/// The name that [`DataLinkDialer`] had in earlier releases, kept for compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `DataLinkDialer`")]
 pub type Greeter = DataLinkDialer;
 

@@ -25,10 +25,12 @@ pub const STAY_UP_MAX: Duration = Duration::from_secs(8);
 /// Failures remembered per node. More would not lengthen the delay.
 const DOWNS_MAX: usize = 8;
 
-/// How long a newly known member is presumed up before it has been heard from. A live member is
-/// heard from sooner unless its machine is very busy, and a dead one is detected much sooner by its
-/// link. Without this, a restarted node would consider itself alone and answer for all the others
-/// from empty fallbacks.
+/// How long a newly known member is presumed to be up before it has been heard from. Without this
+/// grace period, a restarted node would consider all other members down and serve their keys from
+/// empty fallbacks.
+///
+/// The period rarely runs out: a live member responds sooner unless its machine is very busy, and a
+/// dead member is detected by its broken link.
 pub const UNHEARD_UP_FOR: Duration = Duration::from_secs(2);
 
 /// This node's view of which nodes are up.
@@ -41,8 +43,8 @@ pub struct Sight {
 }
 
 impl Sight {
-    /// Records the `members` that were never seen up as down since `begun`, when observation
-    /// started.
+    /// Adds the `members` that have never been seen up, recording them as down since `begun`, the
+    /// time at which observation started.
     #[must_use]
     pub fn with_missing<'a>(
         mut self,
@@ -151,7 +153,7 @@ impl Damping {
         self.nodes.get(node).map(|track| track.seen)
     }
 
-    /// The damped state of the nodes in `of`.
+    /// Which of the nodes in `of` are reported as up after flap damping, and since when.
     #[must_use]
     pub fn sight(&self, of: &BTreeSet<NodeName>) -> Sight {
         let mut sight = Sight {
@@ -291,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn sight_includes_only_the_requested_nodes() {
+    fn reported_node_states_include_only_the_requested_nodes() {
         let mut damping = Damping::default();
         damping.saw(&node(), Verdict::Up, Instant::now());
         assert!(damping.sight(&BTreeSet::new()).since.is_empty());

@@ -1,6 +1,8 @@
-//! The claimant marks members as dead when they have been down for long, and as alive on return.
+//! The claimant marks a member as dead in the cluster map when it has been down for a long time,
+//! and clears the mark when the member returns.
 //!
-//! Voters, strong ranges and causal substitutes all follow that mark in the map.
+//! While a member is marked as dead, other nodes replace it as a Raft voter and as a replica of
+//! strong and causal ranges.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +34,7 @@ pub async fn run(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>, after: Du
         if let Some(event) = next_event(&map, &seen, after)
             && let Err(error) = cluster.propose(event.into()).await
         {
-            tracing::debug!(%error, "cannot record a dead or returned member; retrying");
+            tracing::debug!(%error, "cannot mark a member as dead or alive; retrying");
         }
     }
 }

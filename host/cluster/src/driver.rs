@@ -1,8 +1,8 @@
-//! Reacts to the cluster map: publishes the view that executors route by, adjusts the voters, and
-//! performs this node's own duties.
+//! Reacts to changes of the cluster map: publishes the view that executors route by, adjusts the
+//! Raft voters, hands over partitions and leaves the cluster.
 //!
-//! One task publishes views and never blocks. The others propose pending changes one at a time, and
-//! check again whenever the map, the set of up nodes or the claimant changes.
+//! One task publishes views and never blocks. The other tasks propose pending changes one at a
+//! time, and check again whenever the map, the set of up nodes or the claimant changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -137,7 +137,7 @@ fn log_changes(
     for node in new.members().keys() {
         let text = match (old.is_dead(node), new.is_dead(node)) {
             (false, true) => format!("{node} counts as dead; other nodes take its place"),
-            (true, false) => format!("{node} has returned and takes its place back"),
+            (true, false) => format!("{node} has returned and no longer counts as dead"),
             _ => continue,
         };
         feed.add("member", Some(node.as_str()), epoch, text);
@@ -192,9 +192,11 @@ fn log_resize(cluster: &Cluster, old: &ClusterMap, new: &ClusterMap) {
     cluster.feed().add("plan", None, new.epoch(), text);
 }
 
-/// Returns a future that performs this node's membership duties, and completes when the node is no
-/// longer a member. Call it before accepting commands: partitions that may have changed owner are
-/// frozen by the call itself, before the future is polled.
+/// Returns a future that keeps this node's membership up to date and hands over its partitions. The
+/// future completes when the node is no longer a member.
+///
+/// Call this function before accepting commands. The call itself, before the future is polled,
+/// freezes the partitions that may have changed owner.
 pub fn tend<V: Vnodes>(
     cluster: Arc<Cluster>,
     vnodes: Arc<V>,
@@ -241,8 +243,8 @@ async fn run_duties(
     }
 }
 
-/// Keeps the right members as voters whenever this node is the leader. Runs until the cluster is
-/// dropped.
+/// Adds and removes Raft voters as members come and go, whenever this node is the leader. Runs
+/// until the cluster is dropped.
 pub async fn tend_voters(cluster: Arc<Cluster>, mut sight: watch::Receiver<Sight>) {
     let mut maps = cluster.maps();
     let mut ticker = tokio::time::interval(POLL_INTERVAL);
@@ -299,8 +301,8 @@ impl Cluster {
             return self.depart("it was removed from the cluster").await;
         }
         let Some(member) = map.members().get(&self.name) else {
-            // Stay while still a voter: the others may need this node's vote to remove it from
-            // Raft.
+            // This node is no longer in the map. It keeps running while it is a Raft voter, because
+            // the other voters may need its vote to remove it.
             return match consensus.votes() {
                 true => Membership::Member,
                 false => self.depart("it was removed from the cluster").await,
@@ -319,8 +321,8 @@ impl Cluster {
         }
         let may_go = !consensus.votes() && !vnodes.holds_hints();
         let goes = member.status == MemberStatus::Exiting && may_go;
-        // A node whose join is not committed may become standalone again, and may later rejoin with
-        // its rows.
+        // Record which cluster the local rows belong to, but only once the join is committed. Until
+        // then the node may become standalone again, and must remain free to rejoin with its rows.
         if member.status != MemberStatus::Joining {
             log_unwritten(self.has_rows_from((!goes).then_some(map.cluster())));
         }
@@ -334,7 +336,8 @@ impl Cluster {
         Membership::Member
     }
 
-    /// Follows a forced recovery by another node, whose Raft log replaces this node's.
+    /// Switches to the new Raft log after another node has force-recovered the cluster. This node's
+    /// own log is discarded.
     async fn follow_recovery(self: &Arc<Self>, map: &ClusterMap, about: About) -> Membership {
         let (number, epoch) = (self.consensus().number(), about.map.epoch());
         if !about.lists(&self.name, number) {
@@ -354,7 +357,7 @@ impl Cluster {
             return Membership::Member;
         }
         self.learn_from_peer(about.map);
-        let text = format!("{} follows the recovery of its cluster", self.name);
+        let text = format!("{} has rejoined its cluster after a forced recovery", self.name);
         self.feed
             .add("member", Some(self.name.as_str()), epoch, text);
         Membership::Member
@@ -384,8 +387,8 @@ impl Cluster {
         let Some(change) = self.next_change(map, sight) else {
             return;
         };
-        // A leader steps down only if it is removed entirely. The next leader adds it back as a
-        // learner if needed.
+        // In openraft, a leader steps down only if it is removed from the membership entirely, so
+        // do not keep it as a learner. The next leader adds it back if needed.
         let steps_down = matches!(&change, ChangeMembers::ReplaceAllVoters(voters) if !voters.contains(&consensus.number()));
         let changed = consensus.change_membership(change, !steps_down);
         match timeout(VOTERS_WITHIN, changed).await {
@@ -402,8 +405,8 @@ impl Cluster {
         // A leader that is about to step down cannot make membership changes in openraft.
         membership.get_node(&consensus.number())?;
         if let [_, .., last] = membership.get_joint_config().as_slice() {
-            // Finish a pending joint configuration first: another change could remove this node
-            // before it completes.
+            // Finish the pending joint configuration first. A different change could remove this
+            // node before the joint configuration completes.
             return Some(ChangeMembers::ReplaceAllVoters(last.clone()));
         }
         let peer = |node: &NodeName, member: &vnode_ring::Member| Peer {

@@ -16,7 +16,7 @@ const KEPT_MAX: usize = 1000;
 /// A cluster event.
 #[derive(Clone, Debug, Serialize)]
 pub struct Event {
-    /// The event's sequence number, which increases by one.
+    /// The event's sequence number, one higher than that of the previous event.
     pub id: u64,
     /// When the event happened, as RFC 3339.
     pub at: String,
@@ -48,7 +48,7 @@ impl Default for Feed {
 
 impl Feed {
     /// Appends an event and logs it.
-    #[allow(clippy::disallowed_methods, reason = "the time is only shown")]
+    #[allow(clippy::disallowed_methods, reason = "the wall-clock time is only for display")]
     pub fn add(&self, kind: &'static str, node: Option<&str>, epoch: u64, text: String) {
         tracing::info!(kind, epoch, "{text}");
         let mut kept = self.kept.lock();

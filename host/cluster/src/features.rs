@@ -33,9 +33,11 @@ pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The only release that cannot report its version.
 const FIRST_VERSION: &str = "0.1.0";
 
-/// The interval between polls while the level may rise or a member does not answer.
+/// Interval between polls of the members' versions, while the feature level can still rise or a
+/// member does not respond.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The poll interval at other times, when polling only keeps the displayed versions current.
+/// Interval between polls of the members' versions once the feature level is at its maximum.
+/// Polling then only keeps the displayed versions current.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -53,8 +55,9 @@ pub(crate) struct Report {
 type Reports = BTreeMap<NodeName, Report>;
 
 impl Cluster {
-    /// The highest level that every member is known to support permanently. It never falls while
-    /// this node stays in its cluster. Other members may learn of a rise slightly earlier or later.
+    /// The cluster's feature level: the highest level that every member has committed to
+    /// supporting. It never falls while this node stays in its cluster. Other members may see an
+    /// increase slightly earlier or later.
     pub fn feature_level(&self) -> FeatureLevel {
         self.features.levels(self.me.cluster()).active
     }
@@ -79,11 +82,11 @@ impl Cluster {
     }
 }
 
-/// Follows the members' versions and raises the level until the future is dropped. A node that is
-/// its cluster's only member rises before this function returns.
+/// Polls the members' versions and raises the feature level, until the future is dropped. If this
+/// node is the only member, the level is raised before this function returns.
 ///
-/// `prepare` must durably stop hosts below the given level from opening the node's data. If it
-/// fails, the level waits and the call is repeated.
+/// `prepare` must durably stop hosts below the given level from opening the node's data. If
+/// `prepare` fails, the level is not raised and the call is retried.
 pub fn track<F, E>(cluster: Arc<Cluster>, prepare: F) -> impl Future<Output = ()>
 where
     F: Fn(FeatureLevel) -> Result<(), E>,
@@ -154,7 +157,8 @@ fn advance<E: Error + 'static>(
     if covers_all_members(cluster, map, reports) {
         new = new.raise(&others);
     }
-    // A node that is joining still has the map of the cluster that it left.
+    // Store nothing if the map belongs to another cluster. A joining node briefly still has the map
+    // of the cluster that it left.
     if new == old || cluster.me.cluster() != Some(map.cluster()) {
         return true;
     }
@@ -173,8 +177,8 @@ fn advance<E: Error + 'static>(
     true
 }
 
-/// Whether every member has answered. Only the leader can know: another node's map may lack a
-/// member.
+/// Whether every member has answered the version poll. Always false except on the leader, because
+/// another node's map may be missing a new member.
 fn covers_all_members(cluster: &Cluster, map: &ClusterMap, reports: &Reports) -> bool {
     let consensus = cluster.consensus();
     let log = consensus.metrics();

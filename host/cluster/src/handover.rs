@@ -17,18 +17,19 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, ProposeError, Vnodes};
 use crate::failpoint::failpoint;
 
-/// No more partitions are added to an offer after this time, because those already frozen are
-/// waiting.
+/// Time limit for freezing further partitions to hand over in one proposal. It is short because
+/// commands wait on the partitions that are already frozen.
 const FROZEN_MAX: Duration = Duration::from_millis(10);
-/// Time limit for the vnodes' view to reflect an offer's outcome. The view stalls while Raft has
-/// failed on this node, and the calling task must return to restart it.
+/// Time limit for the vnodes' view to reflect the outcome of a proposed handover. A limit is needed
+/// because the view does not advance while Raft has failed on this node, and the waiting task is
+/// the one that restarts Raft.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between checks whether the vnodes' view reflects an offer's outcome.
+/// Interval between checks whether the vnodes' view reflects the outcome of a proposed handover.
 const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Cluster {
-    /// Freezes the partitions that were on offer when this node stopped, unless another node is
-    /// known to own them now.
+    /// Freezes the partitions whose handover was in progress when this node stopped, unless another
+    /// node is known to own them now.
     pub(crate) fn freeze_offered(&self, vnodes: &impl Vnodes) {
         let view = vnodes.view();
         for partition in self.offered().keys() {
@@ -73,8 +74,8 @@ impl Cluster {
         let carried: BTreeMap<PartitionId, u64> = carried
             .map(|(partition, transfer)| (*partition, transfer.attempt))
             .collect();
-        // Persist the offer before freezing, since the disk may be slow. Recording a partition that
-        // is then not offered is harmless.
+        // Store the list of offered partitions before freezing them, so that commands do not wait
+        // for a slow disk. It is harmless if a listed partition is not offered after all.
         if carried.is_empty() || !self.set_offered(carried.clone()) {
             return;
         }
@@ -108,8 +109,9 @@ impl Cluster {
                 self.end_offer(&offer, epoch, vnodes).await;
             }
             Err(ProposeError::Refused(_) | ProposeError::NoClaimant) => {
-                // Unfreeze even if the disk is full: a stale offer on disk is withdrawn before the
-                // next one.
+                // The handover was not committed, so unfreeze the partitions even if a full disk
+                // prevents clearing the stored offer. A stale offer is withdrawn before the next
+                // handover.
                 thaw();
                 self.set_offered(BTreeMap::new());
             }
@@ -118,14 +120,16 @@ impl Cluster {
         }
     }
 
-    /// Whether Raft can commit an offer now. If not, freezing would delay commands for nothing.
+    /// Whether Raft can commit a handover now. If not, freezing partitions would only delay their
+    /// commands.
     fn can_agree(&self, view: &View) -> bool {
         let voters = self.voters();
         let is_up = |node: &&NodeName| **node == self.name || view.is_up(node);
         view.claimant().is_some() && 2 * voters.iter().filter(is_up).count() > voters.len()
     }
 
-    /// Resolves the offers whose outcome is unknown. Returns false if they are still unresolved.
+    /// Withdraws the proposed handovers whose outcome is unknown, which settles who owns their
+    /// partitions. Returns false if the outcome is still unknown.
     async fn settle_offers(&self, vnodes: &impl Vnodes) -> bool {
         let offered = self.offered();
         if offered.is_empty() {
@@ -140,17 +144,18 @@ impl Cluster {
         }
     }
 
-    /// Ends an offer whose outcome is known at `epoch`: unfreezes the partitions that this node
-    /// still owns, or owns again. Commands for the others were rerouted when the view changed.
-    /// Returns false if the offer is still on disk.
+    /// Finishes a proposed handover whose outcome was decided by `epoch`, and unfreezes the
+    /// partitions that this node owns. Commands for the other partitions were rerouted when the
+    /// view changed. Returns false if the stored offer could not be cleared yet.
     async fn end_offer(
         &self,
         offer: &BTreeMap<PartitionId, u64>,
         epoch: u64,
         vnodes: &impl Vnodes,
     ) -> bool {
-        // Wait for the vnodes' view, not the map: the view may skip to a later map in which a
-        // partition has returned, without ever showing that it left.
+        // Wait until the vnodes' view has reached `epoch`, and take ownership from that view rather
+        // than from the map. The view can skip maps, so it may never show that a partition left
+        // this node and came back.
         let begun = Instant::now();
         while vnodes.view().map().epoch() < epoch {
             if begun.elapsed() > VIEW_TIMEOUT {

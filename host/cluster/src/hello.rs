@@ -39,7 +39,8 @@ const LINGER: Duration = Duration::from_millis(100);
 pub struct Me {
     name: NodeName,
     cluster: Mutex<Option<ClusterId>>,
-    /// Another cluster whose member recently dialled this node by name.
+    /// The id of a foreign cluster whose member recently dialled this node as if it were a member
+    /// too.
     missed_by: Mutex<Option<ClusterId>>,
     /// Whether the node is still looking for its cluster.
     starting: bool,
@@ -107,8 +108,8 @@ impl Me {
         *self.cluster.lock() = cluster;
     }
 
-    /// The other cluster that most recently treated this node as a member. The code that handles it
-    /// clears the value.
+    /// The id of the foreign cluster that most recently treated this node as a member. The caller
+    /// clears the value once it has acted on it.
     pub(crate) fn missed_by(&self) -> MutexGuard<'_, Option<ClusterId>> {
         self.missed_by.lock()
     }
@@ -338,8 +339,9 @@ async fn exchange(
         Err(error) => Err(WireError::Broken(error.kind())),
     };
     match (read, tls.zip(stream.fault())) {
-        // The peer verifies certificates last, so its rejection arrives as a TLS alert in place of
-        // the answer.
+        // The peer checks this node's certificate after the TLS handshake has completed on this
+        // side. A rejection therefore arrives as a TLS alert where the answer to the hello was
+        // expected.
         (Err(_), Some((tls, fault))) => Err(untrusted(address, tls, &fault)),
         (Err(why), None) => Err(no_answer(address, why)),
         (Ok(false), _) => Err(garbled(WireError::FrameCut {
@@ -368,7 +370,8 @@ async fn secure(address: &str, socket: &mut TcpStream, tls: &Tls) -> Result<Sess
             linger(socket).await;
             untrusted(address, tls, &error)
         }
-        // The peer sent plaintext: either the length of an answer frame, or another protocol.
+        // The peer replied in plaintext. A small frame length means a node without TLS; anything
+        // else means another protocol.
         HandshakeError::Plain(head) => match usize::try_from(u32::from_le_bytes(head)) {
             Ok(..=HELLO_BYTES_MAX) => DialError::NoTls {
                 address: address.to_owned(),
@@ -427,8 +430,8 @@ fn head(length: usize) -> [u8; HEAD_BYTES] {
 const SPEAKS_HTTP: &str = "speaks HTTP, and did not say where its node is reached by others";
 const FOR_CLIENTS: &str = "is for Redis clients";
 
-/// Refines an unanswered hello by checking whether the address is a RESP listener, which would take
-/// the hello for an incomplete command and wait for the rest.
+/// Improves the error for an unanswered hello by checking whether the address is a Redis (RESP)
+/// port. Such a port does not answer, because it treats the hello as an incomplete command.
 pub(crate) async fn explain(error: DialError) -> DialError {
     let (DialError::Timeout { address } | DialError::Garbled { address, .. }) = &error else {
         return error;
@@ -472,15 +475,17 @@ const NO_ECHO: &str = "hung up instead of accepting the cluster's feature level"
 const ONE_CLUSTER: &str = "a node must leave its cluster before it joins another";
 
 impl GreetError {
-    /// Whether this happens in normal operation and deserves no warning.
+    /// Whether this error occurs in normal operation, and so should not be logged as a warning.
     pub(crate) fn is_routine(&self) -> bool {
         match self {
-            // Members may dial a node just before it learns of its admission. They warn if the
-            // refusals continue.
+            // These refusals are expected while this node is joining, since members may dial it
+            // before it learns of its admission. The dialling members log a warning if the refusals
+            // continue.
             GreetError::Refused(reason) => [STARTING, ONE_CLUSTER, NO_ECHO]
                 .iter()
                 .any(|routine| reason.ends_with(routine)),
-            // `host cluster join` first tries an address as an HTTP address.
+            // An HTTP request is expected here, because `host cluster join` first tries the given
+            // address as an HTTP address.
             GreetError::Garbled(WireError::FrameTooLong { found, .. }) => head(*found) == *b"GET ",
             // A TCP health check, or a caller that gave up while this node was starting.
             GreetError::Garbled(WireError::FrameCut { found: 0, .. } | WireError::Broken(_)) => {
@@ -533,8 +538,8 @@ async fn greet_without_timeout(
     let mut validated = validate_hello(&frame, me, &stream)?;
     if let Ok(hello) = &mut validated {
         let negotiated = negotiation::require_level(&mut stream, me, hello).await;
-        // An old host and a dialler that has timed out both hang up. The old host logs the reason
-        // itself.
+        // The dialler hung up, either because its host is too old or because it timed out. The two
+        // cases look the same here, and an old host logs the refusal itself.
         negotiated.map_err(|_| GreetError::Refused(format!("{} {NO_ECHO}", hello.node)))?;
     }
     frame.clear();
@@ -641,7 +646,8 @@ fn validate_hello(
     Ok(Ok(hello))
 }
 
-/// The refusal for a peer that has this node's name and is not in another cluster.
+/// The refusal message for a peer that has the same name as this node and is not in another
+/// cluster.
 pub(crate) fn namesake(name: &NodeName) -> String {
     format!(
         "you and I are both {name}; either this is your own address, or two nodes have one name: \

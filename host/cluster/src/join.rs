@@ -47,12 +47,12 @@ use crate::tls::Tls;
 
 /// Timeout of a join request: slightly longer than the member's own proposal timeout.
 const JOIN_WITHIN: Duration = Duration::from_secs(6);
-/// How long to wait for the claimant to send the map to an admitted node. The map still arrives if
-/// this expires.
+/// How long a newly admitted node waits for the claimant to send the cluster map. After a timeout
+/// the join still succeeds, and the map arrives later.
 const MAP_WITHIN: Duration = Duration::from_secs(3);
 /// How long a node that restarts during a join looks for a member that responds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// How long a node that cancels its join tries to reach a member to unstage it.
+/// How long a node that cancels its join tries to reach a member that can remove the staged join.
 const GIVE_UP_WITHIN: Duration = Duration::from_secs(8);
 /// How long `host cluster join` waits for the cluster to notice that this node's previous run has
 /// stopped, and to elect another leader. It is less than the command's default timeout.
@@ -95,10 +95,11 @@ pub enum JoinError {
     /// This node is already a member of that cluster.
     #[error("this node is a member of that cluster already")]
     AlreadyMember,
-    /// This node was removed from that cluster, and its rows predate later deletions there.
+    /// This node was removed from the target cluster and still has rows, which could bring back
+    /// keys that were deleted since.
     #[error(
-        "this node was removed from that cluster and still has rows, which would bring back what \
-         was deleted there since; start it with an empty data directory to let it join"
+        "this node was removed from that cluster and still has rows, which could bring back \
+         deleted keys; start it with an empty data directory to let it join"
     )]
     Removed,
     /// This node is already joining a cluster.
@@ -118,7 +119,8 @@ pub enum JoinError {
     /// This node's replica count differs from the cluster's.
     #[error(transparent)]
     OtherReplicas(#[from] OtherReplicas),
-    /// This node's rows of a purged service could not be merged.
+    /// This node's rows of a service cannot be merged with the cluster's, because one side has
+    /// purged the service.
     #[error(
         "this node has rows, and its service {service} cannot be merged with the cluster's because \
          one of them was purged; run `host service remove {service} --purge --yes` on this node, or \
@@ -130,8 +132,8 @@ pub enum JoinError {
     },
     /// Rows of a strong service cannot be merged with another cluster's.
     #[error(
-        "this node has rows, and {service} is strong here or in that cluster, so they cannot be \
-         merged; let the others join this node, or join with an empty data directory"
+        "this node has rows, and {service} is strong here or in that cluster, so the rows cannot \
+         be merged; let the others join this node, or join with an empty data directory"
     )]
     Strong {
         /// The service.
@@ -181,7 +183,8 @@ pub struct OtherReplicas {
     ours: u16,
 }
 
-/// Whether the flags of a node decide the settings of a service that it names.
+/// Whether the settings of `service` come from each node's command-line flags rather than from the
+/// cluster map.
 fn follows_flags(map: &ClusterMap, service: &str) -> bool {
     let entry = map.services().get(service);
     entry.is_none_or(|entry| entry.is_hosted() && !entry.pinned)
@@ -211,7 +214,8 @@ impl Cluster {
     /// See [`JoinError`]. The node then stays in its old cluster, and joins later if it was in fact
     /// admitted.
     pub async fn join(self: &Arc<Self>, address: &str, has_rows: bool) -> Result<(), JoinError> {
-        // Serialize joins, and admit no other node meanwhile.
+        // Take the lock so that only one join runs at a time, and so that this node admits no other
+        // node while it is joining.
         let _exclusive = self.joining.write().await;
         failpoint("join-begun");
         let cluster = self.enter(address, has_rows, REPLACE_WITHIN).await?;
@@ -236,16 +240,17 @@ impl Cluster {
         has_rows: bool,
     ) -> Result<(), JoinError> {
         let _exclusive = self.joining.write().await;
-        // Do not wait here: the caller retries, and reports to clients what the node is waiting
-        // for.
+        // Do not retry inside `enter`. The caller retries, and meanwhile reports to clients what
+        // the node is waiting for.
         self.enter(address, has_rows, Duration::ZERO).await?;
         let mut contacts = vec![address.to_owned()];
         contacts.extend(self.awaits());
         Ok(self.fetch_map(&contacts).await?)
     }
 
-    /// Gets this node admitted and switches to the cluster's log. The caller holds `joining`.
-    /// A replacement that is not possible yet is retried for `retry_for`.
+    /// Asks the cluster to admit this node, and then switches to that cluster's Raft log. The
+    /// caller must have locked `joining`. If this node replaces a member of the same name and
+    /// cannot do so yet, the request is retried for `retry_for`.
     async fn enter(
         self: &Arc<Self>,
         address: &str,
@@ -289,11 +294,12 @@ impl Cluster {
             .request_join(&remote, &about, number, retry_for)
             .await?;
         failpoint("let-in");
-        // Fetch the state again: a replacement may have started a new recovery epoch.
+        // Fetch the cluster's state again, because replacing a member may have started a new
+        // recovery epoch.
         let about = remote.about().await?;
         // The member may have joined another cluster meanwhile, and admitted this node there.
         if about.map.cluster() != cluster {
-            return Err(remote.failed("it has joined another cluster meanwhile; try again".into()));
+            return Err(remote.failed("that node has joined another cluster; try again".into()));
         }
         self.begin_log(&about, number, since).await?;
         let text = format!("{} asks to join cluster {cluster}", self.name);
@@ -301,8 +307,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The replicas of each service on this node: those of its flags where they apply, and
-    /// otherwise those of the map.
+    /// The replica count `n` of each service on this node. It comes from the node's flags if the
+    /// service is configured by flags, and otherwise from `map`.
     pub(crate) fn replicas_under(&self, map: &ClusterMap) -> BTreeMap<String, u16> {
         let hosted = map.services().hosted().into_iter();
         let agreed = hosted.map(|(name, entry)| (name.to_owned(), entry.settings.replicas()));
@@ -311,16 +317,17 @@ impl Cluster {
         agreed.chain(own).collect()
     }
 
-    /// A service of this node whose rows the other cluster would not take, because one of the two
-    /// has purged it.
+    /// Finds a local service that prevents joining the other cluster, because either cluster has
+    /// purged it and their rows cannot be merged.
     fn purged_elsewhere(&self, theirs: &ClusterMap, has_rows: bool) -> Option<String> {
         let ours = self.map()?;
         self.replicas_under(&ours).into_keys().find(|service| {
             let generation = ours.services().get(service).map_or(0, |one| one.generation);
             match theirs.services().get(service) {
                 Some(entry) => has_rows && (!entry.is_hosted() || entry.generation != generation),
-                // Adopting this node's generation of the service would hide the cluster's existing
-                // rows.
+                // This node has purged the service and the other cluster has not. If the cluster
+                // adopted this node's newer generation of the service, its existing rows would
+                // become invisible.
                 None => {
                     generation > 0
                         && theirs
@@ -343,7 +350,8 @@ impl Cluster {
         })
     }
 
-    /// Refuses to work with a member that has another n for a service of this node.
+    /// Fails if the member described by `about` uses a different replica count `n` than this node
+    /// for any service.
     pub(crate) fn compare_replicas(&self, about: &About) -> Result<(), OtherReplicas> {
         for (service, &ours) in &self.replicas {
             if follows_flags(&about.map, service)
@@ -379,15 +387,15 @@ impl Cluster {
                 && let Ok(about) = remote.about().await
                 && about.lists(&self.name, self.number_in(asked.cluster))
             {
-                // Check for hints first, so that a node that cannot join is not suspended on every
-                // attempt.
+                // Check for unmergeable rows before suspending writes, so that a node that cannot
+                // join does not have its writes suspended on every attempt.
                 let suspension = match vnodes.holds_hints() {
                     true => None,
                     false => Some(vnodes.suspend_for_join().await),
                 };
-                // On a standalone node, `holds_hints` reports rows that cannot be brought into the
-                // cluster, which may have been written since the join request. Other rows do not
-                // block the join.
+                // Check again now that writes are suspended. On a standalone node, `holds_hints` is
+                // true if there are rows that cannot be merged into the cluster. Such rows may have
+                // been written since the join request.
                 if suspension.is_none() || vnodes.holds_hints() {
                     return tracing::warn!(
                         "cannot resume the interrupted join, because this node has rows that cannot \
@@ -404,8 +412,9 @@ impl Cluster {
         }
     }
 
-    /// This node's member number in another cluster. It is the same on every attempt, because an
-    /// earlier attempt may have succeeded unnoticed. It is unique because both inputs are random.
+    /// The member number that this node uses when it joins `cluster`. Every attempt uses the same
+    /// number, because an earlier attempt may have succeeded unnoticed. The number is unique
+    /// because it is derived from two random values.
     fn number_in(&self, cluster: ClusterId) -> u64 {
         let own = self.consensus().number();
         let (halves, _) = cluster.0.as_chunks();
@@ -432,7 +441,8 @@ impl Cluster {
         let namesake = about.map.members().get(&self.name);
         if namesake.is_some_and(|me| me.status != MemberStatus::Joining && me.card.number == number)
         {
-            // An earlier attempt succeeded. A new proposal would be refused during a resize.
+            // An earlier join attempt has already succeeded. Do not propose the join again, which
+            // would be refused during a resize.
             return Ok(about.map.epoch());
         }
         let replaces = namesake.is_some_and(|old| old.status != MemberStatus::Joining);
@@ -473,8 +483,8 @@ impl Cluster {
             ))),
             Answer::Failed(why) => Err(remote.failed(why)),
             _ => Err(remote.failed(format!(
-                "it was not confirmed within {PROPOSE_WITHIN:?} and may still be staged; see `host \
-                 cluster plan` there before trying again"
+                "the join was not confirmed within {PROPOSE_WITHIN:?} and may still be staged; \
+                 check `host cluster plan` on that node before trying again"
             ))),
         }
     }
@@ -529,9 +539,11 @@ impl Cluster {
         !self.has_joined() && self.consensus().others() == 0
     }
 
-    /// Whether Raft has absorbed this node's join: the node has the log, it votes unless there are
-    /// enough voters, and no replaced member still has a vote. Until then the cluster tolerates
-    /// fewer failures than its size suggests.
+    /// Whether this node's join is fully reflected in Raft. Until then the cluster tolerates fewer
+    /// failures than its size suggests. The conditions are:
+    /// - this node has received the log;
+    /// - it is a voter, unless the cluster has enough voters;
+    /// - no replaced member is still a voter.
     pub fn is_established(&self) -> bool {
         let Some(map) = self.map().filter(|_| self.awaits().is_empty()) else {
             return false;
@@ -540,7 +552,8 @@ impl Cluster {
         if !me.is_some_and(|me| me.status.claims()) {
             return true;
         }
-        // A replacement needs the feature level, which comes with another member's version.
+        // This node must also know the cluster's feature level, or it would refuse requests to
+        // replace a member. It learns the level when another member reports its version.
         let mut others = map.members().keys().filter(|node| **node != self.name);
         let knows_level =
             map.members().len() == 1 || others.any(|node| self.host_version(node).is_some());
@@ -632,9 +645,9 @@ impl Cluster {
         (Some(about.map.cluster()) == self.me.cluster()).then_some(about)
     }
 
-    /// Once the Raft log has reached this node's join, clears the contact addresses and removes
-    /// older logs. Does nothing if the node has begun another membership meanwhile, whose log would
-    /// otherwise be removed.
+    /// Clears the contact addresses and removes older Raft logs, once the current log has reached
+    /// this node's join. Does nothing if the node has a newer member number by now, so that the
+    /// newer log is not removed.
     pub(crate) fn note_arrival(&self, consensus: &Consensus) -> Result<(), ClusterError> {
         let (number, epoch) = (consensus.number(), consensus.epoch());
         let mut standing = self.standing();
@@ -653,8 +666,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Records that this node may have rows from `cluster`, so that it cannot rejoin with them
-    /// after a removal. `None` records that it has no rows at all.
+    /// Records that this node may have rows from `cluster`, which prevents it from rejoining with
+    /// those rows after being removed. Pass `None` to record that the node has no rows at all.
     pub(crate) fn has_rows_from(&self, cluster: Option<ClusterId>) -> Result<(), ClusterError> {
         let noted = self.standing().change(|standing| match cluster {
             Some(cluster) => standing.rows_from.extend([cluster]),

@@ -72,13 +72,13 @@ pub enum Ended {
 /// Why a call over a link has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// Not sent: the link was already closed.
+    /// The request was not sent, because the link was already closed.
     #[error("not sent: {0}")]
     NotSent(Ended),
-    /// Not executed: a queue on one of the two sides is full.
+    /// The request was not executed, because a queue on one of the two sides is full.
     #[error("peer link is overloaded; retry with backoff")]
     Busy,
-    /// Not sent: longer than [`BODY_BYTES_MAX`].
+    /// The request was not sent, because it is longer than [`BODY_BYTES_MAX`].
     #[error("request of {0} bytes, at most {BODY_BYTES_MAX} are allowed; send it in parts")]
     TooLong(usize),
     /// Sent, and possibly executed: the deadline passed. A late reply is dropped.
@@ -267,7 +267,8 @@ async fn read_replies(from: PeerStream<OwnedReadHalf>, shared: &Shared) -> Ended
 async fn send_heartbeats(shared: &Shared) -> Ended {
     loop {
         sleep(HEARTBEAT).await;
-        // A full queue needs no heartbeat: its frames are sent as soon as the peer reads.
+        // Skip the heartbeat if the send queue is full. The queued frames show the peer that the
+        // link is alive as soon as it reads them.
         if shared.outbox.put(&Message::Ping).is_ok() {
             shared.round_trip().ping(Instant::now());
         }

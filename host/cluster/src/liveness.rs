@@ -46,11 +46,12 @@ pub const GONE_FOR: Duration = Duration::from_millis(250);
 /// each other again.
 pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(250);
 
-/// How long the link to a node that others can reach may stay broken before this node treats it as
-/// down. A restarted node is redialled much sooner.
+/// How long this node's link to a peer may stay broken before this node treats the peer as down,
+/// even though other nodes can reach it. The link to a restarted peer is restored much sooner.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest round trip that timeouts allow for, so one slow member cannot stall detection.
+/// Upper limit on the round-trip time by which timeouts are extended, so that one slow member
+/// cannot stall failure detection.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The gossip interval and fan-out.
@@ -79,8 +80,8 @@ pub struct Identity {
 impl foca::Identity for Identity {
     type Addr = NodeName;
 
-    /// Disabled because foca would refute every time without a rate limit. [`Detector::refute`]
-    /// does it instead.
+    /// Always `None`, which disables foca's automatic refutation of down verdicts, because it has
+    /// no rate limit. [`Detector::refute`] refutes them instead.
     fn renew(&self) -> Option<Identity> {
         None
     }
@@ -189,7 +190,8 @@ fn config() -> Config {
         num_indirect_probes: INDIRECT_PROBES,
         max_transmissions: MAX_TRANSMISSIONS,
         suspect_to_down_after: SUSPECT_FOR,
-        // An identity is never reused, so none needs to be forgotten; foca keeps one per name.
+        // Never forget members that are down. Identities are not reused, and foca keeps only one
+        // entry for each node name.
         remove_down_after: None,
         max_packet_size: NonZeroUsize::MIN.saturating_add(LIVENESS_BYTES_MAX - 1),
         notify_down_members: true,
@@ -197,7 +199,8 @@ fn config() -> Config {
             frequency: CATCH_UP_EVERY,
             num_members: NonZeroUsize::MIN,
         }),
-        // `Detector::announce` does this instead, because foca stops when no other member is up.
+        // `Detector::announce` contacts members that are down instead, because foca stops doing so
+        // when no other member is up.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams {
             frequency: GOSSIP_EVERY,
@@ -359,18 +362,18 @@ impl Detector {
         }
     }
 
-    /// Handles a packet, unless a refutation is pending: the packet then addresses the old
-    /// identity. Two nodes that consider each other down would otherwise exchange replies until
-    /// they refute.
+    /// Handles a SWIM packet. Packets are dropped while this node is waiting to refute a down
+    /// verdict, because they address its old identity. Otherwise two nodes that consider each other
+    /// down would exchange replies in a loop until then.
     fn take(&mut self, packet: &[u8]) {
         if !self.runtime.refutations.is_waiting() {
             log(self.foca.handle_data(packet, &mut self.runtime));
         }
     }
 
-    /// Refutes a down verdict by taking a higher incarnation, which peers treat as a new run.
-    /// Announces it to all peers, so that any peer that remembers a higher incarnation responds at
-    /// once.
+    /// Refutes the claim that this node is down by taking a higher incarnation, which peers treat
+    /// like a restart. The new incarnation is announced to all peers, so that a peer that remembers
+    /// an even higher one responds at once.
     fn refute(&mut self) {
         let Some(leap) = self.runtime.refutations.refute(Instant::now()) else {
             return;
@@ -390,8 +393,9 @@ impl Detector {
         }
     }
 
-    /// Whether a suspicion has been refuted. foca 2.0.0 does not declare such a node down, but
-    /// still notifies it that it is, which would make it change its identity needlessly.
+    /// Whether the suspicion that `timer` belongs to has already been refuted. Such a timer must be
+    /// dropped: foca 2.0.0 would still notify the suspected node that it is down, and that node
+    /// would change its identity needlessly.
     fn is_refuted(&self, timer: &Timer<Identity>) -> bool {
         let Timer::ChangeSuspectToDown {
             member_id,
@@ -454,7 +458,8 @@ impl Detector {
         if self.runtime.peers.is_open(&suspect.id().node) {
             return;
         }
-        // A node that has refuted or restarted has a different identity or incarnation by now.
+        // Declare the node down only if its entry is unchanged. If it has refuted the suspicion or
+        // restarted, its identity or incarnation differs.
         if self.member(&suspect.id().node).as_ref() == Some(suspect) {
             let down = Member::new(suspect.id().clone(), suspect.incarnation(), State::Down);
             log(self
@@ -463,8 +468,8 @@ impl Detector {
         }
     }
 
-    /// Publishes the damped state, and passes the undamped verdicts to `Peers`, so that any node
-    /// that answers can be called.
+    /// Publishes which nodes are up after flap damping. `Peers` gets the undamped states instead,
+    /// so that RPCs can be sent to any node that responds.
     fn publish(&mut self) {
         let peers = &self.runtime.peers;
         let mut known: BTreeSet<NodeName> = peers.nodes().into_iter().collect();

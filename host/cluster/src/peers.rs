@@ -38,13 +38,14 @@ const GONE_MAX: usize = 256;
 /// Why a call has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// Not sent: no address is known.
+    /// The request was not sent, because the node's address is unknown.
     #[error("no address of node {node} is known; is it a member?")]
     Unknown {
         /// The target node.
         node: NodeName,
     },
-    /// Not sent: the node cannot be reached now. It is redialled in the background.
+    /// The request was not sent, because the node cannot be reached now. The node is redialled in
+    /// the background.
     #[error("node {node} is unreachable: {why}; use another replica or try again later")]
     Unreachable {
         /// The target node.
@@ -52,13 +53,13 @@ pub enum PeerError {
         /// Why the link is down.
         why: String,
     },
-    /// Not executed: a queue on one of the two nodes is full.
+    /// The request was not executed, because a queue on one of the two nodes is full.
     #[error("link to node {node} is busy; reduce concurrency or retry")]
     Busy {
         /// The target node.
         node: NodeName,
     },
-    /// Not sent: the request is too long.
+    /// The request was not sent, because it is too long.
     #[error(
         "request to node {node} has {bytes} bytes, at most {} are allowed; send it in parts",
         super::wire::BODY_BYTES_MAX
@@ -101,7 +102,7 @@ pub struct Handlers {
     pub connection: ConnectionHandler,
 }
 
-/// The released name of [`Handlers`].
+/// The name that [`Handlers`] had in earlier releases, kept for compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `Handlers`")]
 pub type Doors = Handlers;
 
@@ -214,8 +215,8 @@ impl Peers {
             .unwrap_or_default()
     }
 
-    /// Records the verdict on a node. While it is down, calls to it fail at once, but one-way
-    /// messages are still sent.
+    /// Records whether the failure detector considers a node up or down. While the node is down,
+    /// calls to it fail at once, but one-way messages are still sent.
     pub fn set_down(&self, node: &NodeName, verdict: Verdict) {
         if let Some(peer) = self.peer(node) {
             peer.set_verdict(verdict);

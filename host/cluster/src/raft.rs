@@ -281,9 +281,11 @@ impl Consensus {
         Box::pin(network::answer_behind(&self.raft, &self.fence, request))
     }
 
-    /// Notes a committed map, which may be ahead of this node's log; see [`floor`].
+    /// Records that the map `known` is committed, even if this node's log has not reached it.
+    /// Candidates whose logs are too short to contain that map are then rejected; see [`floor`].
     pub(crate) fn note_committed(&self, known: &ClusterMap) {
-        // Read the index first, so that the epoch is never older than the index.
+        // Read the applied index before the map, so that the map includes at least all entries up
+        // to that index.
         let index = self.raft.metrics().borrow().last_applied.map(|id| id.index);
         let applied = self.maps.borrow().clone();
         if let (Some(index), Some(applied)) = (index, applied)
@@ -322,13 +324,14 @@ impl Consensus {
     /// The leader's member number, if it is known.
     pub fn leader(&self) -> Option<u64> {
         if self.supervisor.has_seen_panic() {
-            // The metrics still show the state before the panic.
+            // Report no leader after a panic in Raft, because the metrics still show the state from
+            // before it.
             return None;
         }
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
-        // A node that has stepped down is still named as leader by its own vote. A leader that has
-        // lost its quorum does not count either.
+        // Do not report this node as the leader if it has stepped down or lost its quorum. The
+        // metrics still name it in both cases.
         let heard = now.millis_since_quorum_ack.unwrap_or(0) < QUORUM_LOST_MS;
         let leads = |leader: &u64| *leader != self.number || now.state.is_leader() && heard;
         now.current_leader.filter(leads)
@@ -366,8 +369,9 @@ impl Consensus {
         nodes.map(|(_, peer)| peer.clone()).collect()
     }
 
-    /// Lets this node campaign in elections, unless it was restored or its log has not reached the
-    /// last recovery: the voters listed before that are obsolete.
+    /// Allows or forbids this node to campaign in elections. A restored node must first hear from
+    /// enough voters. A node whose log has not reached the last forced recovery must also wait,
+    /// because its list of voters is obsolete.
     pub(crate) fn allow_elections(&self) {
         let must_wait = self.fence.memory.lock().awaits_voters();
         let has_arrived = self.epoch() >= self.fence.own.epoch;

@@ -28,7 +28,8 @@ pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A link that lasted less than this counts as a failed dial.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
 
-/// How long the first dials of a node may fail without a warning: it may be starting or joining.
+/// How long the first attempts to dial a peer may fail before a warning is logged. The peer may
+/// still be starting or joining.
 const FIRST_LINK_GRACE: Duration = Duration::from_secs(5);
 
 /// The state of one peer, shared by callers and by its reconnect loop.
@@ -125,7 +126,7 @@ impl Peer {
         match settled.map(|state| state.map(|state| state.clone())) {
             Ok(Ok(State::Open(link))) => Ok(link),
             Ok(Ok(State::Broken(why))) => Err(why),
-            _ => Err("its link is still being dialled".into()),
+            _ => Err("the connection is still being set up".into()),
         }
     }
 }
@@ -157,7 +158,8 @@ struct ReconnectLoop {
     rng: SmallRng,
     /// Failed dials are not logged until this time.
     quiet_until: Option<Instant>,
-    /// The last failure logged since the link was open, to avoid repeating it.
+    /// The last dial error logged since the link was last open, kept so that the same error is not
+    /// logged repeatedly.
     logged: Option<DialError>,
 }
 
@@ -167,7 +169,7 @@ impl ReconnectLoop {
         self.peer.dial_now.notified().await;
         self.peer.state.send_replace(State::Dialling);
         self.quiet_until = Some(Instant::now() + FIRST_LINK_GRACE);
-        // Failed dials since the link was last stable.
+        // Number of failed dials since the link was last stable.
         let mut failures = 0;
         loop {
             let address = moved.borrow_and_update().clone();
@@ -232,8 +234,8 @@ impl ReconnectLoop {
     }
 }
 
-/// Whether the peer closed or broke the link, which a running process does not do. `None` means
-/// that its address changed.
+/// Whether the peer closed or reset the connection, which suggests that its process has exited.
+/// `ended` is `None` if this node dropped the link because the peer's address changed.
 fn is_broken_off(ended: Option<&Ended>) -> bool {
     matches!(
         ended,
@@ -241,15 +243,16 @@ fn is_broken_off(ended: Option<&Ended>) -> bool {
     )
 }
 
-/// The state after a link has ended, and whether to redial at once. `None` means that the peer's
-/// address changed.
+/// The peer's state after its link has ended, and whether to redial at once. `ended` is `None` if
+/// this node dropped the link because the peer's address changed.
 fn after_link(ended: Option<Ended>, was_steady: bool) -> (State, bool) {
     match ended {
         None => (State::Dialling, true),
-        // Probably a restart, so callers wait for one dial.
+        // The peer has probably restarted, so redial at once and let callers wait for that one
+        // attempt.
         Some(Ended::Closed | Ended::Wire(_)) if was_steady => (State::Dialling, true),
-        // Callers should not wait for a silent peer. Redial a stable link at once anyway, in case
-        // the peer has just returned.
+        // Fail calls at once rather than let them wait for an unresponsive peer. If the link had
+        // been stable, still redial immediately, in case the peer is already back.
         Some(ended) => (State::Broken(ended.to_string().into()), was_steady),
     }
 }

@@ -11,8 +11,9 @@ use crate::raft::Peer;
 use crate::raft::recover::{RecoverError, Recovered as Voter, force_new_cluster};
 use crate::standing::{Standing, StandingError, StandingFile};
 
-/// The minimum advance of the recovery epoch, used if the clock is behind. It exceeds the number of
-/// map changes between two recoveries.
+/// The minimum amount by which a forced recovery raises the recovery epoch, which matters if the
+/// wall clock is behind. It is larger than the number of map changes expected between two
+/// recoveries.
 const LEAP_MIN: u64 = 1_000_000;
 
 /// Why the recovery failed.
@@ -37,7 +38,8 @@ pub enum RecoveryError {
 pub enum Recovered {
     /// The node is the only voter of its cluster.
     Voter(Voter),
-    /// The node's join had not completed. It founds its own cluster at its next start.
+    /// The node had not finished joining a cluster, so the join was cancelled. The node creates its
+    /// own cluster at its next start.
     Alone,
 }
 
@@ -50,7 +52,7 @@ pub enum Recovered {
 ///
 /// # Errors
 /// After an error, the recovery must be repeated before the node starts.
-#[allow(clippy::disallowed_methods, reason = "no node runs meanwhile")]
+#[allow(clippy::disallowed_methods, reason = "runs offline, outside any simulated node")]
 pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recovered, RecoveryError> {
     let nothing = || RecoveryError::Nothing {
         directory: directory.display().to_string(),
@@ -62,13 +64,14 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
             StandingFile::replace_in(directory, &alone)?;
             return Ok(Recovered::Alone);
         };
-        // The node was about to follow another node's recovery, and that node is lost too.
+        // This node was switching to the log of another recovered node, which is now lost too. Go
+        // back to this node's previous log.
         standing.log_era = before;
         standing.contacts.clear();
     }
     let me = Peer {
         name: node.to_string(),
-        // The node announces its address once it has started.
+        // Leave the address empty. The node announces its address once it has started.
         peer_address: String::new(),
     };
     // Store the recovery epoch first: if rewriting the log then fails, peers reject the node's

@@ -17,7 +17,8 @@ impl Cluster {
         if self.is_orphaned() {
             return Answer::Failed("that node has lost its own cluster membership".into());
         }
-        // Read the map first: a recovery epoch is stored before its first map.
+        // Read the map before the recovery epoch. A new recovery epoch is stored before any map of
+        // that epoch, so this order never pairs a new map with an old epoch.
         let (map, era) = (self.map(), self.standing().now().era);
         match map.filter(|map| Some(map.cluster()) == self.me.cluster() && map.epoch() >= era) {
             Some(map) => Answer::About(About {
@@ -57,14 +58,17 @@ impl Cluster {
         None
     }
 
-    /// Whether a peer reports that this node, whose latest map is `map`, is no longer a member. A
-    /// node removed while cut off is never notified. Otherwise adopts a peer's newer map, since the
-    /// link from the claimant may be cut.
+    /// Asks the peers whether this node, whose latest map is `map`, has been removed from the
+    /// cluster. This is needed because a node that is removed while cut off is never notified.
+    ///
+    /// If the node is still a member, it adopts the peer's map if that is newer, since the link
+    /// from the claimant may be cut.
     pub async fn was_removed(&self, map: &ClusterMap) -> bool {
         let number = self.consensus().number();
         let standing = self.standing().now().clone();
         if standing.number != number {
-            // The node is about to begin another membership, so its old number proves nothing.
+            // This node is switching to a new member number. Peers may no longer list the old
+            // number, but that does not mean that the node was removed.
             return false;
         }
         let known = match map.cluster() == standing.cluster {
@@ -87,14 +91,15 @@ impl Cluster {
         !about.voters.contains(&number)
     }
 
-    /// The released name of [`Self::was_removed`].
+    /// The name that [`Self::was_removed`] had in earlier releases, kept for compatibility.
     #[deprecated(since = "0.1.2", note = "renamed to `was_removed`")]
     pub async fn is_forgotten(&self, map: &ClusterMap) -> bool {
         self.was_removed(map).await
     }
 
-    /// Adopts and persists a map learned from a peer instead of the Raft log. With its log alone, a
-    /// restarted node might serve partitions that it has handed over.
+    /// Adopts a map that was learned from a peer rather than from the Raft log, and stores it. If
+    /// only the log were stored, the node might restart with an older map and serve partitions that
+    /// it has handed over.
     pub(crate) fn learn_from_peer(&self, map: Arc<ClusterMap>) {
         let known = self.map().filter(|known| known.cluster() == map.cluster());
         if known.is_some_and(|known| known.epoch() >= map.epoch()) {

@@ -28,7 +28,7 @@ pub(crate) enum ControlRequest {
     /// A proposal from a node that cannot reach the leader. The receiver forwards it, at most one
     /// hop.
     PassOn(Box<Proposal>),
-    /// The node's host version and feature levels. Host 0.1.0 answers `Failed`.
+    /// Requests the node's host version and feature levels. Host 0.1.0 answers `Failed`.
     Version,
     /// A probe by a node that is looking for its cluster, or for members that have moved.
     Introduce(Introduction),
@@ -36,7 +36,8 @@ pub(crate) enum ControlRequest {
     Replace(Replacement),
     /// An encoded request to join a cluster that has users.
     WithCredentials(JoinCredentials, Vec<u8>),
-    /// Exchanges marks, by which a node detects a restore. Hosts before 0.1.2 answer `Failed`.
+    /// Exchanges the progress counters by which a node detects that it was restored from an older
+    /// copy. Hosts before 0.1.2 answer `Failed`.
     Marks(Box<memory::Report>),
 }
 
@@ -61,11 +62,13 @@ pub(crate) enum Answer {
     Version(Report),
     /// The reply to a probe.
     Introduced(Introduction),
-    /// A replacement is blocked for this reason, which will resolve without an operator.
+    /// The request to replace a member cannot be granted yet, for this reason. The caller should
+    /// retry; no operator action is needed.
     NotYet(String),
     /// The credentials were rejected, for this reason.
     Denied(String),
-    /// The responder's marks, from before it recorded the caller's.
+    /// The responder's progress counters for restore detection, as they were before it processed
+    /// the caller's counters.
     Marks(Box<memory::Report>),
 }
 

@@ -14,8 +14,8 @@ use crate::raft::frames::{FrameError, Frames, read_whole};
 
 /// The file's name in the cluster directory.
 const FILE: &str = "standing";
-/// The number of trailing fields that earlier builds may not have written. Each encodes as a zero
-/// byte when empty.
+/// The number of trailing fields that a file from an earlier build may lack. Each of them encodes
+/// as one zero byte when empty.
 const LATER_FIELDS: usize = 6;
 
 /// Why the membership state cannot be read or written.
@@ -44,9 +44,11 @@ pub(crate) struct Standing {
     pub cluster: ClusterId,
     /// The node's member number.
     pub number: u64,
-    /// The map epoch at which the node joined, or began to follow a recovery.
+    /// The map epoch at which the node joined, or at which it switched to the log of a
+    /// force-recovered cluster.
     pub since: u64,
-    /// Addresses of members to fetch the map from, until the node's own log has it.
+    /// Addresses of members from which to fetch the cluster map, until this node's own Raft log has
+    /// caught up.
     pub contacts: Vec<String>,
     /// Partitions offered to their next owners, each with its transfer's attempt number.
     pub offered: BTreeMap<PartitionId, u64>,
@@ -58,13 +60,14 @@ pub(crate) struct Standing {
     pub asked: Option<Asked>,
     /// The node's [recovery epoch](crate::raft::era).
     pub era: u64,
-    /// The recovery epoch in which the log was created. On the recovered node this is earlier than
-    /// `era`.
+    /// The recovery epoch in which the Raft log was created. It is earlier than `era` on the node
+    /// that performed a forced recovery, because that node keeps its log.
     pub log_era: u64,
-    /// The `log_era` of the log from before the node followed a recovery. That log is kept until
-    /// the new one has caught up.
+    /// The `log_era` of the previous Raft log, if the node has switched to a new log after another
+    /// node's forced recovery. The previous log is kept until the new one has caught up.
     pub log_era_before: Option<u64>,
-    /// A map learned from another member, kept until the node's own log reaches it.
+    /// A cluster map learned from another member. It is kept until this node's own Raft log has
+    /// caught up to that map's epoch.
     pub hearsay: Option<Arc<ClusterMap>>,
 }
 
@@ -72,12 +75,12 @@ pub(crate) struct Standing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Asked {
     pub cluster: ClusterId,
-    /// Addresses of the cluster's members; empty once this node has left it.
+    /// Addresses of the cluster's members; empty once this node has left that cluster.
     pub contacts: Vec<String>,
 }
 
 impl Standing {
-    /// The state of a node that founds its own cluster.
+    /// The membership state of a node that creates its own one-node cluster.
     pub(crate) fn alone(rng: &mut SmallRng) -> Standing {
         let cluster = ClusterId(rng.random());
         Standing {
@@ -96,8 +99,9 @@ impl Standing {
         }
     }
 
-    /// Adds what a node remembers of the cluster that it has left. That cluster may still list the
-    /// node and dial it, which must neither resume a join nor make the node an orphan.
+    /// Records in this new state which cluster the node has left. That cluster may still list the
+    /// node and dial it. The record keeps the node from mistaking such a connection for an
+    /// interrupted join or a lost data directory.
     pub(crate) fn after_leaving(mut self, old: &Standing) -> Standing {
         self.rows_from.extend(&old.rows_from);
         self.asked = Some(Asked {

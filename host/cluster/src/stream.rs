@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use crate::net::TcpStream;
 
-/// The number of leading bytes that distinguish the protocols.
+/// The number of bytes at the start of a connection that are needed to tell TLS from plaintext.
 pub(crate) const HEAD_BYTES: usize = 4;
 
 /// The size of the read buffer during a TLS handshake.
@@ -199,8 +199,8 @@ pub(crate) struct Session(Arc<Mutex<State>>);
 #[derive(Debug)]
 struct State {
     tls: Connection,
-    /// Plaintext bytes that are encrypted but not fully written, and so not yet reported to the
-    /// caller.
+    /// Number of plaintext bytes that have been encrypted but whose ciphertext is not fully
+    /// written. They have not been reported to the caller as written yet.
     taken: usize,
     fault: Option<rustls::Error>,
 }
@@ -229,8 +229,8 @@ impl State {
                     processed.consume(count);
                     return Ok(());
                 }
-                // A killed process sends no `close_notify`. The framing detects a truncated
-                // message.
+                // Treat a missing `close_notify` as a normal end of stream, since a killed process
+                // sends none. The framing layer detects a truncated message.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
@@ -243,8 +243,8 @@ impl State {
         }
     }
 
-    /// Encrypts and writes bytes. They are reported as written only once all their ciphertext is,
-    /// so that the caller keeps driving the write.
+    /// Encrypts and writes bytes. The bytes count as written only once all their ciphertext has
+    /// reached the socket, so that the caller keeps retrying until then.
     fn write(
         &mut self,
         bytes: &[u8],
@@ -303,7 +303,7 @@ impl From<io::Error> for HandshakeError {
 impl From<HandshakeError> for io::Error {
     fn from(error: HandshakeError) -> io::Error {
         match error {
-            HandshakeError::Plain(_) => io::Error::new(ErrorKind::InvalidData, "it is not TLS"),
+            HandshakeError::Plain(_) => io::Error::new(ErrorKind::InvalidData, "the peer does not use TLS"),
             HandshakeError::Broken(kind) => kind.into(),
             HandshakeError::Tls(error) => io::Error::new(ErrorKind::InvalidData, error),
         }
@@ -354,7 +354,8 @@ pub(crate) async fn tls_handshake(
     Ok(Session(Arc::new(Mutex::new(state))))
 }
 
-/// Feeds received bytes to TLS. The handshake is small enough for its buffer.
+/// Passes received bytes to the TLS connection. A whole handshake fits into the connection's
+/// buffer.
 fn feed(tls: &mut Connection, mut ciphertext: &[u8]) -> Result<(), HandshakeError> {
     while !ciphertext.is_empty() {
         tls.read_tls(&mut ciphertext)?;

@@ -40,7 +40,8 @@ pub use self::clients::{ClientTls, HANDSHAKE_BYTE};
 pub use self::expiry::Expiry;
 pub use self::reload::Reload;
 
-/// The file with the cluster's CAs. It holds two during a CA rotation.
+/// The name of the file with the cluster's CA certificates. It contains both the old and the new CA
+/// during a rotation.
 pub const CA_FILE: &str = "ca.pem";
 
 /// The file with the node's certificate, followed by any intermediates.
@@ -49,8 +50,8 @@ pub const CERTIFICATE_FILE: &str = "node.pem";
 /// The key of the node's certificate.
 pub const KEY_FILE: &str = "node-key.pem";
 
-/// The certificate for clients. It also serves for peers in a directory without
-/// [`CERTIFICATE_FILE`].
+/// The name of the certificate file used for client connections. It is also used for peer
+/// connections if the directory has no [`CERTIFICATE_FILE`].
 pub const CLIENT_CERTIFICATE_FILE: &str = "tls.crt";
 
 /// The key of [`CLIENT_CERTIFICATE_FILE`].
@@ -122,7 +123,7 @@ impl Tls {
 
     /// Performs the client side of the TLS handshake.
     pub(crate) async fn connect(&self, socket: &mut TcpStream) -> Result<Session, HandshakeError> {
-        // A placeholder: `Trust` ignores the server name.
+        // Any server name will do, because the `Trust` verifier ignores it.
         let placeholder = ServerName::try_from("node").map_err(|_| Error::UnsupportedNameType)?;
         let tls = ClientConnection::new(Arc::clone(&self.current.get().client), placeholder)?;
         stream::tls_handshake(socket, Connection::Client(tls)).await
@@ -152,8 +153,8 @@ impl Tls {
                 "the peer reports that {} has expired; issue a new certificate",
                 file(files.certificate)
             ),
-            // The alert for a certificate of another CA depends on whether the two CAs have the
-            // same name.
+            // A peer that does not trust this node's CA sends one of several alerts, depending on
+            // whether its own CA has the same name.
             Error::AlertReceived(
                 AlertDescription::UnknownCA
                 | AlertDescription::DecryptError
@@ -203,7 +204,8 @@ impl Loaded {
             .with_custom_certificate_verifier(Arc::new(trust))
             .with_client_auth_cert(chain.clone(), key.clone_key())
             .map_err(unusable)?;
-        // There is no host name to send, and every connection must present its certificates afresh.
+        // Disable SNI, because there is no host name to send. Disable session resumption, so that
+        // every connection presents its certificates.
         client.enable_sni = false;
         client.resumption = Resumption::disabled();
         let mut server = ServerConfig::builder_with_provider(provider)
@@ -223,8 +225,8 @@ impl Loaded {
     }
 }
 
-/// Whether the error means that another CA signed the certificate. If both CAs have the same name,
-/// it shows as a bad signature.
+/// Whether the error means that an unknown CA signed the certificate. If that CA has the same name
+/// as a trusted one, the error is a bad signature.
 fn is_foreign(error: &CertificateError) -> bool {
     matches!(
         error,

@@ -17,8 +17,8 @@ use vnode_ring::{ClusterId, NodeName};
 
 use super::liveness::Identity;
 
-/// The oldest protocol that this host speaks, that of feature level 1. Each further level has the
-/// next number, and the handshake negotiates upwards from here.
+/// The protocol number of feature level 1, which is the oldest protocol that this host speaks. Each
+/// further level adds one, and the handshake negotiates upwards from this number.
 pub const PROTOCOL: u16 = 3;
 
 /// The longest frame of a hello or its answer, in bytes.
@@ -102,7 +102,8 @@ pub struct Hello {
     pub node: NodeName,
     /// What the connection is for.
     pub purpose: Purpose,
-    /// The expected listener; `None` accepts any, as for a joining node that knows only an address.
+    /// The name of the node that the sender expects to reach. `None` accepts any node; a joining
+    /// node uses it because it knows only an address.
     pub to: Option<NodeName>,
 }
 
@@ -182,7 +183,8 @@ pub fn put_answer(answer: &Answer, out: &mut Vec<u8>) -> Result<(), WireError> {
     put(answer, HELLO_BYTES_MAX, out)
 }
 
-/// Appends the offer of a higher protocol, or its echo, as one frame. [`protocol_of`] reads it.
+/// Appends a frame with a protocol number, which either offers a higher protocol or accepts such an
+/// offer. [`protocol_of`] decodes it.
 pub(crate) fn put_offer(protocol: u16, out: &mut Vec<u8>) -> Result<(), WireError> {
     put(&protocol, HELLO_BYTES_MAX, out)
 }

@@ -59,8 +59,9 @@ pub async fn run(handoff: Arc<HandoffManager>) {
 }
 
 impl HandoffManager {
-    /// Whether handoffs must wait for this node's aliases to be filled. If the store has no room
-    /// for the rows, the aliases move empty and are refilled afterwards.
+    /// Whether handoffs must wait for this node's aliases to be filled with rows. Handoffs do not
+    /// wait if the store has no room for those rows: the aliases are then handed off empty and
+    /// refilled later.
     pub(crate) fn awaits_aliases(&self) -> bool {
         !self.lacks_room.load(Ordering::Relaxed) && self.runtime.replica_state.has_filling_aliases()
     }
@@ -68,8 +69,8 @@ impl HandoffManager {
 
 /// The partitions of a service whose rows are about to be spread or trimmed.
 pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
-    // A replica passes through the states in the order they are read here, so a concurrent state
-    // change cannot hide it.
+    // The states are read here in the same order in which a replica goes through them. A replica
+    // that changes state concurrently is therefore never missed.
     let spreads = runtime.replica_state.has_rows_to_spread();
     let spread = runtime.ring_size().partitions().filter(|_| spreads);
     let mut replicas = runtime.replica_state.redundant(service);
@@ -106,7 +107,7 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     }
 }
 
-/// The partitions whose vnodes have an outdated record of which of their replicas are idle.
+/// The partitions whose vnodes have a stale list of their idle aliases.
 fn outdated(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
     let view = runtime.view();
     let is_outdated = |partition: &PartitionId| {
@@ -140,19 +141,21 @@ fn has_room(runtime: &Runtime, bytes: u64) -> bool {
     bytes == 0 || runtime.engine.has_room_for(2 * bytes)
 }
 
-/// Copies each row into all partitions of its range. Hinted handoff then sends it to their owners.
+/// Copies each local row into every partition that replicates the row's range. Hinted handoff then
+/// sends the copies to the owners of those partitions.
 async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
     let (runtime, state) = (&*handoff.runtime, &handoff.runtime.replica_state);
     let (era, size) = (state.era(), state.view().ring().size());
     if runtime.ring_size() != size || runtime.scheduler.cells().closed().any(|ring| ring != size) {
-        return Err(Stop::Held("rows are being renumbered".into()));
+        return Err(Stop::Held("rows are still being moved to the resized ring".into()));
     }
     let bytes = size
         .partitions()
         .map(|one| partition_sizes::local_size(runtime, one).bytes);
     if has_room(runtime, 2 * bytes.sum::<u64>()) {
         for service in runtime.causal_services() {
-            // Iterate backwards: copies go to later partitions, which then need not be read again.
+            // Iterate from the last partition to the first. Rows are copied to later partitions, so
+            // this order avoids reading the new copies again.
             for source in (0..size.get()).rev().map(|number| size.at(number)) {
                 let replicas = ownership::ranges_of(runtime, service, source).flat_map(|range| {
                     let partitions = (0..service.n()).map(move |steps| size.after(range, steps));
@@ -163,7 +166,7 @@ async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
             }
         }
     } else {
-        tracing::warn!("the store has no room to copy its rows; anti-entropy will replicate them");
+        tracing::warn!("no room to copy local rows to other replicas; anti-entropy will do it");
     }
     state.finish_join(era);
     handoff.transfers().hurry();
@@ -189,7 +192,7 @@ async fn fill(handoff: &HandoffManager, service: &Arc<Service>) -> Result<(), St
         }
     }
     if !filled.is_empty() {
-        // Marking the replicas complete triggers the next round.
+        // Marking the replicas complete wakes this task, which then fills the remaining aliases.
         state.mark_complete(era, &filled);
     }
     Ok(())
@@ -202,8 +205,8 @@ fn has_each_command(service: &Service) -> bool {
     })
 }
 
-/// Copies the rows that `Each` commands wrote during the copy, since those commands ran only on the
-/// backing replica.
+/// Copies to the aliases the rows that `Each` commands wrote while the aliases were being filled.
+/// Those commands ran only on the backing replica.
 async fn catch_up(
     runtime: &Runtime,
     service: &Arc<Service>,

@@ -1,9 +1,9 @@
 //! Converts causal services to strong ones.
 //!
-//! While a service is converting, its commands wait. The claimant merges all replicas of each range
-//! into the first, whose owner then becomes the range's primary. The other causal replicas are
-//! deleted only after the strong ranges have enough copies, so a range whose primary is lost before
-//! that is gathered again. Every step can be repeated.
+//! While a service is converting, its commands wait. The claimant *gathers* each range: it merges
+//! all replicas of the range into the first replica, whose owner then becomes the range's primary.
+//! The other causal replicas are deleted only after the strong ranges have enough copies. If a
+//! primary is lost before then, its range is gathered again. Every step is safe to repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use crate::survey::survey;
 use crate::{HandoffManager, trim};
 
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// How many ranges are gathered concurrently.
+/// Number of ranges whose replicas are merged concurrently.
 const RANGES_AT_ONCE: usize = 8;
 
 /// Converts services whenever this node is the claimant, until the node stops. `has_applied` checks
@@ -76,8 +76,8 @@ async fn convert(
     if !map.transfers().is_empty() || map.resize().is_some() {
         return Err("partitions are moving".into());
     }
-    // Once every member has applied this map, no command commits anywhere. The survey below then
-    // checks that no hints remain.
+    // Once every member has applied this map, no node commits further commands of the service. The
+    // survey of the members below then checks that no hints remain.
     let request = Rpc::Applied(service.name().to_owned(), map.epoch());
     for node in view.nodes().iter().filter(|node| *node != view.me()) {
         let applied: Option<Result<(), String>> =
@@ -103,7 +103,7 @@ async fn convert(
     }
     failpoint("service-gathered");
     if !before.still_holds(&survey(handoff).await?) {
-        return Err("a member stopped while its rows were gathered".into());
+        return Err("a member stopped while the replicas were being merged".into());
     }
     let event = ServiceEvent::Converted(service.name().to_owned(), map.epoch(), map.owner_ids());
     let proposed = runtime
@@ -113,9 +113,9 @@ async fn convert(
     proposed.map(drop).map_err(|error| error.to_string())
 }
 
-/// Gives each range that [awaits its rows](Group::awaits_rows) a new primary, and fills it from the
-/// causal replicas. Partitions may have changed owners since the conversion, so every member is a
-/// source.
+/// Chooses a new primary for each range that [awaits its rows](Group::awaits_rows), and merges the
+/// range's causal replicas into that primary. Rows are read from every member, because partitions
+/// may have changed owners since the conversion.
 async fn regather(runtime: &Runtime, view: &View, service: &Arc<Service>) -> Result<(), String> {
     let map = view.map();
     let groups = map.groups().get(service.name());

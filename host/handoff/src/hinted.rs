@@ -75,7 +75,8 @@ pub async fn hand_back(handoff: Arc<HandoffManager>) {
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
             changed = views.changed() => match changed {
-                // A node may be up again, so cancel the backoff.
+                // The view has changed, so an owner may be up again. Retry failed transfers without
+                // waiting for their backoff.
                 Ok(()) => handoff.transfers().hurry(),
                 Err(_) => return,
             },
@@ -97,8 +98,9 @@ async fn hand_back_one(
         return Err(Stop::Held(aliases::FILLING.into()));
     }
     let mut sending = handoff.begin_sending(hint.which(), owner, 0, total).await?;
-    // While this transfer runs, incoming transfers of the partition are refused. Unless one has
-    // already started, this node does not need the rows that it removes below.
+    // Do not remove rows of a partition that is being handed to this node. New incoming transfers
+    // are refused while this transfer runs, so only one that has already started must be checked
+    // for.
     if hints::is_incoming(&handoff.runtime, hint.partition)
         || !handoff
             .runtime
@@ -160,7 +162,8 @@ async fn send_to_owner(
     kept: bool,
     rows: &[u8],
 ) -> Result<CommandArgs, Failure> {
-    // Address only the owner: its fallback may be this node, which would confirm its own rows.
+    // Send to the owner itself, never to a fallback. The fallback could be this node, which would
+    // then acknowledge its own rows and delete the only copy.
     let owner = To::Vnode(owner, hint.partition, Role::Primary);
     let mut confirmed = Vec::new();
     for change in Changes::new(rows) {
@@ -195,7 +198,8 @@ async fn send_to_owner(
     Ok(args)
 }
 
-/// Removes rows that the owner has, unless they have changed here.
+/// Removes the local rows that the owner has acknowledged, unless they have changed since they were
+/// sent.
 async fn remove(
     handoff: &HandoffManager,
     hint: &Hint,

@@ -70,7 +70,8 @@ pub(crate) fn finish_handoff_soon(runtime: &Arc<Runtime>, number: usize) {
     }
 }
 
-/// Notifies a guest of its partition's new owner if that is still pending, waiting for its vnode.
+/// Calls the hook that gives a guest its partition's new owner, if that call is still pending.
+/// Waits while the guest's vnode is busy.
 pub(crate) async fn finish_handoff(runtime: &Arc<Runtime>, number: usize) {
     loop {
         let here = Arc::clone(runtime);
@@ -79,7 +80,8 @@ pub(crate) async fn finish_handoff(runtime: &Arc<Runtime>, number: usize) {
             here.scheduler.wake(number);
             finished
         });
-        // A draining node removes its vnodes from their cells permanently.
+        // Stop waiting if the node is draining, because its vnodes will never return to their
+        // cells.
         if finished.await.unwrap_or(true) || runtime.router.is_draining() {
             return;
         }

@@ -45,11 +45,12 @@ pub struct HandoffManager {
     carried: Mutex<HandoffProgress>,
     /// Signals that another partition has been copied to its next owner.
     partition_copied: Notify,
-    /// Set while the store has no room for the rows of the aliases that should be filled.
+    /// Set while aliases cannot be filled because the store has no room for their rows.
     lacks_room: AtomicBool,
     /// See [`unfilled_substitutes`](Self::unfilled_substitutes).
     unfilled: AtomicUsize,
-    /// The unserved services found at startup; see [`unserved`](Self::unserved).
+    /// The services that had stored rows at startup but were not running on this node; see
+    /// [`unserved`](Self::unserved).
     unserved_at_start: Unserved,
 }
 

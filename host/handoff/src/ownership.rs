@@ -39,15 +39,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time limit for sending a frozen partition's last changes. After it, the partition resumes
 /// serving and the handoff is retried.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay before a manifest that came too early is sent again.
+/// Delay before the list of complete replicas is sent again, if the next owner did not know of the
+/// transfer yet.
 const MANIFEST_RETRY: Duration = Duration::from_millis(2);
 
 /// Progress of this node's outgoing ownership handoffs.
 #[derive(Debug, Default)]
 pub(crate) struct HandoffProgress {
-    /// Partitions whose rows have been copied, except for recent writes, and the receiving node.
+    /// Maps each partition that has been copied, except for recent writes, to its next owner.
     copied: BTreeMap<PartitionId, NodeName>,
-    /// Partitions whose guests have agreed to a handoff, and the receiving node.
+    /// Maps each partition whose guests have agreed to a handoff to its next owner.
     agreed: BTreeMap<PartitionId, NodeName>,
 }
 
@@ -70,7 +71,8 @@ pub async fn carry(handoff: Arc<HandoffManager>) {
                 }
             }
             changed = views.changed() => match changed {
-                // A node may be up again, so cancel the backoff.
+                // The view has changed, so a next owner may be up again. Retry failed handoffs
+                // without waiting for their backoff.
                 Ok(()) => handoff.transfers().hurry(),
                 Err(_) => return,
             },
@@ -79,9 +81,9 @@ pub async fn carry(handoff: Arc<HandoffManager>) {
 }
 
 impl HandoffManager {
-    /// Starts and returns the handoffs that are due, up to the concurrency limit: the next owner is
-    /// up, the partition is not copied yet, and no backoff is pending. Empty partitions need no
-    /// copy.
+    /// Starts and returns the handoffs that are due, up to the concurrency limit. A handoff is due
+    /// if the next owner is up, the partition still needs copying, and no backoff is pending. Empty
+    /// partitions need no copying.
     fn start_due_handoffs(&self) -> Vec<(PartitionId, NodeName, u64)> {
         let view = self.runtime.view();
         if self.awaits_aliases() {
@@ -117,7 +119,8 @@ impl HandoffManager {
     /// Whether a partition's rows have been copied to `to`, except for recent writes, and `to` is
     /// known to be able to serve them.
     pub fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // Aliases are derived from the replica state's view, which may lag behind the caller's.
+        // Check the view that `replica_state` uses, which may lag behind the caller's view. It
+        // determines which aliases must be filled first.
         let followed = self.runtime.replica_state.view();
         let is_known = followed.map().transfers().contains_key(&partition);
         if !is_known || self.awaits_aliases() || !self.unserved().services().is_empty() {
@@ -249,7 +252,7 @@ impl HandoffManager {
                 failpoint("page-sent");
                 Ok(sent)
             };
-            // Both nodes work at the same time: the next page is read while this one is merged.
+            // Read the next page while the receiver merges the current page.
             let read = async {
                 if after.is_empty() {
                     return Ok(None);
@@ -273,8 +276,8 @@ impl HandoffManager {
 
     /// Sends the last changes of a frozen partition. Returns true if the next owner has all rows.
     pub async fn carry_rest(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // An empty partition may have received rows since, for example hints from its next owner,
-        // which deletes them after sending.
+        // A partition that was empty, and so was not copied, may have received rows since. For
+        // example, the next owner may have sent hints and then deleted its own copy of them.
         if !self.is_carried(partition, to) {
             return false;
         }
@@ -310,7 +313,7 @@ impl HandoffManager {
                 format!("sending the partition's last rows took longer than {FINAL_SYNC_TIMEOUT:?}")
             }
         };
-        // Copy the partition again while it serves.
+        // Mark the partition as not copied, so that it is copied again while it serves commands.
         self.carried().copied.remove(&partition);
         self.stopped(which, Stop::Failed(failed));
         false
@@ -330,8 +333,8 @@ impl HandoffManager {
         Ok(())
     }
 
-    /// Sends the rows that the next owner lacks in each range of a partition, and waits until the
-    /// next owner has all its rows on disk.
+    /// Sends the next owner the rows that it lacks, for each range of a partition. Then waits until
+    /// the next owner has written them to disk.
     async fn push_ranges(
         &self,
         service: &Arc<Service>,
@@ -358,7 +361,8 @@ impl HandoffManager {
         confirmed.await.map(drop)
     }
 
-    /// Pairs the local partition with its next owner, once for each range that it replicates.
+    /// The anti-entropy pairs that compare the local partition with the next owner's copy: one pair
+    /// for each range that the partition replicates.
     fn pairs<'a>(
         &'a self,
         service: &'a Arc<Service>,

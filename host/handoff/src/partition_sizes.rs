@@ -42,7 +42,8 @@ pub fn local(runtime: &Runtime) -> PartitionSizes {
     let view = runtime.view();
     let mine = view.ring().partitions_of(view.me());
     let mut sizes: PartitionSizes = mine.map(|one| (one, local_size(runtime, one))).collect();
-    // An alias is filled before it moves, so count the rows that it will get.
+    // An alias receives a copy of its backing replica's rows before a handoff, so include those
+    // rows in the size.
     for service in runtime.causal_services() {
         for (alias, backing) in service.gaps.aliases(AliasState::Idle) {
             let shared = range_size(runtime, service, backing);
@@ -89,7 +90,8 @@ pub fn has_strong_rows(runtime: &Runtime) -> bool {
         let number = runtime.scheduler.cell(cell.service, cell.partition);
         let held = cells.with(number, vnode::Vnode::holds_uncounted);
         runtime.scheduler.wake(number);
-        // For a busy vnode, use the backlog recorded in the timer schedule.
+        // A busy vnode cannot be inspected, so use its number of pending tasks from the timer
+        // schedule.
         held.or_else(|| Some(service.agenda.backlog(cell.partition) != Default::default()))
     };
     copies().any(|cell| cell.figures.store.live > 0 && strong(cell.service).is_some())

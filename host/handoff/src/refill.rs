@@ -21,7 +21,8 @@ use crate::{HandoffManager, restore};
 
 /// Delay after a round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// A round that has made progress starts no further partition after this long.
+/// Time limit for a refill round. Once it has passed, a round that has refilled some replicas
+/// starts no more partitions.
 const ROUND_MAX: Duration = Duration::from_millis(500);
 
 type Replicas<'a> = Vec<(&'a Arc<Service>, ReplicaId)>;
@@ -45,7 +46,8 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// Refills some replicas. The error explains why the others must wait.
+/// Runs one round of refilling incomplete replicas. An error gives the reason why some replicas
+/// could not be refilled yet.
 async fn round(handoff: &HandoffManager) -> Result<(), String> {
     let era = handoff.runtime.replica_state.era();
     let gaps = gaps(handoff);
@@ -97,7 +99,8 @@ fn gaps(handoff: &HandoffManager) -> BTreeMap<PartitionId, Replicas<'_>> {
     gaps
 }
 
-/// Merges the sources into a partition, as a repair transfer.
+/// Merges the rows of the `sources` into a local partition. Operators see this as a repair
+/// transfer.
 async fn copy(
     handoff: &HandoffManager,
     partition: PartitionId,

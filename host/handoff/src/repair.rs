@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of the RPC that starts a repair on another node.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A vnode with rows of a range that this node may lack.
+/// A vnode from which a repair reads the rows of one range.
 pub struct Source {
     service: Arc<Service>,
     range: PartitionId,

@@ -37,7 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before a failed step is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Persists the ring size by which the local rows are numbered, for the next start.
+/// A callback that records on disk which ring size the local rows are partitioned by, so that the
+/// next start can use it.
 pub type KeepRing = Box<dyn Fn(RingSize) -> Result<(), DataDirError> + Send + Sync>;
 
 /// This node's progress in a resize.
@@ -45,17 +46,19 @@ pub type KeepRing = Box<dyn Fn(RingSize) -> Result<(), DataDirError> + Send + Sy
 pub struct Resizing {
     /// The id of the resize.
     id: u64,
-    /// The cells whose rows are all copied, except for the changes that their vnodes are tracking.
+    /// The cells whose rows have been fully copied once. Their vnodes track later changes, which
+    /// remain to be copied.
     copied: BTreeSet<usize>,
     /// Whether all local rows of the discarded ring have been removed.
     cleaned: bool,
-    /// The ring by which all local rows were last numbered while no resize was running.
+    /// The ring size by which all local rows were known to be partitioned, as of the last check
+    /// made outside a resize.
     settled: Option<RingSize>,
     /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
-    /// The amount to copy when the resize began.
+    /// The rows and bytes to copy, as measured when the resize began.
     pub total: Amount,
-    /// The amount copied so far.
+    /// The rows and bytes copied so far.
     pub moved: Amount,
     /// Why the resize is blocked, if it is.
     pub reason: Option<String>,
@@ -69,8 +72,8 @@ pub async fn tend(resizer: Arc<Resizer>) {
     }
 }
 
-/// Periodically wakes cells that are still filling, so that executors reject commands that have
-/// waited too long. Filling may be slow or fail repeatedly.
+/// Periodically wakes the cells that are still waiting for their rows, so that executors can time
+/// out the commands queued there. Copying the rows may be slow or fail repeatedly.
 async fn wake_filling_cells(resizer: &Resizer) -> Infallible {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -97,7 +100,8 @@ async fn follow(resizer: &Resizer) {
         let done = match view.map().resize() {
             Some(resize) => resizer.advance_resize(&view, resize).await,
             None => {
-                // Reset the id: the next resize may be numbered by another cluster.
+                // Forget the last resize's id. If this node joins another cluster, a different
+                // resize may have the same id.
                 resizer.resizing().id = 0;
                 resizer.settle(view.ring().size()).await
             }
@@ -151,8 +155,8 @@ impl Resizer {
         let id = resize.id;
         match &resize.stage {
             ResizeStage::Filling { .. } => {
-                // Every member has finished its copy. Flip without waiting for later changes, which
-                // are copied after the flip.
+                // If every member has finished copying, the claimant switches to the new ring. Rows
+                // written since the copy are copied after the switch.
                 if view.claimant() == Some(view.me()) && view.map().flips().is_some() {
                     failpoint("resize-flips");
                     self.propose_step(ResizeEvent::Flipped { id }).await;
@@ -194,15 +198,16 @@ impl Resizer {
         Ok(())
     }
 
-    /// Renumbers all local rows for the cluster's ring. Rows of another ring remain if this node
-    /// joined a cluster with a different ring, or was removed from a cluster during a resize.
+    /// Moves any local rows that belong to another ring into the partitions of the cluster's ring.
+    /// Such rows exist if this node joined a cluster with a different ring, or was removed from a
+    /// cluster during a resize.
     async fn settle(&self, size: RingSize) -> Result<(), Failure> {
         if self.resizing().settled == Some(size) {
             return Ok(());
         }
         self.persist_ring_size(size)?;
         while let Some((from, split)) = self.leftover_ring(size) {
-            tracing::info!(%from, to = %size, "renumbering rows for the current ring size");
+            tracing::info!(%from, to = %size, "moving rows to the current ring's partitions");
             self.inherit((from, size), &split).await?;
             self.runtime.scheduler.cells().retire(from);
         }
@@ -215,12 +220,12 @@ impl Resizer {
         kept.map_err(|error| Failure::Usage(error.to_string()))
     }
 
-    /// Finds a ring other than the cluster's that still has local rows, and the split that maps
-    /// them to the cluster's ring.
+    /// Finds an obsolete ring that still has local rows. Returns its size and the mapping from its
+    /// partitions to those of the cluster's ring.
     fn leftover_ring(&self, size: RingSize) -> Option<(RingSize, Split)> {
         let known = |name: &str| self.runtime.registry.stored_as(name).is_some();
         let mut last: BTreeMap<u8, u16> = BTreeMap::new();
-        // Copies made for a running resize are not leftovers.
+        // Exclude the target ring of a running resize: its rows are new copies, not leftovers.
         let next = self.runtime.view().map().resize().map(|resize| resize.to);
         let in_use = [Some(size), next].map(|ring| ring.map(RingSize::generation));
         for (service, id) in self.runtime.engine.partitions() {
@@ -232,8 +237,8 @@ impl Resizer {
             }
         }
         let stored = last.into_iter().filter_map(|(generation, last)| {
-            // Every partition of a ring is opened and the highest is removed last, so the highest
-            // number gives the ring's size.
+            // The highest stored partition number gives the ring's size, because all partitions of
+            // a ring are created together and the highest is removed last.
             let count = (u32::from(last) + 1).next_power_of_two();
             RingSize::of_generation(count.max(RingSize::MIN), generation).ok()
         });
@@ -254,14 +259,15 @@ impl Resizer {
         }
     }
 
-    /// Whether the resize can proceed: local services have the `n` that it was planned for, and
-    /// their replicas store their rows. Records the reason if not.
+    /// Whether the resize can proceed on this node. Every causal service must have the `n` that the
+    /// resize was planned for, and all aliases must have been filled. If not, records the reason
+    /// for operators.
     fn can_proceed(&self, resize: &Resize) -> bool {
         let mut services = self.runtime.causal_services();
         let other = services.find(|service| service.n() != resize.n);
         let reason = other.map(|service| {
             let (name, n, wanted) = (service.name(), service.n(), resize.n);
-            format!("{name} has n={n} here, and the ring is resized for n={wanted}")
+            format!("{name} has n={n} on this node, but the resize was planned for n={wanted}")
         });
         let mut resizing = self.resizing();
         resizing.reason =
@@ -300,8 +306,9 @@ impl Resizer {
         placement::place_vnodes(&self.runtime, resize.to)?;
         for source in resize.from.partitions() {
             for number in self.runtime.scheduler.cells_of(source) {
-                // Stop if the resize was cancelled, since the disk may be short of space. A
-                // restored store is purged first, because the purge would miss the copies.
+                // Stop copying if the resize was cancelled, since the disk may be short of space.
+                // Also stop while a restored store still has to be purged of deleted keys, because
+                // the purge would miss the copies.
                 if !self.is_wanted(resize) || !self.runtime.replica_state.is_trusted() {
                     return Ok(());
                 }

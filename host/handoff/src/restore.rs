@@ -41,7 +41,7 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
         .closed()
         .any(|ring| ring != size)
     {
-        return Err("rows are being renumbered for a resized ring".into());
+        return Err("rows are still being moved to the resized ring".into());
     }
     let mut dropped = 0;
     for service in handoff.runtime.causal_services() {
@@ -51,7 +51,8 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
             service,
             before_ms,
         };
-        // Check for witnesses first, so that an attempt that must wait does not scan the store.
+        // First check that each range has a complete replica to compare with, so that the store is
+        // not scanned in vain.
         for replica in service.gaps.all() {
             survey.witness(
                 (service.storage_name(), service.n()),
@@ -71,7 +72,7 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
     Ok(())
 }
 
-/// The purge of one service.
+/// The state for removing one service's outdated rows from a restored data directory.
 struct Purge<'a> {
     handoff: &'a HandoffManager,
     survey: &'a Survey,
@@ -80,7 +81,7 @@ struct Purge<'a> {
 }
 
 impl Purge<'_> {
-    /// Purges one partition. Returns the number of rows dropped.
+    /// Removes the outdated rows of one partition. Returns the number of rows removed.
     async fn partition(&self, partition: PartitionId) -> Result<usize, String> {
         let Purge {
             handoff, service, ..
@@ -107,8 +108,8 @@ impl Purge<'_> {
         }
     }
 
-    /// Returns the subset of `rows` that the witness does not have. Without a witness, returns
-    /// none.
+    /// Returns the `rows` that a complete replica of the range does not have in the same version.
+    /// Returns no rows if there is no such replica to compare with.
     async fn outdated(&self, range: PartitionId, rows: &Batch) -> Result<Batch, String> {
         let (name, mut outdated) = (self.service.storage_name(), Batch::new());
         let witness = self
@@ -145,8 +146,8 @@ fn parse<'a>(change: &Change<'a>) -> Option<ObjectRef<'a>> {
     ObjectRef::parse(change.object?).ok()
 }
 
-/// Reports, as a witness, whether this node has each of the requested rows. Returns `None` unless
-/// the local replica is complete and readable.
+/// Answers a restored node's query whether this node has each of the given rows. Returns `None`
+/// unless the local replica is complete and readable.
 pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bool>> {
     let Verify {
         partition, range, ..

@@ -220,7 +220,8 @@ impl Sending<'_> {
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
         self.handoff.transfers().rest(self.which);
-        // The tokio runtime is already gone when the node stops.
+        // Skip releasing the receiver's slot if the tokio runtime has already shut down, as it has
+        // when the node is stopping.
         if let (Ok(tasks), Some(_)) = (tokio::runtime::Handle::try_current(), self.renewed_at) {
             let runtime = Arc::clone(&self.handoff.runtime);
             let (to, release) = (self.to.clone(), self.handoff.slot_rpc(self.which, true));

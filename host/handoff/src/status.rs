@@ -62,15 +62,15 @@ pub struct TransferStatus {
     pub state: TransferState,
     /// The current phase.
     pub phase: Phase,
-    /// Progress, from 0 to 1.
+    /// The fraction of the transfer that is done, from 0 to 1.
     pub done_ratio: f64,
-    /// Rows to move, if known.
+    /// Number of rows to move, if known.
     pub objects: Option<u64>,
-    /// Bytes to move, if known.
+    /// Number of bytes to move, if known.
     pub bytes: Option<u64>,
-    /// Rows delivered so far.
+    /// Number of rows delivered so far.
     pub moved_objects: u64,
-    /// Bytes delivered so far.
+    /// Number of bytes delivered so far.
     pub moved_bytes: u64,
     /// The recent transfer rate.
     pub rate_bytes_per_second: f64,
@@ -201,8 +201,8 @@ impl<'a> TransferReport<'a> {
                 let (which, ends) = (TransferKey::ownership(*partition), (from, &pending.to));
                 let one = TransferStatus::waiting(pending.attempt, which, ends);
                 let reason = match view.is_seen(from) {
-                    true => format!("{from}, which owns it, does not answer"),
-                    false => format!("{from}, which owns it, is unreachable"),
+                    true => format!("{from}, the owner, does not answer"),
+                    false => format!("{from}, the owner, is unreachable"),
                 };
                 found.all.push(one.with_reason(Some(reason)));
             }
@@ -238,7 +238,8 @@ impl<'a> TransferReport<'a> {
             let one = one.with_size(held).with_reason(Some(reason));
             all.push(one.with_progress(transfers.all().get(&which), now));
         }
-        // The ring may be resized at any moment.
+        // Skip hints of partitions that are not in this view's ring: a resize may have happened
+        // since the view was read.
         let hints = hints
             .iter()
             .filter(|hint| view.ring().size().contains(hint.partition));
@@ -251,7 +252,8 @@ impl<'a> TransferReport<'a> {
             };
             let mut one = TransferStatus::waiting(id, which, (view.me(), owner)).with_size(held);
             one.service = Some(hint.service.name().to_owned());
-            // The hinted handoff task may not have seen this hint yet.
+            // Derive the reason from the view, because the hinted handoff task may not have
+            // recorded a reason for this hint yet.
             let away = (!view.is_seen(owner)).then(|| format!("{owner} is not up"));
             one.with_reason(away)
                 .with_progress(transfers.all().get(&which), now)
@@ -290,8 +292,8 @@ impl<'a> TransferReport<'a> {
                     service: Some(service.name().to_owned()),
                     phase: Phase::Cleanup,
                     reason: Some(format!(
-                        "trimming duplicate copies on this node, and copies beyond n={n} once all \
-                         members are up"
+                        "trimming duplicate copies on this node; copies beyond n={n} are trimmed \
+                         once all members are up"
                     )),
                     ..TransferStatus::waiting(id, which, (view.me(), view.me()))
                 }

@@ -24,7 +24,7 @@ use crate::survey::survey;
 /// The pause between two rounds while a member is dead.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The ranges that one partition substitutes for, by the index of their service.
+/// The ranges for which one partition acts as a substitute, as pairs of service index and range.
 type Ranges = BTreeSet<(u16, PartitionId)>;
 
 /// Fills this node's substitutes for as long as it runs.
@@ -34,8 +34,8 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
     let mut last = handoff.runtime.view();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        // A node that has returned may have rows that no source had, and one that was cut off has
-        // missed writes.
+        // Copy everything again when a node comes back up. That node may have rows that the earlier
+        // sources lacked, or this node may have been cut off and missed writes.
         if (view.nodes().iter()).any(|node| view.is_up(node) && !last.is_up(node)) {
             filled.clear();
         }
@@ -65,8 +65,8 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// The ranges that this node substitutes for. They depend only on the map, so that another node's
-/// restart causes no copying.
+/// The ranges for which this node is a dead member's substitute. The result depends only on the
+/// cluster map, not on which nodes are up, so another node's restart causes no copying.
 fn wanted(handoff: &HandoffManager, view: &View) -> BTreeMap<PartitionId, Ranges> {
     let (map, mut wanted) = (view.map(), BTreeMap::<_, Ranges>::new());
     if map.dead().is_empty() || map.is_dead(view.me()) {
@@ -77,7 +77,8 @@ fn wanted(handoff: &HandoffManager, view: &View) -> BTreeMap<PartitionId, Ranges
     let planned = View::new(view.me().clone(), Arc::clone(map), &alive, None);
     for service in handoff.runtime.causal_services() {
         for range in view.ring().size().partitions() {
-            // Owners come first in the list. A second copy on one node would add no redundancy.
+            // Use only this node's first entry in the preference list, where owners come before
+            // fallbacks. A second copy on the same node would add no redundancy.
             let holders = planned.preferred(range, service.n());
             let first_here = holders.iter().find(|holder| planned.is_here(holder));
             if let Some(holder) = first_here.filter(|holder| !holder.is_primary()) {
@@ -89,7 +90,8 @@ fn wanted(handoff: &HandoffManager, view: &View) -> BTreeMap<PartitionId, Ranges
     wanted
 }
 
-/// Merges the rows of these ranges into a partition, as a repair transfer.
+/// Merges the rows of `ranges` from other nodes into a local partition. Operators see this as a
+/// repair transfer.
 async fn copy(
     handoff: &HandoffManager,
     partition: PartitionId,
@@ -103,7 +105,8 @@ async fn copy(
         return Err("the partition is being repaired".into());
     }
     let survey = survey(handoff).await?;
-    // Once all members agree on the view, every write reaches this node.
+    // Copy only once all members agree on the view. From then on they send every new write to this
+    // node, so none is missed.
     survey.check_agreement()?;
     let mut all = Vec::new();
     for service in runtime.causal_services() {

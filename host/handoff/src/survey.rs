@@ -44,14 +44,16 @@ pub(crate) async fn report_of(
 
 /// The report of this node.
 pub fn report(handoff: &HandoffManager) -> Report {
-    // Completeness is read first: a replica that is complete and then empty really has no rows.
+    // Read which replicas are complete before reading which are empty. In the opposite order, a
+    // replica that is filled in between would be reported as both complete and empty.
     let mut report = handoff.runtime.replica_state.report();
     report.is_catching_up = !handoff.runtime.replica_state.incomplete().is_empty()
         || !hints::due(&handoff.runtime).is_empty()
-        // A conversion gathers only `n` replicas, so a surplus must reach them first.
+        // A conversion to strong mode reads only `n` replicas, so surplus rows must first be moved
+        // into those replicas.
         || trim::pending(handoff).iter().any(|(service, _)| service.mode() == Mode::Converting);
-    // Read the unserved services first, so that a service installed meanwhile appears in at least
-    // one of the two lists.
+    // Read the services that this node does not run before those that it runs. A service that is
+    // installed in between then appears in at least one of the two lists.
     report.unserved = handoff.unserved().services().clone();
     for service in handoff.runtime.causal_services() {
         let occupied = handoff

@@ -62,9 +62,9 @@ pub struct Transfer {
     pub attempt: u64,
     /// The current phase.
     pub phase: Phase,
-    /// The amount to move, as far as known.
+    /// The rows and bytes to move, as far as they are known.
     pub total: Amount,
-    /// The amount delivered so far.
+    /// The rows and bytes delivered so far.
     pub moved: Amount,
     /// Where the copy of each service resumes; `None` once that service is done.
     pub cursors: BTreeMap<u16, Option<Vec<u8>>>,
@@ -103,7 +103,7 @@ impl Transfer {
     }
 
     /// The fraction done, from 0 to 1.
-    #[allow(clippy::cast_precision_loss, reason = "a share is an estimate")]
+    #[allow(clippy::cast_precision_loss, reason = "progress need not be exact")]
     pub fn done_ratio(&self) -> f64 {
         if let Some(share) = self.share {
             return share;
@@ -165,9 +165,9 @@ pub struct Transfers {
 pub struct Totals {
     /// Rows and bytes sent.
     pub sent: Amount,
-    /// Transfers that finished.
+    /// Number of transfers that finished.
     pub finished: u64,
-    /// Attempts that failed.
+    /// Number of transfer attempts that failed.
     pub failed: u64,
 }
 
@@ -200,8 +200,8 @@ impl Transfers {
     /// If transfers are paused, a message that says where and how to resume them.
     pub fn paused(&self) -> Option<&'static str> {
         match (self.own.paused, self.cluster.paused) {
-            (_, true) => Some("transfers are paused in the whole cluster; `host transfers resume`"),
-            (true, _) => Some("transfers are paused on this node; `host transfers resume --here`"),
+            (_, true) => Some("transfers are paused in the whole cluster; run `host transfers resume`"),
+            (true, _) => Some("transfers are paused on this node; run `host transfers resume --here`"),
             _ => None,
         }
     }
@@ -287,7 +287,8 @@ impl Transfers {
             .or_insert_with(|| Transfer::new(from.clone(), to.clone(), attempt, now));
         transfer.from = from.clone();
         if transfer.to != *to || transfer.attempt != attempt {
-            // Progress of another attempt, or towards another node, does not count.
+            // Reset the progress, because it belongs to an earlier attempt or to another
+            // destination.
             *transfer = Transfer::new(from.clone(), to.clone(), attempt, now);
         }
         transfer.total = total;
@@ -327,7 +328,7 @@ impl Transfers {
     }
 
     /// Records a transfer's progress as `done` out of `of` steps.
-    #[allow(clippy::cast_precision_loss, reason = "a share is an estimate")]
+    #[allow(clippy::cast_precision_loss, reason = "progress need not be exact")]
     pub fn share(&mut self, which: TransferKey, done: usize, of: usize) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.share = Some(done as f64 / of.max(1) as f64);
@@ -421,9 +422,9 @@ impl Transfers {
         Some(over)
     }
 
-    /// The obsolete transfers of one kind: those for which `goes` is false. A transfer that holds a
-    /// slot is left out, because its task would mistake a later transfer with the same key for its
-    /// own.
+    /// Returns the obsolete transfers of one kind, which are those for which `goes` returns false.
+    /// Transfers that still have an outgoing slot are omitted. If one were removed, its running
+    /// task could update a later transfer with the same key.
     pub fn moot(
         &self,
         kind: Kind,
@@ -453,8 +454,9 @@ impl Transfers {
         self.all.remove(&which)
     }
 
-    /// Grants or renews an incoming slot. A partition is never received while it is being sent:
-    /// sent rows are removed here, and that could remove rows that have just arrived.
+    /// Grants or renews an incoming slot. The slot is refused while this node is sending the same
+    /// partition, because the outgoing transfer deletes rows and could delete some that have just
+    /// arrived.
     ///
     /// # Errors
     /// Why the slot was refused.

@@ -1,7 +1,8 @@
-//! Opens and closes the cells of partitions whose owner or number changes.
+//! Opens and closes the cells of partitions that change owner or are renumbered by a resize.
 //!
-//! An incoming partition is opened before the new view is published, and an outgoing one is closed
-//! afterwards, so a rejected request always finds a newer view.
+//! An incoming partition is opened before the new view is published, and an outgoing partition is
+//! closed afterwards. A request that a closed cell rejects can therefore always be rerouted by a
+//! newer view.
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
-//! Trims *surplus* rows: those of ranges that a partition no longer replicates, or for which it is
-//! an idle alias. A surplus row may be the only copy of a write, so it is removed only once every
-//! remaining replica, or the alias's backing replica, has it on disk.
+//! Removes *surplus* rows. A row is surplus if its partition no longer replicates the row's range,
+//! or is only an idle alias for that range.
+//!
+//! A surplus row may be the only copy of a write. It is therefore removed only once every remaining
+//! replica, or the alias's backing replica, has it on disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +35,8 @@ pub async fn run(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// The owned vnodes that have surplus rows, or soon will. Surplus rows of other vnodes go to their
-/// owners as hints.
+/// The vnodes owned by this node that have surplus rows, or soon will. Vnodes that this node does
+/// not own are omitted, because hinted handoff sends their rows to the owners.
 pub(crate) fn pending(handoff: &HandoffManager) -> Vec<(&Arc<Service>, PartitionId)> {
     let (runtime, view) = (&*handoff.runtime, handoff.runtime.view());
     let mut pending = Vec::new();
@@ -63,8 +65,8 @@ pub(crate) fn transfer(service: &Service, partition: PartitionId) -> TransferKey
     }
 }
 
-/// Checks that the first replicas of every key have all its acknowledged writes, so that reads stay
-/// correct with fewer replicas.
+/// Checks that it is safe to lower `n`: the replicas that remain must have every acknowledged
+/// write.
 ///
 /// # Errors
 /// A member is down, does not reply, or is still catching up.
@@ -79,7 +81,7 @@ pub(crate) fn check_caught_up(survey: &Survey) -> Result<(), String> {
             None => return Err(format!("{node} is not up")),
             Some(Some(report)) if report.is_catching_up => {
                 return Err(format!(
-                    "{node} is refilling replicas or handing writes back"
+                    "{node} is refilling replicas or delivering hinted writes"
                 ));
             }
             Some(_) => {}
@@ -109,8 +111,8 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     agreed.map(drop).map_err(Stop::Held)
 }
 
-/// Returns the view if all members are up and agree, so that one node with a mistyped `--n` cannot
-/// drop rows.
+/// Returns the view if all members are up and agree on it and on `n`. This keeps a single node with
+/// a mistyped `--n` from dropping rows.
 async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     let survey = survey(handoff).await?;
     survey.check_agreement()?;
@@ -155,7 +157,8 @@ async fn trim(
                 replicas::merge_durably(&handoff.runtime, service, range, owner, rows.as_bytes())
                     .await?;
             }
-            // Check again with the vnode locked: the rows may have become a live replica meanwhile.
+            // Check again with the vnode locked that the rows are still surplus. The partition may
+            // have become a real replica of the range meanwhile.
             let may_go = || holders_of(range) == replicas;
             let discard = |vnode: &mut Vnode| may_go().then(|| vnode.discard(&rows));
             let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {

@@ -1,7 +1,8 @@
-//! Services that this node does not run, although it has their rows or the cluster has them.
+//! Tracks *unserved* services: services that this node does not run, although it stores their rows
+//! or they are in the cluster map.
 //!
-//! Only a service's vnodes can move its rows, so such a node gives no partition away, takes part in
-//! no resize and does not leave until it runs the service.
+//! Only a service's own vnodes can move its rows. A node with an unserved service therefore hands
+//! off no partition, takes part in no resize and cannot leave the cluster.
 
 use std::collections::BTreeSet;
 
@@ -46,8 +47,8 @@ impl Unserved {
         found
     }
 
-    /// The services found at startup that have not been installed or purged since, plus those that
-    /// the node is still fetching.
+    /// The services that are unserved now. These are the ones that were unserved at startup and
+    /// have not been installed or purged since, plus those whose guests the node is still fetching.
     pub(crate) fn now(&self, runtime: &Runtime) -> Unserved {
         let view = runtime.view();
         let services = view.map().services();
@@ -74,8 +75,9 @@ impl Unserved {
     }
 }
 
-/// Why a plan would leave rows behind, if any member reports an unserved service. A member that
-/// does not reply is skipped; it blocks its own transfers later.
+/// The reason to reject a plan, if it would move the rows of a member that stores a service which
+/// it does not run. Members that do not reply are skipped, since each node checks again before its
+/// own transfers.
 pub async fn objection(handoff: &HandoffManager, plan: &Plan) -> Option<String> {
     let view = handoff.runtime.view();
     let resizes = plan

@@ -55,14 +55,14 @@ fn any_damage_to_a_manifest_is_noticed() {
 }
 
 #[test]
-fn a_manifest_cannot_name_a_path() {
+fn manifest_with_a_file_path_in_place_of_a_digest_is_rejected() {
     let mut manifest = golden().find(None).unwrap();
     manifest.services[0].segments[0][0].digest = format!("../{}", "0".repeat(61));
     assert!(decode_manifest(&encode_manifest(&manifest).unwrap()).is_err());
 }
 
 #[test]
-fn a_damaged_chunk_never_yields_other_rows() {
+fn damaged_chunk_never_decodes_to_wrong_rows() {
     let mut rows = Batch::new();
     for hash in 0..20 {
         rows.pass_on(RowKey { hash, key: b"key" }, &object(b"value"));

@@ -12,12 +12,13 @@ use crate::Error;
 
 /// The default timeout of one request. Most requests carry about 1 MiB.
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
-/// A request is retried for this multiple of its timeout.
+/// How long a failing request is retried, as a multiple of the request timeout.
 const RETRY_FOR_TIMEOUTS: u32 = 5;
-/// More retries than fit into the retry period, since the backoff grows to 15 s.
+/// The maximum number of retries. It is so high that the time limit for retrying is reached first,
+/// given that the backoff grows to 15 s.
 const RETRIES_MAX: usize = 1000;
-/// Retries of the probe that distinguishes a wrong address from an outage. They take about a
-/// second.
+/// Number of retries for the first request, which checks whether the address is reachable at all.
+/// They take about a second in total.
 const PROBE_RETRIES: usize = 3;
 
 /// The clients of a bucket.
@@ -34,7 +35,7 @@ pub(super) fn open(url: &str, env: &impl Fn(&str) -> Option<String>) -> Result<B
     let (bucket, prefix) = url.split_once('/').unwrap_or((url, ""));
     let prefix = Path::parse(prefix).ok().filter(|_| is_name(bucket));
     let prefix = prefix.ok_or_else(|| unusable("the bucket or the prefix is invalid"))?;
-    // This fails only if a provider is already installed.
+    // Ignore the error, which only means that a TLS crypto provider is already installed.
     drop(rustls::crypto::ring::default_provider().install_default());
     let timeout = timeout(env)?;
     let builder = configure(env, timeout)?.with_bucket_name(bucket);
@@ -66,8 +67,8 @@ fn configure(
     env: &impl Fn(&str) -> Option<String>,
     timeout: Duration,
 ) -> Result<AmazonS3Builder, Error> {
-    // Reads and validates the first of these variables that is set. The library panics on an
-    // invalid header or URL.
+    // Reads the first variable in `names` that is set. The value is validated here, because the S3
+    // library panics on an invalid header or URL.
     let read = |names: &[&str], is_valid: fn(&str) -> bool, next| {
         let found = names.iter().find_map(|name| Some((name, env(name)?)));
         match found {
@@ -75,9 +76,10 @@ fn configure(
             found => Ok(found.map(|(_, value)| value)),
         }
     };
-    let plain = "remove its spaces and line breaks";
+    let plain = "remove spaces and line breaks from the value";
     let key = read(&["AWS_ACCESS_KEY_ID"], is_plain, plain)?;
-    // Without keys, the library would ask the instance metadata service for some.
+    // Require explicit access keys. Without them, the S3 library would request credentials from the
+    // instance metadata service.
     let (Some(key), Some(secret)) = (key, env("AWS_SECRET_ACCESS_KEY")) else {
         return Err(Error::Destination {
             why: "an s3:// destination needs keys".into(),
@@ -92,11 +94,11 @@ fn configure(
         builder = builder.with_token(token);
     }
     let regions = ["AWS_REGION", "AWS_DEFAULT_REGION"];
-    if let Some(region) = read(&regions, is_name, "write it like eu-west-1")? {
+    if let Some(region) = read(&regions, is_name, "use a region name such as eu-west-1")? {
         builder = builder.with_region(region);
     }
     let endpoints = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
-    if let Some(endpoint) = read(&endpoints, is_url, "write it as https://HOST:PORT")? {
+    if let Some(endpoint) = read(&endpoints, is_url, "use the form https://HOST:PORT")? {
         options = options.with_allow_http(endpoint.starts_with("http://"));
         builder = builder.with_endpoint(endpoint);
     }
@@ -112,7 +114,8 @@ fn configure(
     Ok(builder.with_client_options(options))
 }
 
-/// Buckets with Object Lock require checksums, and some other stores reject them.
+/// Whether uploads carry checksums. This is configurable because buckets with Object Lock require
+/// checksums, while some S3-compatible stores reject them.
 fn sends_checksums(env: &impl Fn(&str) -> Option<String>) -> Result<bool, Error> {
     let name = "AWS_REQUEST_CHECKSUM_CALCULATION";
     match env(name).map(|value| value.to_lowercase()).as_deref() {
@@ -127,7 +130,7 @@ fn timeout(env: &impl Fn(&str) -> Option<String>) -> Result<Duration, Error> {
     env(name).map_or(Ok(REQUEST_WITHIN), |text| {
         let timeout = humantime::parse_duration(&text).ok();
         let timeout = timeout.filter(|timeout| !timeout.is_zero());
-        timeout.ok_or_else(|| invalid(name, "write it like 90s or 5m"))
+        timeout.ok_or_else(|| invalid(name, "use a duration such as 90s or 5m"))
     })
 }
 
@@ -139,7 +142,7 @@ fn certificates(file: &str) -> Result<Vec<Certificate>, Error> {
     let pem = std::fs::read(file).map_err(|error| unusable(&error))?;
     let found = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(&error))?;
     match found.is_empty() {
-        true => Err(unusable(&"it has no certificate")),
+        true => Err(unusable(&"the file contains no certificate")),
         false => Ok(found),
     }
 }
@@ -183,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_more_specific_variable_wins() {
+    fn specific_aws_variable_takes_precedence_over_the_general_one() {
         let endpoints = [
             ("AWS_ENDPOINT_URL_S3", "http://127.0.0.1:1"),
             ("AWS_ENDPOINT_URL", "http://127.0.0.1:2"),
@@ -205,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_variable_is_named() {
+    fn error_names_the_invalid_aws_variable() {
         let empty = tempfile::NamedTempFile::new().unwrap();
         for variable in [
             ("AWS_ENDPOINT_URL_S3", "127.0.0.1:1"),

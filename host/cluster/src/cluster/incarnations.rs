@@ -2,9 +2,10 @@
 
 use super::{Cluster, ClusterError};
 
-/// Incarnation numbers per millisecond. A run starts at its wall-clock time multiplied by this, and
-/// uses further numbers to refute suspicions, too few to overtake the clock. A later run therefore
-/// has a higher incarnation even if the node has lost its data directory.
+/// Number of incarnations per millisecond of wall-clock time. A node's first incarnation is its
+/// start time multiplied by this value. Refuting suspicions raises the incarnation more slowly than
+/// the clock does, so a restarted node has a higher incarnation even if it has lost its data
+/// directory.
 const PER_MS: u64 = 1 << 20;
 
 impl Cluster {

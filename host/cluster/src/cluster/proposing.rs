@@ -15,8 +15,8 @@ use crate::rpc::{Answer, ControlRequest};
 
 /// Time limit for committing a change of the map.
 pub(crate) const PROPOSE_WITHIN: Duration = Duration::from_secs(5);
-/// Time limit for the leader to confirm a change: two elections. The change is then proposed again,
-/// since the leader may have changed.
+/// Time limit for the leader to confirm a change; about two election timeouts. After it, the change
+/// is proposed again, since the leader may have changed.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(1);
 /// Maximum size of a join request. Any node can send one, and every member stores its contents.
 pub(super) const JOIN_BYTES_MAX: usize = 16 * 1024;
@@ -128,16 +128,17 @@ impl Cluster {
         }
     }
 
-    /// Serves a proposal from a member that takes this node for the claimant, or from a joining
-    /// node that knows no other member.
+    /// Handles a proposal from another node. The sender is either a member that believes this node
+    /// is the claimant, or a joining node that knows no other member.
     pub(super) async fn answer_proposal(
         &self,
         from: &NodeName,
         proposal: &Proposal,
         bytes: usize,
     ) -> Answer {
-        // A node that is already listed may ask to join again, if the first response was lost. A
-        // member that relays another node's join is not joining, and finds the claimant itself.
+        // Treat a proposal as a join only if the sender proposes its own join. The sender may
+        // already be in the map, if the response to its first request was lost. A member that
+        // relays another node's join is handled like any other member.
         let joins = matches!(&proposal.event, MapEvent::JoinStaged { node, .. } if node == from);
         if !joins {
             if !self.has_member(from) {

@@ -1,5 +1,5 @@
-//! Exchanges and stores the marks by which a node notices that its data directory was restored.
-//! [`Memory`] makes the decisions.
+//! Stores and exchanges *marks*: progress counters by which a node detects that its data directory
+//! was restored from an older copy. The detection logic is in [`Memory`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::raft::memory::{Memory, Record, Report, file};
 use crate::rpc::{Answer, ControlRequest};
 use crate::{FeatureLevel, simulation};
 
-/// The interval between a voter's marks. Peers detect any restored copy older than two intervals.
+/// Interval at which a voter advances its progress counter. Peers detect a restored data directory
+/// if the copy is more than two intervals old.
 const MARK_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,20 +29,23 @@ impl Cluster {
         self.consensus().allow_elections();
     }
 
-    /// Whether the directory is an older copy and the node has reached no member since.
+    /// Whether the data directory was restored from an older copy, and the node has not reached any
+    /// other member since.
     #[doc(hidden)]
     #[inline]
     pub fn is_restored_and_alone(&self) -> bool {
         self.restored_and_alone.load(Ordering::Relaxed)
     }
 
-    /// Whether the directory is an older copy and too few voters have answered for Raft to be safe.
+    /// Whether the data directory was restored from an older copy, and the node must hear from more
+    /// voters before it can safely take part in Raft.
     #[doc(hidden)]
     pub fn awaits_voters(&self) -> bool {
         self.memory.lock().awaits_voters()
     }
 
-    /// Whether rows may be older than writes that this node has acknowledged.
+    /// Whether the rows were restored from an older copy, and so may lack writes that this node has
+    /// acknowledged.
     #[doc(hidden)]
     pub fn rows_are_restored(&self) -> bool {
         self.memory.lock().rows_are_restored()
@@ -68,8 +72,12 @@ impl Cluster {
         Answer::Marks(Box::new(own))
     }
 
-    /// Whether Raft requests of `peer` may be answered. A peer that has joined since this node's
-    /// map cannot be dialled. It sends its marks when it is refused, unless its host is too old.
+    /// Whether this node may answer Raft requests from `peer`. The two nodes must first exchange
+    /// progress counters, which reveal a restored data directory.
+    ///
+    /// A peer that is missing from this node's map cannot be dialled, so it sends its counters
+    /// after being refused. Old hosts never send counters, so such a peer is answered at once while
+    /// the cluster may contain old hosts.
     pub(super) async fn may_answer_raft(&self, peer: &NodeName) -> bool {
         let has_compared = || self.memory.lock().has_compared_with(peer);
         let may_be_old = || self.feature_level() < FeatureLevel::V3;
@@ -80,13 +88,16 @@ impl Cluster {
         has_compared()
     }
 
-    /// Advances, stores and exchanges marks for as long as the node is a member.
+    /// Advances, stores and exchanges the progress counters that reveal restores, for as long as
+    /// the node is a member.
     pub(crate) async fn keep_marks(&self) {
         let mut next_mark = Instant::now();
         loop {
             let consensus = self.consensus();
             let voters = consensus.voters();
-            // Without a leader, a restored node could count past what its peers remember.
+            // Advance the progress counter only while there is a leader. Otherwise an isolated,
+            // restored node could overtake the value that its peers remember, which would hide the
+            // restore.
             let advance = next_mark <= Instant::now()
                 && consensus.leader().is_some()
                 && voters.len() > 1
@@ -99,7 +110,8 @@ impl Cluster {
             consensus.allow_elections();
             let mut peers = self.memory.lock().take_refusing();
             if self.awaits_voters() {
-                // The voters may have changed since the copy was made.
+                // Contact all peers, because the voters may have changed since the restored copy
+                // was made.
                 peers.extend(self.peers.nodes());
             } else if advance {
                 next_mark = Instant::now() + MARK_INTERVAL;
@@ -115,12 +127,12 @@ impl Cluster {
 
     /// Writes on the blocking pool: a slow disk must not stall the control runtime, which would
     /// make the node seem dead.
-    #[allow(clippy::disallowed_methods, reason = "not in the simulator")]
+    #[allow(clippy::disallowed_methods, reason = "the simulator never spawns a thread here")]
     async fn store_marks(&self, record: Record) {
         let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
         let store = move || match file::write(&directory, &record) {
             Ok(()) => memory.lock().note_stored(&record),
-            Err(error) => tracing::debug!(%error, "cannot store this node's mark"),
+            Err(error) => tracing::debug!(%error, "cannot store the counter that detects restores"),
         };
         match simulation::is_active() {
             true => store(),
@@ -143,7 +155,7 @@ impl Cluster {
     fn hear_marks(&self, peer: &NodeName, report: Report) {
         let own = self.consensus().state();
         if self.update_memory(|memory| memory.hear(peer, report, &own)) {
-            tracing::warn!(%peer, "a peer remembers a later state of this node: it was restored");
+            tracing::warn!(%peer, "this node was restored: a peer has seen a later state of it");
         }
     }
 

@@ -1,8 +1,9 @@
 //! Feature levels and the rules by which they rise.
 //!
-//! A level rises in two phases. Once every member *supports* it, each member *prepares* it: it
-//! gives up being downgraded and admits no older node. Once every member has prepared it, it is
-//! *active*. With one phase, a member downgraded just after it was polled would be locked out.
+//! A level rises in two phases. Once every member *supports* the level, each member *prepares* it:
+//! the member can no longer be downgraded, and admits no older node. Once every member has prepared
+//! the level, it becomes *active*. With a single phase, a member that was downgraded just after
+//! reporting its version would be locked out of the cluster.
 
 use std::fmt;
 
@@ -30,7 +31,7 @@ impl FeatureLevel {
         self.0
     }
 
-    /// The protocol number by which a hello claims support for this level.
+    /// The protocol number that a node sends in the handshake to show that it supports this level.
     pub(crate) const fn protocol(self) -> u16 {
         PROTOCOL + self.0 - 1
     }
@@ -42,7 +43,8 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// One node's progress in one cluster: `active <= prepared <= supported`.
+/// The feature levels that one node has reached in one cluster. Always
+/// `active <= prepared <= supported`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Levels {
     pub(crate) supported: FeatureLevel,
@@ -69,7 +71,8 @@ impl Levels {
         self
     }
 
-    /// Starts the next phase if every other member is ready for it.
+    /// Raises the prepared level to the highest that all members support, and the active level to
+    /// the highest that all members have prepared.
     pub(super) fn raise(mut self, all_others: &[Levels]) -> Levels {
         let supported = all_others.iter().map(|other| other.supported);
         self.prepared = self.prepared.max(supported.fold(self.supported, Ord::min));
@@ -86,9 +89,10 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// Members are upgraded and downgraded at random, and decide on outdated reports.
+        /// Members are upgraded and downgraded at random, and raise their levels based on stale
+        /// reports from the others.
         #[test]
-        fn no_member_is_ever_below_an_active_level(
+        fn active_feature_level_is_always_supported_by_every_member(
             steps in prop::collection::vec((0..3_usize, 0..4, 1..4_u16), 0..200),
         ) {
             let mut nodes = [Levels::initial(FeatureLevel::V1); 3];
@@ -97,7 +101,8 @@ mod tests {
                 let before = nodes[at];
                 let others = [reports[(at + 1) % 3], reports[(at + 2) % 3]];
                 match action {
-                    // A host below the prepared level does not start.
+                    // A downgrade cannot go below the prepared level, because such a host would
+                    // refuse to start.
                     0 => nodes[at].supported = FeatureLevel(level).max(before.prepared),
                     1 => reports[at] = before,
                     2 => nodes[at] = before.adopt(&others[..1]),

@@ -12,12 +12,14 @@ use crate::raft::encoding::{decode, encode};
 use crate::raft::frames::{Frames, read_whole};
 use crate::standing::StandingError;
 
-/// The file in the cluster directory. It is absent at level 1.
+/// The name of the file in the cluster directory that stores the feature levels. The file does not
+/// exist at level 1.
 const FILE: &str = "features";
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Record {
-    /// The levels hold for this cluster only: a new node may go on to join an older cluster.
+    /// The cluster to which the stored levels apply. They do not carry over if the node later joins
+    /// another cluster, which may be at a lower level.
     cluster: ClusterId,
     prepared: FeatureLevel,
     active: FeatureLevel,
@@ -60,7 +62,7 @@ impl FeatureStore {
         }
     }
 
-    /// Makes the levels durable, and only then visible.
+    /// Writes the feature levels to disk, and only then updates the copy in memory.
     pub(super) fn save(&self, cluster: ClusterId, levels: Levels) -> Result<(), StandingError> {
         let record = Record {
             cluster,

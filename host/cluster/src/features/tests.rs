@@ -1,4 +1,5 @@
-//! The stored level and its effect on the handshake. The simulator covers how it rises.
+//! Tests of how the stored feature level affects the handshake. The simulator tests cover how the
+//! level rises.
 
 use crate::net::{TcpListener, TcpStream};
 use tempfile::TempDir;
@@ -12,7 +13,8 @@ const CLUSTER: ClusterId = ClusterId([1; 16]);
 const V1: FeatureLevel = FeatureLevel::V1;
 const V2: FeatureLevel = FeatureLevel::V2;
 
-/// A node that has been restarted after reaching these levels.
+/// The identity of a node that stored the `prepared` and `active` feature levels and then
+/// restarted.
 fn node(name: &str, prepared: FeatureLevel, active: FeatureLevel) -> Me {
     let directory = TempDir::new().unwrap();
     let open = || FeatureStore::open(directory.path()).unwrap();
@@ -45,7 +47,8 @@ async fn agreed_protocol(client: &Me, server: &Me) -> Option<u16> {
     protocol
 }
 
-/// Why `server` refuses a host 0.1.0, which sends one hello and reads one answer.
+/// Dials `server` the way host 0.1.0 does, with one hello and no negotiation. Returns the reason
+/// for the refusal, or `None` if the connection is accepted.
 async fn refusal_of_old_host(server: &Me, cluster: Option<ClusterId>) -> Option<String> {
     let hello = Hello {
         protocol: PROTOCOL,
@@ -79,7 +82,7 @@ async fn nodes_agree_on_the_lowest_protocol_that_both_allow() {
 }
 
 #[tokio::test]
-async fn prepared_level_refuses_old_joiners_and_active_level_refuses_old_members() {
+async fn old_host_cannot_join_once_a_level_is_prepared_nor_connect_once_it_is_active() {
     assert_eq!(refusal_of_old_host(&node("b", V1, V1), None).await, None);
     let prepared = node("b", V2, V1);
     assert!(refusal_of_old_host(&prepared, None).await.is_some());
@@ -89,7 +92,7 @@ async fn prepared_level_refuses_old_joiners_and_active_level_refuses_old_members
 }
 
 #[tokio::test]
-async fn a_node_reaches_old_hosts_only_in_a_cluster_whose_level_has_not_risen() {
+async fn node_connects_to_old_hosts_only_while_its_cluster_is_at_feature_level_1() {
     let (new, old) = (node("a", V2, V2), Me::new("b".parse().unwrap(), None, None));
     assert_eq!(agreed_protocol(&new, &old).await, None);
     new.set_cluster(Some(ClusterId([2; 16])));

@@ -12,8 +12,9 @@ use crate::features::{FeatureLevel, VERSION};
 use crate::stream::PeerStream;
 use crate::wire::{self, Answer, HELLO_BYTES_MAX, Hello};
 
-/// The listener's side: raises the protocol of `hello` if the feature level requires it. On an
-/// error the dialler has been sent the returned reason.
+/// Negotiates the protocol number on the listener's side: raises the protocol of `hello` if the
+/// feature level requires it. An error is the reason for the refusal, which has already been sent
+/// to the dialler.
 pub(super) async fn require_level(
     stream: &mut PeerStream,
     me: &Me,
@@ -21,7 +22,8 @@ pub(super) async fn require_level(
 ) -> Result<(), String> {
     let level = match hello.cluster {
         Some(_) => me.levels().active,
-        // A node without a cluster may be about to join.
+        // A node without a cluster may be about to join, so it must support the prepared level as
+        // well as the active one.
         None => me.levels().prepared,
     };
     if hello.protocol >= level.protocol() {
@@ -39,7 +41,8 @@ pub(super) async fn require_level(
     Ok(())
 }
 
-/// Returns the protocol that the dialler echoes, if any.
+/// Refuses the hello and offers `protocol` instead. Returns the protocol number that the dialler
+/// sends back, if any.
 async fn offer(stream: &mut PeerStream, reason: &str, protocol: u16) -> Option<u16> {
     let (reason, mut frames) = (reason.to_owned(), Vec::new());
     wire::put_answer(&Answer::Refused { reason }, &mut frames).ok()?;
@@ -48,15 +51,15 @@ async fn offer(stream: &mut PeerStream, reason: &str, protocol: u16) -> Option<u
     wire::protocol_of(&read(stream).await?).ok()
 }
 
-/// The dialler's side, after a refusal: returns the offer that follows it, if there is one that
-/// this host supports.
+/// Reads the protocol number that the listener offers after refusing a hello. Returns `None` if
+/// there is no offer or this host does not support it.
 pub(super) async fn read_offer(stream: &mut PeerStream, hello: &Hello) -> Option<u16> {
     let protocol = wire::protocol_of(&read(stream).await?).ok()?;
     let supported = hello.protocol..=FeatureLevel::LATEST.protocol();
     supported.contains(&protocol).then_some(protocol)
 }
 
-/// Echoes an offer and returns the listener's new answer.
+/// Accepts the offered protocol number by sending it back, and returns the listener's new answer.
 pub(super) async fn accept_offer(stream: &mut PeerStream, protocol: u16) -> Option<Answer> {
     let mut frame = Vec::new();
     wire::put_offer(protocol, &mut frame).ok()?;

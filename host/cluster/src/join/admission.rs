@@ -21,7 +21,7 @@ impl fmt::Debug for JoinCredentials {
     }
 }
 
-/// Why credentials do not admit a node.
+/// Why the credentials of a joining node were not accepted.
 #[derive(Debug)]
 pub enum NotAdmitted {
     /// The credentials are wrong, or not an admin's.
@@ -30,7 +30,7 @@ pub enum NotAdmitted {
     NotYet(String),
 }
 
-/// Whether a request would give `from` a membership that it does not have yet.
+/// Whether the request asks to admit `from` as a new member, or to let it replace an existing one.
 fn asks_for_admission(map: &ClusterMap, from: &NodeName, rpc: &ControlRequest) -> bool {
     let number = match rpc {
         ControlRequest::Replace(replacement) => replacement.card.number,

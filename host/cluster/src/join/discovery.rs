@@ -28,10 +28,12 @@ use crate::reconnect::BACKOFF_MAX;
 use crate::rpc::{Answer, ControlRequest};
 use crate::tls::Tls;
 
-/// How long founding must remain unopposed. A cluster that lists this node dials or probes it
-/// within this time, even if each attempt first waits for a dead address.
+/// How long a starting node must find no cluster and no other obstacle before it creates a new
+/// cluster. Any existing cluster that lists this node as a member dials or probes it within this
+/// time, even if each attempt first times out on a dead address.
 const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(3);
-/// A caller that has stopped probing is forgotten after this time, so that it cannot block forever.
+/// A node that has stopped probing this one is forgotten after this time, so that it cannot block
+/// the creation of a cluster forever.
 const CALLER_EXPIRY: Duration = Duration::from_secs(30);
 
 /// What a starting node does after a round of probes.
@@ -39,9 +41,9 @@ const CALLER_EXPIRY: Duration = Duration::from_secs(30);
 pub enum Decision {
     /// Join an existing cluster.
     Join(Target),
-    /// Found a new cluster.
+    /// Create a new cluster.
     Found,
-    /// Probe again, for the reason given to operators.
+    /// Keep probing. The string is the reason shown to operators.
     Wait(String),
 }
 
@@ -67,14 +69,16 @@ pub struct Discovery {
 struct State {
     /// The addresses of nodes that have probed this one, and when they last did.
     callers: BTreeMap<String, Instant>,
-    /// Since when every round has allowed founding and no new caller has appeared.
+    /// The start of the current period in which every round of probes allowed creating a cluster
+    /// and no new node probed this one.
     quiet_since: Option<Instant>,
     decided: bool,
 }
 
 impl Discovery {
-    /// `address` is the advertised peer address. A node whose ring is fixed already (`has_ring`) is
-    /// preferred as the founder, because the others can adopt its ring.
+    /// Starts looking for a cluster. `address` is this node's advertised peer address. A node whose
+    /// ring size is already fixed (`has_ring`) is preferred for creating the cluster, because the
+    /// other nodes can adopt its ring.
     pub fn new(
         name: NodeName,
         tls: Option<Arc<Tls>>,
@@ -104,7 +108,7 @@ impl Discovery {
         peers.serve(listener, handlers).await;
     }
 
-    /// Begins a round of probes, and withdraws an earlier decision.
+    /// Begins a round of probes. Any decision from an earlier round is discarded.
     pub fn begin_round(&self) -> Prober {
         let mut state = self.state();
         state.decided = false;
@@ -116,7 +120,7 @@ impl Discovery {
         }
     }
 
-    /// Ends a round.
+    /// Ends a round of probes, and decides whether to join a cluster, create one or keep probing.
     ///
     /// # Errors
     /// When every seed has failed in a way that retrying does not fix.
@@ -135,7 +139,7 @@ impl Discovery {
             Decision::Wait(obstacle)
         } else if now.duration_since(quiet_since) < QUIET_PERIOD {
             state.quiet_since = Some(quiet_since);
-            Decision::Wait("no cluster was found; this node is about to found one".into())
+            Decision::Wait("no cluster was found; this node is about to create one".into())
         } else {
             Decision::Found
         };
@@ -143,7 +147,8 @@ impl Discovery {
         Ok(decision)
     }
 
-    /// The cluster to join: one that lists this node, otherwise the largest.
+    /// Chooses the cluster to join: a cluster that already lists this node as a member, or else the
+    /// largest cluster found.
     fn target(&self, survey: &Survey) -> Option<Target> {
         let best = |results: &[Result<Reply, JoinError>]| {
             let replies = results.iter().flatten();
@@ -157,12 +162,13 @@ impl Discovery {
                 ring: (map.ring().size(), map.ring().hash()),
             })
         };
-        // A cluster behind a silent seed takes precedence over one that the operator did not name.
+        // Join a cluster found through a referral only if every seed has answered. A seed that
+        // is silent may belong to the cluster that the operator intended.
         let seeds_answer = survey.seeds.iter().all(Result::is_ok);
         best(&survey.seeds).or_else(|| best(&survey.referred).filter(|_| seeds_answer))
     }
 
-    /// Why this node must not found a cluster now.
+    /// The reason why this node must not create a new cluster now, if there is one.
     fn obstacle(&self, survey: &Survey) -> Option<String> {
         let missed_by = self.me.missed_by().take();
         let results = survey.seeds.iter().chain(&survey.referred);
@@ -172,8 +178,8 @@ impl Discovery {
         }
         if let Some(cluster) = missed_by {
             return Some(format!(
-                "cluster {cluster} counts this node as a member, but --join leads to none of the \
-                 others"
+                "cluster {cluster} counts this node as a member, but no other member is \
+                 reachable through --join"
             ));
         }
         let ranks = survey
@@ -184,7 +190,7 @@ impl Discovery {
             });
         let own_rank = (!self.has_ring, self.me.name());
         let (_, founder) = ranks.min().filter(|first| *first < own_rank)?;
-        Some(format!("{founder} is to found the cluster"))
+        Some(format!("waiting for {founder} to create the cluster"))
     }
 
     fn answer(&self, request: &[u8]) -> Answer {
@@ -192,11 +198,12 @@ impl Discovery {
         let (Ok(ControlRequest::Introduce(caller)), false) =
             (ControlRequest::decode(request), state.decided)
         else {
-            return Answer::Failed("it is still starting".into());
+            return Answer::Failed("the node is still starting".into());
         };
         let is_relevant = match &caller.role {
             Role::Starting { .. } => true,
-            // Otherwise the caller is looking for a previous user of this address.
+            // A probe from a member matters only if that member is missing a node with this name.
+            // Otherwise it is looking for a node that used this address earlier.
             Role::Member { missing, .. } => missing.contains(self.me.name()),
         };
         if is_relevant {

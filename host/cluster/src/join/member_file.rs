@@ -22,9 +22,10 @@ use crate::standing::StandingFile;
 const SUFFIX: &str = ".member";
 const HEADER: &str = "# The data directory of this name belongs to a member of a cluster. If it is \
                       emptied, the node\n# refuses commands until it rejoins or this file is deleted.\n";
-/// Large enough for the maximum number of members.
+/// Size limit of the member file, large enough for the maximum number of members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// How often an orphan checks whether it may serve after all.
+/// How often a node that has lost its data directory checks whether its old membership has ended,
+/// so that it may serve commands again.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The contents of the member file.
@@ -38,7 +39,7 @@ struct Content {
 }
 
 impl Content {
-    /// `None` unless `node` is one of several members.
+    /// The file contents for `node`; `None` if `node` is not in the map or is its only member.
     fn of(map: &ClusterMap, node: &NodeName) -> Option<Content> {
         let members = map.members().iter();
         let mut others: BTreeMap<_, _> = members
@@ -95,7 +96,8 @@ pub struct MemberFile {
 }
 
 impl MemberFile {
-    /// Makes the node an orphan if the file names a cluster that `data_directory` knows nothing of.
+    /// Opens the member file. If the file names a cluster of which `data_directory` has no record,
+    /// the node has lost its data, and refuses commands.
     pub fn open(data_directory: &Path, cluster: Arc<Cluster>) -> MemberFile {
         let directory = std::path::absolute(data_directory).unwrap_or_default();
         let mut path = PathBuf::from_iter(directory.components()).into_os_string();
@@ -131,7 +133,8 @@ impl MemberFile {
             );
             let node = &self.cluster.name;
             let now = match caller.filter(|_| self.cluster.is_orphaned()) {
-                // Record the calling cluster, so that the node is still an orphan after a restart.
+                // Store the id of the cluster that dialled this node, so that the node keeps
+                // refusing commands after a restart.
                 Some(cluster) => Some(Content {
                     cluster,
                     node: node.clone(),
@@ -143,7 +146,7 @@ impl MemberFile {
             if now.as_ref().map(Content::members) != stored.as_ref().map(Content::members) {
                 stored = self.store(now).await;
             }
-            // Both senders live as long as the cluster.
+            // Errors can be ignored, because both channels stay open as long as the cluster exists.
             tokio::select! {
                 _ = maps.changed() => {}
                 _ = callers.changed() => {}
@@ -157,7 +160,7 @@ impl MemberFile {
 
     #[allow(
         clippy::disallowed_methods,
-        reason = "simulated nodes have no such file"
+        reason = "simulated nodes have no member file"
     )]
     async fn store(&self, content: Option<Content>) -> Option<Content> {
         let file = self.clone();
@@ -167,8 +170,8 @@ impl MemberFile {
                 Some(Ok(())) => {}
                 Some(Err(error)) => tracing::info!(
                     file = %file.path.display(), %error,
-                    "cannot note the membership beside the data directory; always start this node \
-                     with --join"
+                    "cannot write the member file next to the data directory; always start this \
+                     node with --join"
                 ),
             }
             content
@@ -176,7 +179,8 @@ impl MemberFile {
         tokio::task::spawn_blocking(store).await.ok().flatten()
     }
 
-    /// Returns the membership that the node has lost, if any, and updates the orphan flag to match.
+    /// Returns the file's contents if the data directory has no record of that membership. Sets or
+    /// clears `lost_membership` accordingly.
     fn check(&self) -> Option<Content> {
         let cluster = &self.cluster;
         let is_lost = |content: &Content| {
@@ -185,7 +189,9 @@ impl MemberFile {
                 .asked
                 .is_some_and(|asked| asked.cluster == content.cluster);
             let knows_members = match standing.cluster == content.cluster {
-                // A founder's directory may be a copy from before the others joined.
+                // The cluster id matches, but the directory of the cluster's first node may have
+                // been restored from before the other members joined. Compare epochs to detect
+                // that.
                 true => cluster.consensus().epoch() >= content.epoch,
                 false => has_left || standing.rows_from.contains(&content.cluster),
             };
@@ -201,8 +207,9 @@ impl MemberFile {
         lost
     }
 
-    /// Removes the member files of a cluster whose members all had their directories beside this
-    /// one, and have all lost them. This lets a single-machine cluster be started afresh.
+    /// Removes all member files of a cluster if every member kept its data directory in the same
+    /// parent directory as this node, and all those directories have been emptied. This lets a
+    /// cluster on a single machine be started afresh.
     fn remove_if_all_emptied(&self, lost: &Content) -> bool {
         let entries = self
             .path
@@ -235,7 +242,8 @@ impl MemberFile {
         is_gone
     }
 
-    /// Whether the cluster no longer lists this node, or all its members answer and have left it.
+    /// Whether the membership in the file has ended: either the cluster no longer lists this node,
+    /// or all other members respond and have left that cluster.
     async fn is_obsolete(&self, lost: &Content) -> bool {
         let (name, tls) = (&self.cluster.name, self.cluster.me.tls());
         let (mut is_unlisted, mut all_left) = (false, !lost.others.is_empty());

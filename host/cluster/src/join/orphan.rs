@@ -23,7 +23,8 @@ impl Cluster {
         self.orphaned.load(Ordering::Relaxed) || self.lost_membership.load(Ordering::Relaxed)
     }
 
-    /// Waits up to `period` for a member of another cluster to dial this node, making it an orphan.
+    /// Waits up to `period` to see whether a member of a former cluster dials this node, which
+    /// would show that the node has lost its data directory.
     #[doc(hidden)]
     pub async fn await_former_peers(&self, period: Duration) {
         let end = Instant::now() + period;
@@ -32,7 +33,8 @@ impl Cluster {
         }
     }
 
-    /// A member of `caller`, which this node never asked to join, has dialled it by name.
+    /// Handles a connection from cluster `caller`, which treats this node as a member although the
+    /// node never asked to join it.
     pub(super) fn note_unexpected_call(&self, caller: ClusterId) {
         let Ok(_no_join_in_progress) = self.joining.try_read() else {
             return;

@@ -27,13 +27,13 @@ pub(crate) struct Introduction {
 pub(super) enum Role {
     /// The node has not decided on a cluster.
     Starting {
-        /// Whether its data directory or its settings fix the ring.
+        /// Whether the node's ring size is already fixed, by its data directory or its settings.
         has_ring: bool,
     },
     Member {
         cluster: ClusterId,
         number: u64,
-        /// The members to which it has no link.
+        /// The members to which the node has no open link.
         missing: BTreeSet<NodeName>,
     },
 }
@@ -44,9 +44,10 @@ pub struct Reply {
     pub(super) node: NodeName,
     /// The peer address that was dialled.
     pub(super) address: String,
-    /// `None` from a release that does not know probes.
+    /// The node's description of itself; `None` if its release does not support probes.
     pub(super) introduction: Option<Introduction>,
-    /// The map of a member. Only starting nodes request it.
+    /// The node's cluster map, if the node is a member. Fetched only when the prober is a starting
+    /// node.
     pub(super) map: Option<Arc<ClusterMap>>,
 }
 
@@ -95,7 +96,8 @@ impl Prober {
     pub async fn probe(&self, address: &str) -> Result<Reply, JoinError> {
         let is_starting = |node: &Introduction| matches!(node.role, Role::Starting { .. });
         let (name, tls) = (self.me.name(), self.me.tls());
-        // Diagnosing a failure takes time, and only a starting node reports it.
+        // Only a starting node uses `find`, which spends extra time on diagnosing a failed
+        // connection. Members do not report such failures.
         let remote = match is_starting(&self.introduction) {
             true => RemoteNode::find(address, name, tls).await?,
             false => RemoteNode::open(address, name, tls).await?,

@@ -19,7 +19,8 @@ use crate::rpc::Answer;
 pub(crate) struct Relocations(Mutex<BTreeMap<NodeName, Move>>);
 
 struct Move {
-    /// The address in the map. The move is obsolete once the map has another.
+    /// The member's old address, as listed in the map. This record is obsolete once the map lists a
+    /// different address.
     from: String,
     to: String,
 }
@@ -74,7 +75,7 @@ impl Cluster {
 
     pub(crate) fn answer_probe(&self, from: &NodeName, caller: &Introduction) -> Answer {
         let Some(map) = self.map() else {
-            return Answer::Failed("it is still starting".into());
+            return Answer::Failed("the node is still starting".into());
         };
         self.note_address(&map, from, caller);
         let wanted = match &caller.role {
@@ -84,7 +85,8 @@ impl Cluster {
             Role::Member {
                 cluster, missing, ..
             } if missing.contains(&self.name) => {
-                // That cluster cannot dial this node by name if its address has changed.
+                // A member of another cluster is looking for this node. Record that here, because
+                // that cluster cannot dial this node if the node's address has changed.
                 *self.me.missed_by() = Some(*cluster);
                 &BTreeSet::new()
             }
@@ -93,7 +95,8 @@ impl Cluster {
         Answer::Introduced(self.introduction(&map, wanted))
     }
 
-    /// This member's introduction, with referrals to the `wanted` members.
+    /// This member's reply to a probe. It includes the addresses of those `wanted` members to which
+    /// this node has a link.
     fn introduction(&self, map: &ClusterMap, wanted: &BTreeSet<NodeName>) -> Introduction {
         let (linked, missing): (Vec<_>, Vec<_>) = map
             .members()
@@ -122,8 +125,8 @@ impl Cluster {
         let is_that_member = matches!(introduction.role, Role::Member { cluster, number, .. }
             if cluster == map.cluster() && number == member.card.number);
         let address = &introduction.address;
-        // Never replace a working link: the prober may be running on a copy of the member's
-        // directory.
+        // Do not change the address of a member whose link works. The probe may come from a second
+        // process that runs on a copy of the member's data directory.
         if is_that_member
             && !self.peers.is_open(node)
             && self.relocations.address_of(node, member) != *address

@@ -30,8 +30,9 @@ pub(crate) struct Replacement {
     pub(super) hash: HashId,
 }
 
-/// The second of two voters, once it is known to have lost its log. An RPC handler reports it and
-/// the driver acts on it, because a handler is cancelled when its connection closes.
+/// In a cluster with two voters, the member number of the voter that is known to have lost its log.
+/// The RPC handler only stores it here and the driver task removes the voter, because a handler is
+/// cancelled when its connection closes.
 #[derive(Default)]
 pub(crate) struct LostVoter(Mutex<Option<u64>>);
 
@@ -60,7 +61,7 @@ impl Cluster {
         }
         if view.is_up(node) {
             return Answer::NotYet(format!(
-                "the previous {node} is not yet known to be down; try again"
+                "the previous process of {node} is not yet known to be down; try again"
             ));
         }
         if self.feature_level() < FeatureLevel::V2 {
@@ -72,14 +73,16 @@ impl Cluster {
         if self.is_only_survivor(old.card.number) {
             *self.lost_voter.slot() = Some(old.card.number);
         }
-        // Check this only after reporting the lost voter, without which a two-node cluster could
-        // not mark the member down.
+        // Check for data loss only after reporting the lost voter. Until that voter is removed, a
+        // two-node cluster has no majority to commit the `host cluster down` that the error
+        // suggests.
         let n = self.replicas_under(view.map()).into_values().min();
         let n = n.unwrap_or_else(|| view.map().n());
         if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {
             return Answer::Failed(format!(
-                "with n={n} its old data directory has the only copy of some keys; restart it on \
-                 that directory, or give the keys up with `host cluster down {node}`"
+                "with n={n}, the old data directory of {node} has the only copy of some keys; \
+                 restart the node on that directory, or give the keys up with \
+                 `host cluster down {node}`"
             ));
         }
         let event = MapEvent::Replaced {
@@ -105,11 +108,12 @@ impl Cluster {
         let consensus = self.consensus();
         let config = consensus.metrics().membership_config;
         let voter_sets = config.membership().get_joint_config();
-        // The log of a node that is still catching up lists outdated voters.
+        // Return false while this node is still catching up, because its log may list outdated
+        // voters.
         self.awaits().is_empty() && is_only_survivor(voter_sets, consensus.number(), lost)
     }
 
-    /// Makes this node the only voter if the other of two has been reported lost.
+    /// Makes this node the only voter, if there are two voters and the other one has lost its log.
     pub(crate) async fn drop_lost_voter(self: &Arc<Self>) {
         let lost = self.lost_voter.slot().take();
         if lost.is_some_and(|lost| self.is_only_survivor(lost)) {
@@ -156,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_voter_that_was_in_every_majority_continues_alone() {
+    fn survivor_becomes_sole_voter_only_if_the_lost_voter_could_not_commit_without_it() {
         let cases: [(&[&[u64]], bool); 8] = [
             (&[&[1, 2]], true),
             (&[&[1], &[1, 2]], true),

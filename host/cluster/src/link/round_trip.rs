@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_slow_answer_is_ignored_and_a_lasting_change_is_followed() {
+    fn round_trip_estimate_ignores_one_slow_heartbeat_but_follows_a_lasting_change() {
         let (mut link, now) = (RoundTrip::default(), Instant::now());
         let estimates = [1, 1500, 1, 300, 300, 1].map(|ms| {
             link.ping(now);

@@ -14,25 +14,25 @@ use super::SUSPECT_FOR;
 /// The minimum interval between refutations.
 pub(super) const REFUTE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A down verdict within this time of a refutation is too early to concern the new incarnation, so
-/// peers must remember a higher one.
+/// If this node is declared down again within this time of a refutation, peers must remember a
+/// higher incarnation. They cannot have timed out the new incarnation so soon.
 const REMEMBERED_WITHIN: Duration = SUSPECT_FOR;
 
-/// The growth factor of successive leaps. It makes up for a clock that is a day behind within two
-/// seconds.
+/// The factor by which the incarnation increment grows with each consecutive refutation. A node
+/// whose clock is a day behind catches up within two seconds.
 const LEAPS_GROW: u64 = 16;
 
-/// The largest leap: a day and a half of the clock from which incarnations are derived. A clock
-/// that is years behind is made up for within minutes, while exhausting all incarnations would take
-/// hours of down verdicts.
+/// The largest incarnation increment, equal to a day and a half of wall-clock time. A node whose
+/// clock is years behind catches up within minutes, yet exhausting all incarnations would take
+/// hours of continuous refutations.
 const LEAP_MAX: u64 = 1 << 47;
 
-/// The refutation state of one run.
+/// The state of this process's refutations of claims that it is down.
 #[derive(Debug, Default)]
 pub(super) struct Refutations {
-    /// The time and the leap of the last refutation.
+    /// The time and the incarnation increment of the last refutation.
     last: Option<(Instant, u64)>,
-    /// The leap of the pending refutation, if any.
+    /// The incarnation increment of the pending refutation, if any.
     next: Option<u64>,
 }
 
@@ -70,7 +70,8 @@ impl Refutations {
 mod tests {
     use super::*;
 
-    /// The leaps of a node that is declared down `after` each refutation.
+    /// The incarnation increments of a node that is declared down again at time `after` following
+    /// each refutation.
     fn leaps(after: Duration, count: usize) -> Vec<u64> {
         let (mut refutations, mut now) = (Refutations::default(), Instant::now());
         let leaps = (0..count).map(|_| {
@@ -85,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn leaps_grow_only_while_peers_remember_a_higher_incarnation() {
+    fn incarnation_increments_grow_only_while_peers_remember_a_higher_incarnation() {
         assert_eq!(leaps(REMEMBERED_WITHIN, 5), [1; 5]);
         assert_eq!(leaps(REMEMBERED_WITHIN / 2, 5), [1, 16, 256, 4096, 65536]);
         assert_eq!(leaps(Duration::ZERO, 100).last(), Some(&LEAP_MAX));

@@ -135,7 +135,8 @@ fn packet(from: &str, dst: &Identity, message: foca::Message<Identity>) -> Vec<u
     packet
 }
 
-/// Delivers a down verdict from b to a, and runs a's due actions. Returns whether a refuted it.
+/// Delivers a packet in which node `b` declares node `a` down, and runs the due timers of `a`.
+/// Returns whether `a` refuted the claim.
 fn refutes_down_verdict(a: &mut Detector) -> bool {
     let before = a.foca.identity().clone();
     a.take(&packet("b", &before, foca::Message::TurnUndead));
@@ -152,7 +153,7 @@ fn refutations_are_rate_limited_under_constant_down_verdicts() {
     while start.elapsed() < REFUTE_INTERVAL * 4 {
         refutations += u32::from(refutes_down_verdict(&mut a));
     }
-    // The last refutation may have been delayed.
+    // Allow a range of counts, because the rate limit may have delayed the last refutation.
     assert!((2..=5).contains(&refutations), "{refutations}");
     assert!(a.runtime.timers.len() < 32, "{}", a.runtime.timers.len());
 }

@@ -1,5 +1,5 @@
 //! The part of tokio's TCP API that nodes use, on either the real or the simulated network.
-#![allow(missing_docs, reason = "each method mirrors tokio's")]
+#![allow(missing_docs, reason = "each method mirrors the tokio method of that name")]
 
 use std::future::{pending, poll_fn};
 use std::io::{ErrorKind, Result};
@@ -64,7 +64,7 @@ pub enum TcpStream {
     Simulated(turmoil::net::TcpStream),
 }
 
-/// A stream that belongs to no runtime.
+/// A TCP stream that is not registered with any async runtime.
 #[derive(Debug)]
 pub enum Detached {
     Real(std::net::TcpStream),
@@ -232,7 +232,8 @@ impl OwnedWriteHalf {
     pub async fn writable(&self) -> Result<()> {
         match self {
             Self::Real(half) => half.writable().await,
-            // Turmoil's future keeps no state between polls.
+            // A new future can be created on each poll, because Turmoil's future keeps no state
+            // between polls.
             Self::Simulated(socket) => poll_fn(|cx| pin!(socket.lock().writable()).poll(cx)).await,
         }
     }

@@ -4,7 +4,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-/// Far larger than any map. Limits the allocation that an untrusted length can cause.
+/// Size limit for a decoded value, far larger than any cluster map. It bounds the allocation that
+/// an untrusted length field can cause.
 const DECODED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const CONFIG: bincode::config::Configuration<

@@ -1,8 +1,9 @@
 //! Keeps a candidate from being elected if it is known to lack committed entries.
 //!
-//! Raft guarantees that only while no voter loses state. A voter restored from a backup has, and
-//! would vote for a log that lacks entries which it had acknowledged. Members also learn maps from
-//! each other, outside the log, and each such map gives a lower bound on the log's length.
+//! Raft guarantees this only while no voter loses state. A voter restored from a backup has lost
+//! state, and would vote for a candidate that lacks entries which the voter had acknowledged.
+//! However, members also learn committed maps from each other, outside the log. Each such map gives
+//! a lower bound on the length of the committed log.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,17 +14,18 @@ use openraft::raft::VoteRequest;
 pub(super) struct Floor(AtomicU64);
 
 impl Floor {
-    /// Raises the bound, given that epoch `known` is committed and that the log up to `index`
-    /// reaches at most epoch `applied`. An entry raises the epoch by at most one, except in a
+    /// Raises the lower bound on the committed index. The map at epoch `known` is committed, and
+    /// the log up to `index` yields at most epoch `applied`. At least `known - applied` more
+    /// entries are therefore committed, since an entry raises the epoch by at most one, except in a
     /// recovery.
     pub(super) fn raise(&self, (index, applied): (u64, u64), known: u64) {
         let floor = index + known.saturating_sub(applied);
         self.0.fetch_max(floor, Ordering::Relaxed);
     }
 
-    /// Clears the request's last log id if it is below the floor, so that voters reject it in the
-    /// ordinary way. A candidate that got no answers would not back off, and its rising term would
-    /// keep deposing leaders.
+    /// Clears the last log id of a vote request if the candidate's log is known to be too short, so
+    /// that Raft rejects the request in the ordinary way. Simply dropping the request would not
+    /// work: the candidate would not back off, and its rising term would keep deposing leaders.
     pub(super) fn screen(&self, mut request: VoteRequest<u64>) -> VoteRequest<u64> {
         let floor = self.0.load(Ordering::Relaxed);
         request.last_log_id.take_if(|last| last.index < floor);
@@ -39,7 +41,7 @@ mod tests {
     use crate::raft::{LogId, Vote};
 
     #[test]
-    fn a_candidate_needs_an_entry_for_each_epoch_that_is_known() {
+    fn candidate_is_rejected_if_its_log_is_too_short_for_the_known_committed_epoch() {
         let floor = Floor::default();
         let is_eligible = |index| {
             let last = LogId::new(CommittedLeaderId::new(1, 1), index);

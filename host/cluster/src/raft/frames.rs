@@ -16,9 +16,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// Identifies the format and its version.
 const FILE_HEADER: [u8; 8] = *b"vnfrm\x00\x00\x01";
 const FRAME_MAGIC: [u8; 4] = *b"\xf5FRM";
-/// Magic, length, checksum.
+/// The size of a frame header: magic number, payload length and checksum.
 const FRAME_HEADER_BYTES: usize = 4 + 4 + 8;
-/// Far larger than any real file; keeps an unrelated file from exhausting memory.
+/// Size limit for reading a file. It is far larger than any real frame file, and keeps an unrelated
+/// file from exhausting memory.
 const FILE_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// Why a frame file cannot be used.
@@ -161,8 +162,8 @@ impl Frames {
         self.write(&[])
     }
 
-    /// Replaces the whole content. After an error, a restart may find either version, and all
-    /// further writes fail.
+    /// Replaces the file's entire contents. After an error all further writes fail, and a restart
+    /// may find either the old or the new contents.
     pub(crate) fn rewrite(&mut self, payload: &[u8]) -> Result<(), FrameError> {
         if self.broken {
             return Err(FrameError::Broken {
@@ -185,15 +186,15 @@ impl Frames {
     }
 }
 
-/// Reads a file that was written in one piece, and so must not be truncated. Returns `None` if
-/// there is no file.
+/// Reads a file that was written atomically, for which a missing end means corruption rather than a
+/// torn append. Returns `None` if there is no file.
 pub(crate) fn read_whole(path: &Path) -> Result<Option<Payloads>, FrameError> {
     let Some(bytes) = read(path)? else {
         return Ok(None);
     };
     let found = scan(path, &bytes)?;
     if found.end < bytes.len() || !found.marked {
-        return Err(damaged(path, found.end, "the end is missing"));
+        return Err(damaged(path, found.end, "the file is truncated"));
     }
     Ok(Some(found.payloads(&bytes)))
 }
@@ -237,7 +238,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, FrameError> {
 struct Scan {
     payloads: Vec<(usize, Range<usize>)>,
     end: usize,
-    /// Whether the last frame is a mark.
+    /// Whether the last frame is a sync marker: the empty frame that is written after each sync.
     marked: bool,
 }
 
@@ -274,12 +275,13 @@ fn scan(path: &Path, bytes: &[u8]) -> Result<Scan, FrameError> {
         let is_valid = |later: &usize| payload_at(bytes, *later).is_some();
         match (at + 1..bytes.len()).find(is_valid) {
             None => break,
-            // Only a mark has this length. Skip it: the valid frame after it proves as much as the
-            // mark.
+            // The unreadable bytes have the length of an empty frame, so they are only a sync
+            // marker. Skip them: the valid frame that follows also proves that the earlier frames
+            // were synced.
             Some(later) if later - at == FRAME_HEADER_BYTES => found.end = later,
             Some(later) => {
                 let what =
-                    format!("a frame is unreadable, yet byte {later} shows that it was complete");
+                    format!("a frame is corrupt, and a valid frame follows it at byte {later}");
                 return Err(damaged(path, at, &what));
             }
         }

@@ -128,9 +128,12 @@ impl Log {
         Ok(Some(log))
     }
 
-    /// Keeps node `me` from resuming as leader of its old term, which openraft would do at once. A
-    /// log restored from a copy lacks entries of that term, and the node would write different ones
-    /// under the same ids. `voters` are those of the snapshot; a sole voter keeps its term.
+    /// Keeps node `me` from resuming as the leader of its old term after a restart, which openraft
+    /// would do without an election. That is unsafe if the log was restored from a copy: it lacks
+    /// entries of that term, and the node would write different entries under the same ids.
+    ///
+    /// A sole voter may still resume. `voters` are the voters in the snapshot, used if the log has
+    /// no membership entry.
     pub(crate) fn step_down(&self, me: u64, voters: &BTreeSet<u64>) {
         let content = &mut self.lock().content;
         let mut entries = content.entries.values().rev();
@@ -202,8 +205,8 @@ impl Log {
         self.lock().replace(content)
     }
 
-    /// Restarts the log after the snapshot's last entry, `included`, if the log ends before it.
-    /// That happens if the node stopped while installing a snapshot.
+    /// If the log ends before `included`, the snapshot's last entry, empties the log so that it
+    /// continues after that entry. This happens if the node stopped while installing a snapshot.
     pub(crate) fn catch_up(&self, included: LogId) -> Result<(), LogError> {
         let mut content = self.content();
         match content.catch_up(included) {
@@ -244,7 +247,8 @@ impl Open {
 impl Content {
     /// See [`Log::catch_up`]. Returns whether the content changed.
     pub(crate) fn catch_up(&mut self, included: LogId) -> bool {
-        // Compare indexes, not log ids: an uncommitted entry may have a later term.
+        // Compare indexes rather than log ids, because an uncommitted entry may have a lower index
+        // but a later term.
         let behind = self.last().is_none_or(|last| last.index < included.index);
         if behind {
             self.entries.clear();
@@ -407,9 +411,10 @@ impl RaftLogStorage<TypeConfig> for Log {
             .map_err(|error| failed(ErrorSubject::Log(from), &error))
     }
 
-    /// Purged entries leave the file only with the next write. When installing the leader's
-    /// snapshot, openraft purges before the snapshot is on disk and writes nothing else until it
-    /// is. A crash in between must find the log unchanged.
+    /// Purges entries in memory only; the next write removes them from the file. When openraft
+    /// installs the leader's snapshot, it purges the log before the snapshot is on disk, and writes
+    /// nothing else until it is. If the node crashes in between, the log file must still have the
+    /// entries.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let mut open = self.lock();
         open.content.entries.retain(|index, _| *index > upto.index);
@@ -419,7 +424,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 }
 
-/// Builds a storage error, on which openraft stops: continuing would be unsafe.
+/// Builds a storage error. Openraft stops when it gets one, since continuing would be unsafe.
 fn failed(subject: ErrorSubject<u64>, error: &LogError) -> StorageError {
     openraft::StorageIOError::new(subject, ErrorVerb::Write, AnyError::new(error)).into()
 }

@@ -180,7 +180,8 @@ impl openraft::RaftSnapshotBuilder<TypeConfig> for Builder {
             meta: SnapshotMeta {
                 last_log_id: last,
                 last_membership: self.applied.membership.clone(),
-                // The same entries give the same bytes, so the last entry identifies the snapshot.
+                // Use the last entry's id as the snapshot id. Snapshots that include the same
+                // entries are identical byte for byte.
                 snapshot_id: last.map_or_else(|| "empty".into(), |id| id.to_string()),
             },
             state: self.applied.state.clone(),
@@ -254,7 +255,7 @@ fn transferable(snapshot: Snapshot) -> Result<openraft::Snapshot<TypeConfig>, En
     })
 }
 
-/// Builds a storage error, on which openraft stops: continuing would be unsafe.
+/// Builds a storage error. Openraft stops when it gets one, since continuing would be unsafe.
 fn failed(verb: ErrorVerb, error: &(impl Error + 'static)) -> StorageError {
     let subject = ErrorSubject::Snapshot(None);
     openraft::StorageIOError::new(subject, verb, AnyError::new(error)).into()

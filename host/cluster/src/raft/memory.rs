@@ -1,10 +1,13 @@
 //! Detects that this node's Raft log was restored from an older copy, and limits what the node may
-//! do then.
+//! do afterwards.
 //!
-//! Raft is safe only while no voter loses its vote or its entries. A node detects a restore when
-//! its [record](Record) is not the file that it wrote, or a peer has seen a later [`Mark`] of it.
-//! It then stays out of Raft until it has heard from a voter of every possible majority. The
-//! highest of their votes and logs is its *floor*, which covers anything that it may have promised.
+//! Raft is safe only while no voter loses its vote or its entries. A node detects a restore in two
+//! ways: the file with its [record](Record) is a copy, or a peer has seen a later value of its
+//! progress counter ([`Mark`]).
+//!
+//! A restored node stays out of Raft until it has heard from at least one voter of every possible
+//! majority. The highest vote and the longest log among those voters are its *floor*. The floor
+//! covers every vote that the node may have cast and every entry that it may have acknowledged.
 
 pub(crate) mod file;
 #[cfg(test)]
@@ -17,13 +20,13 @@ use vnode_ring::NodeName;
 
 use super::{LogId, Vote};
 
-/// A voter's progress counter, which reveals restores. It is on the voter's disk before any peer
-/// sees it.
+/// A voter's progress counter. If a peer has seen a higher value than the voter has on disk, the
+/// voter was restored from an older copy. Each value is written to disk before it is sent to peers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mark {
-    /// Rises with every start, and every few seconds after it.
+    /// Incremented at every start of the node, and every few seconds while it runs.
     count: u64,
-    /// Random for each start.
+    /// A random id of the process that wrote this counter value.
     run: u64,
 }
 
@@ -33,11 +36,12 @@ pub(crate) struct Record {
     /// The member number that this record belongs to.
     pub(crate) number: u64,
     mark: Mark,
-    /// The latest marks of other voters, by member number.
+    /// The latest progress counter seen from each other voter, by member number.
     seen: BTreeMap<u64, Mark>,
-    /// The log was restored and has not reached its floor yet.
+    /// Whether the Raft log was restored from an older copy, and has not yet caught up with the
+    /// votes and entries that the node may have lost.
     log_is_restored: bool,
-    /// The rows were restored, and the data plane has not caught up yet.
+    /// Whether the rows were restored from an older copy, and have not been brought up to date yet.
     rows_are_restored: bool,
 }
 
@@ -84,21 +88,24 @@ pub(crate) struct Report {
     raft: RaftState,
 }
 
-/// The restore detection state of one run of a node.
+/// The in-memory state by which a running node detects that its data directory was restored.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     record: Record,
     run: u64,
-    /// The count of the mark on disk at the start. `None` if the membership began in this run.
+    /// The value of the progress counter that was on disk at startup. `None` if the node became a
+    /// member after startup.
     found: Option<u64>,
-    /// The highest count that a peer has seen of this node.
+    /// The highest value of this node's progress counter that any peer remembers from an earlier
+    /// run.
     furthest: u64,
     /// The latest report of each peer; `None` for an old host that sends none.
     reports: BTreeMap<NodeName, (u64, Option<Report>)>,
-    /// Peers that want this node's marks before they answer its Raft requests.
+    /// Peers that refuse this node's Raft requests until they have received its progress counter.
     refusing: BTreeSet<NodeName>,
     floor: Option<Progress>,
-    /// The record has a change that should not wait for the next mark.
+    /// Whether the record has a change that must be stored now, without waiting for the next
+    /// increment of the counter.
     is_dirty: bool,
 }
 
@@ -128,7 +135,8 @@ impl Memory {
         Report { record, raft }
     }
 
-    /// Processes a peer's report. Returns whether it is the first evidence of a restore.
+    /// Processes a peer's report. Returns true if the report is the first to show that this node
+    /// was restored from an older copy.
     pub(crate) fn hear(&mut self, peer: &NodeName, report: Report, own: &RaftState) -> bool {
         let (number, mark) = (report.record.number, report.record.mark);
         let mine = report.record.seen.get(&self.record.number).copied();
@@ -152,7 +160,7 @@ impl Memory {
         is_news
     }
 
-    /// Notes that member `number` runs a host which keeps no marks.
+    /// Records that member `number` runs an old host, which sends no progress counters.
     pub(crate) fn hear_nothing(&mut self, peer: &NodeName, number: u64) {
         self.reports.insert(peer.clone(), (number, None));
     }
@@ -170,7 +178,8 @@ impl Memory {
         self.is_dirty = true;
     }
 
-    /// Whether marks have been compared with the peer, so that it could have revealed a restore.
+    /// Whether this node has exchanged progress counters with `peer`, which would have revealed a
+    /// restored data directory.
     pub(crate) fn has_compared_with(&self, peer: &NodeName) -> bool {
         self.reports.contains_key(peer) || self.found.is_none()
     }
@@ -180,12 +189,14 @@ impl Memory {
         self.record.log_is_restored && self.reports.is_empty()
     }
 
-    /// Whether the node stays out of Raft until more voters answer.
+    /// Whether this node was restored from an older copy, and must stay out of Raft until more
+    /// voters have reported their votes and logs.
     pub(crate) fn awaits_voters(&self) -> bool {
         self.record.log_is_restored && self.floor.is_none()
     }
 
-    /// Sets the floor once enough voters have answered, and drops it once the log has reached it.
+    /// Updates the floor: the vote and log position that a restored node must catch up to. The
+    /// floor is set once enough voters have reported, and cleared once the node has reached it.
     pub(crate) fn settle(&mut self, own: &RaftState) {
         if self.awaits_voters() {
             self.floor = self.find_floor(own);
@@ -216,8 +227,8 @@ impl Memory {
                 states.extend(report.as_ref().map(|report| &report.raft));
             }
         }
-        // If the voters had changed after the longest log, one of these nodes would have a longer
-        // one.
+        // Use the voter sets of the longest log. They are current, because after a later change of
+        // voters one of the reporting nodes would have an even longer log.
         let furthest = states.iter().max_by_key(|state| state.progress.last)?;
         let is_covered = |set: &BTreeSet<u64>| {
             set.is_subset(&answered) || set.difference(&intact).count() <= set.len() / 2
@@ -229,7 +240,8 @@ impl Memory {
         })
     }
 
-    /// A vote that this node may have cast and that outranks `vote`.
+    /// Returns a vote higher than `vote` that this node may have cast and then lost in a restore,
+    /// if there is one.
     pub(crate) fn higher_vote(&self, vote: &Vote) -> Option<Vote> {
         let (term, candidate) = self.floor.filter(|floor| floor.vote > rank(vote))?.vote;
         Some(Vote::new(term, candidate))
@@ -249,8 +261,9 @@ impl Memory {
         self.is_dirty |= std::mem::take(&mut self.record.rows_are_restored);
     }
 
-    /// The record to store, if it has changed. With `advance` it has the next mark, unless that
-    /// would hide a restore from the peers.
+    /// Returns the record if it needs to be written to disk. With `advance`, its progress counter
+    /// is incremented, unless the log is a restored copy that has not caught up: the increment
+    /// would hide that from the peers.
     pub(crate) fn take_due(&mut self, advance: bool, members: &BTreeSet<u64>) -> Option<Record> {
         self.record
             .seen
@@ -267,7 +280,8 @@ impl Memory {
         (std::mem::take(&mut self.is_dirty) || advance).then_some(record)
     }
 
-    /// Records that `record` is on disk, so that its mark may be sent to peers.
+    /// Notes that `record` has been written to disk, so that its progress counter may now be sent
+    /// to peers.
     pub(crate) fn note_stored(&mut self, record: &Record) {
         if record.number == self.record.number {
             self.record.mark = record.mark;

@@ -36,10 +36,13 @@ pub(super) enum Request {
 pub(crate) const MAY_BE_RESTORED: &str = "the node's log may be an older copy";
 
 impl Request {
-    /// Adjusts the request for what a restored node may have promised, or returns the refusal.
+    /// Keeps a node that was restored from an older copy from contradicting the votes and entries
+    /// that it may have lost. Returns the request to pass to Raft, possibly modified, or the
+    /// refusal to send.
     fn screen(self, fence: &Fence) -> Result<Request, Answer> {
         let memory = fence.memory.lock();
-        // A leader that sees a higher vote steps down, and the next leader has a higher term.
+        // If this node may have cast a higher vote before it was restored, reply with that vote.
+        // The leader then steps down, and the next leader has a higher term.
         match self {
             _ if memory.awaits_voters() => Err(Answer::Failed(MAY_BE_RESTORED.into())),
             Request::AppendEntries(ref request) => match memory.higher_vote(&request.vote) {
@@ -96,7 +99,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Uses the links of `peers`, to reach nodes in the same recovery epoch.
+    /// Creates a Raft transport over the links of `peers`. It reaches only nodes in the same
+    /// recovery epoch.
     #[must_use]
     pub fn new(peers: Arc<Peers>, fence: Arc<Fence>) -> Self {
         Self { peers, fence }
@@ -231,7 +235,8 @@ pub async fn answer(raft: &Raft, request: &[u8]) -> Vec<u8> {
     answer_behind(raft, &Fence::default(), request).await
 }
 
-/// Like [`answer`], but passes the request through `fence` first.
+/// Like [`answer`], but first lets `fence` reject a request that is unsafe after a restore from an
+/// older copy.
 pub(super) async fn answer_behind(raft: &Raft, fence: &Fence, request: &[u8]) -> Vec<u8> {
     let answer = match decode::<Request>("request", request).map(|request| request.screen(fence)) {
         Ok(Ok(request)) => perform(raft, request).await,
@@ -275,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_requests_and_left_over_bytes_are_refused() {
+    fn unknown_raft_requests_and_trailing_bytes_are_rejected() {
         let request = Request::Vote(VoteRequest::new(openraft::Vote::new(3, 1), None));
         let bytes = encode("request", &request).unwrap();
         assert!(decode::<Request>("request", &bytes).is_ok());

@@ -33,8 +33,8 @@ pub enum RecoverError {
 pub struct Recovered {
     /// The map's epoch after the recovery.
     pub epoch: u64,
-    /// How many trailing entries this node did not know to be committed. They are kept, since some
-    /// may have been acknowledged.
+    /// Number of entries at the end of the log that this node did not know to be committed. They
+    /// are kept, since some may have been acknowledged.
     pub uncertain: u64,
 }
 
@@ -86,7 +86,8 @@ fn take_over(
         .map(|(_, entry)| entry)
     {
         if let EntryPayload::Normal(proposal) = &entry.payload {
-            // Ignore rejected changes, which are rejected again when the node starts.
+            // Ignore proposals that the map rejects. They are rejected in the same way when the
+            // node replays the log at startup.
             drop(state.take(proposal));
         }
     }
@@ -95,7 +96,8 @@ fn take_over(
     let term = last.leader_id.term.max(voted) + 1;
     let only = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, me)]));
     let leap = Proposal {
-        // Effectively random, because the member number is.
+        // The proposal id must be unique. This value is effectively random, because it is derived
+        // from the random member number.
         id: !(id ^ last.index),
         event: MapEvent::Recovered(era),
     };

@@ -23,7 +23,7 @@ pub fn seed_this_thread(seed: Option<u64>) {
     SEEDED.set(seed.map(StdRng::seed_from_u64));
 }
 
-/// The randomness of the current thread.
+/// The current thread's random number generator, which a simulator can seed.
 #[derive(Debug, Clone, Copy)]
 pub struct ThreadRandom;
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_fixes_the_sequence_of_its_thread() {
+    fn seeding_a_thread_makes_its_random_numbers_reproducible() {
         let draw = || -> Vec<u64> { (0..8).map(|_| Runtime::thread_rng().next_u64()).collect() };
         seed_this_thread(Some(1));
         let first = draw();

@@ -46,7 +46,7 @@ pub enum SnapshotError {
     },
     /// The log starts after the newest readable snapshot, so the entries in between are lost.
     #[error(
-        "no snapshot in {} reaches the log, which starts after entry {purged}; \
+        "no snapshot in {} covers the entries up to {purged}, which the log has purged; \
          restore the directory from a backup, or empty it and let the node join again",
         directory.display()
     )]
@@ -76,8 +76,9 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Finds the newest readable snapshot. Unreadable ones are renamed if the log, which starts
-    /// after `purged`, still reaches back to an older snapshot.
+    /// Finds the newest readable snapshot. Newer, unreadable snapshots are renamed and skipped,
+    /// provided that the log, which starts after `purged`, has all entries that follow the readable
+    /// one.
     pub(super) fn open(directory: &Path, purged: Option<LogId>) -> Result<Self, SnapshotError> {
         let mut unreadable = Vec::new();
         let mut newest = None;
@@ -191,7 +192,7 @@ mod tests {
     use super::*;
     use crate::raft::tests::{id, proposal};
 
-    /// The map after the entries up to `index`, which is at epoch `index + 1`.
+    /// A snapshot of the state after the entries up to `index`. Its map has epoch `index + 1`.
     fn snapshot(index: u64) -> Snapshot {
         let mut state = State::default();
         for index in 0..=index {
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_snapshot_is_skipped_only_if_the_log_reaches_an_older_one() {
+    fn damaged_snapshot_is_skipped_only_if_an_older_snapshot_and_the_log_can_replace_it() {
         for at in 0_usize.. {
             let directory = tempfile::tempdir().unwrap();
             let snapshots = Snapshots::open(directory.path(), None).unwrap();

@@ -1,4 +1,4 @@
-//! Tests that need more than one module, and the entries that they write.
+//! Tests that span several Raft modules, and helpers that build log entries for them.
 
 mod crash;
 mod golden;
@@ -31,8 +31,8 @@ pub(super) fn id(index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(1, 1), index)
 }
 
-/// Proposal 0 founds a cluster, and each later one changes its map once, so entry `index` produces
-/// epoch `index + 1`.
+/// The test proposal for the log entry at `index`. Proposal 0 creates a cluster and each later
+/// proposal changes its map once, so entry `index` produces epoch `index + 1`.
 pub(super) fn proposal(index: u64) -> Proposal {
     Proposal {
         id: index,

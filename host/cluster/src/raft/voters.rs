@@ -12,8 +12,9 @@ use vnode_ring::MemberStatus;
 
 /// The maximum number of voters. Five survive two failures; more would only slow each change.
 pub const VOTERS_MAX: usize = 5;
-/// A dead voter without a replacement is removed only while there are more voters than this. Two
-/// voters survive no failure either, and the dead voter's return could not restore their majority.
+/// A dead voter that has no replacement is removed only if there are more voters than this. Going
+/// from three voters to two would gain nothing: two voters tolerate no failure either, and the dead
+/// voter could no longer restore the majority by returning.
 const VOTERS_MIN: usize = 3;
 /// After this time without contact, a voter is replaced by another member, if there is one. Its
 /// status is unchanged: only an operator marks a member as down.
@@ -35,7 +36,8 @@ pub enum Contact {
 pub struct Member {
     /// The member's status in the map.
     pub status: MemberStatus,
-    /// The member's failure domain. All members without one share a location.
+    /// The member's failure domain. Members without a location are treated as being in the same
+    /// domain.
     pub location: Option<String>,
     /// The member's reachability.
     pub contact: Contact,
@@ -59,7 +61,8 @@ pub struct Seats {
 pub enum Change {
     /// Add this member as a learner.
     Learn(u64),
-    /// Set the voters. At most one is added and at most one is removed, which becomes a learner.
+    /// Set the voters. The change adds at most one voter and removes at most one. A removed voter
+    /// becomes a learner.
     Vote(BTreeSet<u64>),
     /// Remove this learner, which is no longer a cluster member.
     Forget(u64),
@@ -106,12 +109,12 @@ impl View<'_> {
             .map(Change::Vote)
     }
 
-    /// Removes a voter that is no longer eligible, replacing it if a candidate is ready. Waits if
-    /// one is catching up.
+    /// Removes a voter that is no longer eligible, and promotes an up-to-date learner in its place
+    /// if there is one. Makes no change while a possible replacement is still catching up.
     fn retire(&self) -> Option<BTreeSet<u64>> {
         let unfit = |id: &&u64| !self.may_vote(**id);
-        // Remove unreachable voters first, since they count against the majority, and the leader
-        // last, since it makes the changes.
+        // Remove unreachable voters first, because they make a majority harder to reach. Remove the
+        // leader last, because it carries out the changes.
         let order = |id: &&u64| (**id == self.seats.leader, self.is_reachable(**id));
         let leaving = *self.seats.voters.iter().filter(unfit).min_by_key(order)?;
         if let Some(coming) = self.candidate(Some(leaving)) {
@@ -123,8 +126,8 @@ impl View<'_> {
         self.voters_after(Some(leaving), None)
     }
 
-    /// Replaces a dead voter with another member. Without a candidate the voter is removed, since
-    /// it would only count against the majority at the next failure.
+    /// Replaces a dead voter with another member. If there is no replacement the voter is simply
+    /// removed, since keeping it would make a majority harder to reach after the next failure.
     fn replace_dead(&self) -> Option<BTreeSet<u64>> {
         let is_gone = |id: &&u64| self.seats.voters.contains(id) && !self.is_reachable(**id);
         let dead = Some(*self.dead.iter().find(is_gone)?);
@@ -157,7 +160,8 @@ impl View<'_> {
         None
     }
 
-    /// Moves one vote to a location that has at least two fewer voters.
+    /// Balances the voters across locations: replaces one voter with a member from a location that
+    /// has at least two fewer voters.
     fn spread(&self) -> Option<BTreeSet<u64>> {
         let most_redundant = self.most_redundant()?;
         let coming = self.candidate(Some(most_redundant))?;
@@ -203,7 +207,7 @@ impl View<'_> {
             .min_by_key(order)
     }
 
-    /// Whether an eligible non-voter is reachable, and so worth waiting for.
+    /// Whether some reachable member could become a voter once it has caught up.
     fn has_pending_candidate(&self) -> bool {
         let on_its_way = |id: &u64| {
             self.may_vote(*id) && self.is_reachable(*id) && !self.seats.voters.contains(id)
@@ -211,8 +215,8 @@ impl View<'_> {
         self.members.keys().any(on_its_way)
     }
 
-    /// A voter other than the leader in the location with the most voters, preferably an
-    /// unreachable one.
+    /// The best voter to remove: one in the location with the most voters, preferably unreachable,
+    /// and never the leader.
     fn most_redundant(&self) -> Option<u64> {
         let others = self
             .seats

@@ -57,7 +57,7 @@ fn new_member_becomes_a_learner_and_then_a_voter() {
 }
 
 #[test]
-fn a_dead_voter_is_replaced_or_dropped_down_to_three() {
+fn dead_voter_is_replaced_or_else_removed_if_at_least_three_voters_remain() {
     let lost = member(MemberStatus::Valid, "", SHORT);
     for (count, voters, learners, expected) in [
         (6, &[1, 2, 3, 4, 5][..], &[6][..], votes(&[1, 3, 4, 5, 6])),
@@ -118,14 +118,15 @@ fn leaving_voter_waits_for_a_replacement_that_is_catching_up() {
 }
 
 #[test]
-fn nothing_changes_without_a_majority() {
+fn voters_are_not_changed_without_a_reachable_majority() {
     let members = cluster([valid(""), member(MemberStatus::Down, "", LONG), valid("")]);
     assert_eq!(next_change(&seats(&[1, 2], &[3]), &members), None);
 }
 
 #[test]
 fn voter_is_not_removed_if_that_would_lose_the_majority() {
-    // Two of three voters are reachable. Without the leaving one, only one of two would be.
+    // Two of the three voters are reachable. If the leaving voter were removed, only one of two
+    // would be, which is no majority.
     let members = cluster([
         valid(""),
         member(MemberStatus::Leaving, "", Contact::Current),
@@ -254,7 +255,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn each_change_is_small_and_leaves_a_majority((mut seats, members) in any_cluster()) {
+    fn each_change_swaps_at_most_one_voter_and_keeps_a_reachable_majority((mut seats, members) in any_cluster()) {
         for _ in 0..100 {
             let Some(change) = next_change(&seats, &members) else { break };
             let before = seats.clone();
@@ -270,7 +271,8 @@ proptest! {
                 prop_assert_eq!(members[id].status, MemberStatus::Valid);
                 prop_assert_eq!(members[id].contact, Contact::Current);
             }
-            // The voter set shrinks only if the removed voter is ineligible, or there are too many.
+            // The voter set may shrink only if the removed voter is ineligible, or there were too
+            // many voters.
             if seats.voters.len() < before.voters.len() {
                 let fit = members.get(left[0]).is_some_and(|member| member.status == MemberStatus::Valid);
                 prop_assert!(!fit || before.voters.len() > VOTERS_MAX);
@@ -308,7 +310,8 @@ proptest! {
             prop_assert!(seated || member.status == MemberStatus::Exiting);
         }
         prop_assert!(seats.learners.iter().all(|id| members.contains_key(id)));
-        // Ignoring the leader, no location has two more voters than a location with a spare member.
+        // The voters are balanced: moving a vote from a follower to a non-voting member would not
+        // spread them more evenly over the locations.
         let votes_at = |location: &Option<String>| seats.voters.iter().filter(|id| members[id].location == *location).count();
         let rest = valid.difference(&seats.voters).map(|id| votes_at(&members[id].location)).min();
         let most = seats.voters.iter().filter(|id| **id != seats.leader).map(|id| votes_at(&members[id].location)).max();

@@ -97,7 +97,8 @@ impl Loaded {
                     .with_single_cert(chain.clone(), key)
             })
             .map_err(|error| files.refused_key(&error))?;
-        // The CA is optional here: only its expiry is of interest.
+        // A missing CA file is not an error for client connections. The CA is read only to report
+        // its expiry.
         let authorities = files.authorities().unwrap_or_default();
         Ok(Loaded {
             config: Arc::new(config),

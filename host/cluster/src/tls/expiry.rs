@@ -12,14 +12,14 @@ use super::files::Files;
 pub struct Expiry {
     /// `peer`, `peer_ca`, `client` or `client_ca`.
     pub certificate: &'static str,
-    /// The file that it was read from.
+    /// The file that the certificate was read from.
     pub file: PathBuf,
-    /// Seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     pub not_after: i64,
 }
 
-/// The expiry of a chain, which is that of its first certificate to expire, and of the CA that
-/// issued it. Other CAs in the bundle do not count: a retired one may stay there.
+/// Returns the earliest expiry time in a certificate chain, and the expiry time of the CA that
+/// issued the chain. Other CAs in the bundle are ignored, because a retired CA may remain there.
 pub(super) fn of(
     files: &Files,
     [own_label, ca_label]: [&'static str; 2],

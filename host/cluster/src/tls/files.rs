@@ -19,9 +19,9 @@ const OWN_NAMES: Names = [CA_FILE, CERTIFICATE_FILE, KEY_FILE];
 const SECRET_NAMES: Names = ["ca.crt", CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE];
 
 pub(super) const CA_NEXT: &str =
-    "put the certificate of the cluster's CA there as PEM; `host tls dev DIR` makes one to try it";
+    "put the cluster's CA certificate there as PEM; `host tls dev DIR` makes one for testing";
 pub(super) const CERTIFICATE_NEXT: &str = "put a certificate for this node there that the CA has \
-     signed, as PEM; `host tls dev DIR` makes one to try it";
+     signed, as PEM; `host tls dev DIR` makes one for testing";
 
 /// The names of the three PEM files in a certificate directory.
 #[derive(Clone, Debug)]
@@ -33,12 +33,13 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Prefers `node.pem`, so that one directory can hold the certificates for peers and clients.
+    /// The files to use for peer connections. Prefers `node.pem` over `tls.crt`, so that one
+    /// directory can have separate certificates for peers and clients.
     pub(super) fn for_peers(directory: &Path) -> Files {
         Files::find(directory, OWN_NAMES, SECRET_NAMES)
     }
 
-    /// Prefers `tls.crt` over `node.pem`.
+    /// The files to use for client connections. Prefers `tls.crt` over `node.pem`.
     pub(super) fn for_clients(directory: &Path) -> Files {
         Files::find(directory, SECRET_NAMES, OWN_NAMES)
     }
@@ -67,7 +68,8 @@ impl Files {
         self.directory.join(name)
     }
 
-    /// A hash of the contents. Modification times would miss a swapped link or a restored file.
+    /// A hash of the files' contents, for detecting changes. Modification times would miss a
+    /// swapped symlink or a restored file.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut hash = Xxh3::new();
         for name in [self.ca, self.certificate, self.key] {
@@ -135,7 +137,7 @@ impl Files {
             self.bad_key(match error {
                 pem::Error::NoItemsFound => "there is no key in it".to_owned(),
                 pem::Error::Io(error) => error.to_string(),
-                // The parser's error may quote a line of the key.
+                // Omit the parser's error message, because it may quote a line of the private key.
                 _ => "it is not valid PEM".to_owned(),
             })
         })
@@ -158,8 +160,8 @@ impl Files {
     }
 }
 
-/// Reads a PEM file without byte order marks. The parser would silently skip the section after
-/// one, and a bundle of concatenated files may have several.
+/// Reads a PEM file and strips all byte order marks. The parser would silently skip the section
+/// that follows such a mark, and a bundle of concatenated files may contain several.
 fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
     let bytes = std::fs::read(path).map_err(pem::Error::Io)?;
     Ok(String::from_utf8_lossy(&bytes)

@@ -252,8 +252,8 @@ async fn data_arrives_intact_with_a_slow_reader() {
     }
     assert!(received == bytes);
     writing.await.unwrap();
-    // The other direction writes as the control plane does. Closing without `close_notify` must
-    // read as a normal end of stream.
+    // Send data in the other direction with async writes, as the control plane does. Closing
+    // without `close_notify` must look like a normal end of stream to the reader.
     let mut from = from;
     let reading = tokio::spawn(async move {
         let mut received = Vec::new();
@@ -266,7 +266,7 @@ async fn data_arrives_intact_with_a_slow_reader() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_ca_is_explained_on_both_sides() {
+async fn certificate_from_another_ca_gives_a_clear_error_on_both_sides() {
     for name in ["ca", "other"] {
         let (a, b) = (Ca::new("ca").tls("a"), Ca::new(name).tls("b"));
         let (mut dialled, mut accepted) = sockets().await;

@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn a_message_cut_short_or_followed_by_bytes_is_refused((kind, id, body) in any_message(), cut in any::<prop::sample::Index>()) {
+    fn truncated_message_or_message_with_trailing_bytes_is_rejected((kind, id, body) in any_message(), cut in any::<prop::sample::Index>()) {
         let mut bytes = Vec::new();
         put_message(&built(kind, id, &body), &mut bytes).unwrap();
         let frame = bytes.split_off(4);
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused_without_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = message(&bytes);
         let _ = hello(&bytes);
         let _ = answer(&bytes);
@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn a_hello_with_changed_bytes_is_read_or_refused_without_panic(at in 0..40_usize, byte in any::<u8>()) {
+    fn decoding_a_corrupted_hello_never_panics(at in 0..40_usize, byte in any::<u8>()) {
         let mut bytes = Vec::new();
         put_hello(&a_hello(), &mut bytes).unwrap();
         let mut frame = bytes.split_off(4);
@@ -140,7 +140,8 @@ fn unknown_variants_and_bad_names_are_refused() {
 
 #[test]
 fn oversized_body_length_is_rejected_without_allocating() {
-    // The variant, then a length of 4 GiB - 1 in bincode's encoding, and no body.
+    // The bytes are a variant tag and a body length of 4 GiB - 1 in bincode's encoding. No body
+    // follows.
     assert!(message(&[3, 252, 255, 255, 255, 255]).is_err());
     assert!(answer(&[1, 252, 255, 255, 255, 127]).is_err());
 }

@@ -27,7 +27,7 @@ async fn many_calls_at_once_each_get_their_own_reply() {
 }
 
 #[tokio::test]
-async fn the_longest_request_and_reply_pass_and_longer_ones_are_refused() {
+async fn request_and_reply_of_the_maximum_size_succeed_and_larger_ones_are_refused() {
     let (a, _desk, _served) = pair().await;
     let body = vec![7; BODY_BYTES_MAX];
     assert_eq!(call(&a, &body).await.as_ref(), Ok(&body));
@@ -86,7 +86,7 @@ async fn cancelled_call_frees_its_in_flight_slot() {
 }
 
 #[tokio::test]
-async fn messages_arrive_without_a_reply() {
+async fn one_way_message_is_delivered() {
     let (a, handler, _served) = pair().await;
     until("a message has arrived", async || {
         a.tell(&name("b"), b"psst");

@@ -73,7 +73,8 @@ async fn name_that_differs_from_the_certificate_is_refused_in_both_directions() 
     let reason = "you claim to be a but your certificate is for c; use one for a".to_owned();
     let address = served.address.clone();
     assert_eq!(error.unwrap_err(), DialError::Refused { address, reason });
-    // The reverse: the listener's name differs from the one in its certificate.
+    // Now test the opposite direction, in which the listener's name differs from the name in its
+    // certificate.
     let honest = peers("b", ca.tls("b"));
     let stolen = serve_at("127.0.0.1:0", &thief, &MockHandler::new()).await;
     let hello = honest.me().hello(Purpose::Requests, None);

@@ -92,7 +92,7 @@ async fn stalled_peer_does_not_delay_calls_to_other_peers() {
 }
 
 #[tokio::test]
-async fn a_peer_that_stops_answering_later_loses_its_link() {
+async fn established_link_is_closed_when_the_peer_stops_responding() {
     let (a, listener) = a_and_listener().await;
     let begin = Instant::now();
     let (lost, _silent) = tokio::join!(call(&a, b""), welcome(&listener));
@@ -111,7 +111,7 @@ async fn a_peer_that_stops_answering_later_loses_its_link() {
 }
 
 #[tokio::test]
-async fn a_peer_that_closes_inside_a_frame_loses_its_link() {
+async fn link_ends_when_the_peer_closes_in_the_middle_of_a_frame() {
     let (a, listener) = a_and_listener().await;
     let half = async {
         let mut stream = welcome(&listener).await;
@@ -137,7 +137,8 @@ async fn invalid_message_closes_the_link() {
         stream
     };
     let (lost, _stream) = tokio::join!(call(&a, b""), nonsense);
-    // The link may be gone before the call was sent.
+    // Check only the error text. The variant depends on whether the link closed before or after the
+    // call was sent.
     let error = lost.unwrap_err().to_string();
     assert!(error.contains("invalid message"), "{error}");
 }

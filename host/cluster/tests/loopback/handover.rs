@@ -1,4 +1,5 @@
-//! Partitions that move to another node and back before the local vnodes' view shows either change.
+//! Tests a partition that moves to another node and back before the local vnodes' view shows either
+//! change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,7 +23,7 @@ struct LaggingVnodes {
     rounds: AtomicUsize,
 }
 
-/// The cluster as its first node sees it, with b up.
+/// The cluster view of the first node, in which node b is up.
 fn view(cluster: &Cluster) -> Arc<View> {
     let up = BTreeSet::from([name("b")]);
     Arc::new(cluster.view(&up, BTreeSet::new()).unwrap())
@@ -58,7 +59,7 @@ impl Vnodes for LaggingVnodes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_that_returns_before_the_view_changes_is_unfrozen() {
+async fn partition_that_moves_away_and_back_between_two_views_is_unfrozen() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = open(directory.path(), "a", "127.0.0.1:1").await;
     let joins = MapEvent::JoinStaged {

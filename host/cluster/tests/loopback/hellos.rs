@@ -8,7 +8,7 @@ use vnode_ring::ClusterId;
 use super::nodes::{CLUSTER, Served, name, pair, peers_in, soon, until};
 
 #[tokio::test]
-async fn data_connections_reach_their_handler_with_the_hello() {
+async fn data_connection_is_passed_to_its_handler_together_with_the_handshake_message() {
     let (a, handler, served) = pair().await;
     for purpose in [Purpose::Requests, Purpose::Bulk] {
         let dialled = hello::dial(
@@ -87,7 +87,7 @@ async fn mismatched_hellos_are_refused_with_a_reason() {
 }
 
 #[tokio::test]
-async fn callers_of_a_refused_link_get_the_reason() {
+async fn calls_fail_with_the_peers_reason_when_the_handshake_is_refused() {
     let (_, _desk, served) = pair().await;
     let (stranger, _) = peers_in(Some(ClusterId([9; 16])), "s");
     stranger.set_address(&name("b"), &served.address);

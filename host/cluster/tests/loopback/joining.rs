@@ -42,7 +42,7 @@ pub(super) async fn open(directory: &Path, node: &str, peer: &str) -> Arc<Cluste
     cluster
 }
 
-/// Commits a member's plan, once its map has staged changes.
+/// Waits until the member's map has staged changes, and then commits the plan.
 pub(super) async fn commit(member: &Cluster) {
     let staged = |map: &Option<Arc<ClusterMap>>| map.as_ref()?.plan().ok();
     let mut maps = member.maps();
@@ -55,8 +55,8 @@ pub(super) async fn commit(member: &Cluster) {
 /// Mock vnodes without rows.
 struct EmptyVnodes {
     cluster: Arc<Cluster>,
-    /// Signalled by `holds_hints`, which the driver calls after checking whether the log has
-    /// arrived.
+    /// Signalled by `holds_hints`. The test uses it to learn that the driver has finished checking
+    /// whether the Raft log has arrived.
     asked: Notify,
 }
 
@@ -101,7 +101,7 @@ async fn member(directory: &Path) -> (Arc<Cluster>, String) {
     member_losing_response(directory, usize::MAX).await
 }
 
-/// Like `member`, but the response to request number `lost` is lost.
+/// Like `member`, but drops the response to the request with index `lost`.
 async fn member_losing_response(directory: &Path, lost: usize) -> (Arc<Cluster>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -154,7 +154,8 @@ async fn cancelled_join_is_removed_from_the_members_map() {
 #[tokio::test(flavor = "multi_thread")]
 async fn join_can_be_repeated_after_its_response_was_lost() {
     let directory = tempfile::tempdir().unwrap();
-    // The first request describes the cluster; the second is the join.
+    // Drop the response to request 1, which is the join. Request 0 only fetches the cluster's
+    // description.
     let (member, address) = member_losing_response(directory.path(), 1).await;
     let joiner = open(directory.path(), "joiner", "127.0.0.1:1").await;
     let unconfirmed = joiner.join(&address, true).await;
@@ -206,7 +207,8 @@ fn joiner_without_a_log_fetches_the_map_at_each_start() {
         let tended = driver::tend(Arc::clone(&joiner), Arc::clone(&vnodes), sight.subscribe());
         again.spawn(tended);
         again.block_on(vnodes.asked.notified());
-        // The log is still empty: without contacts the node would found its own cluster.
+        // The Raft log is still empty, so the node must keep its contact addresses. Without them it
+        // would create a cluster of its own.
         assert_eq!(joiner.awaits(), [address.as_str()]);
         drop((joiner, vnodes, again));
     }

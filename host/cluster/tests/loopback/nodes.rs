@@ -54,7 +54,7 @@ pub(super) fn peers(node: &str) -> Arc<Peers> {
 pub(super) struct MockHandler {
     pub(super) told: Mutex<Vec<Vec<u8>>>,
     pub(super) handed_on: Mutex<Vec<Hello>>,
-    /// Requests whose reply waits for `go`.
+    /// Number of requests whose reply the handler has delayed until `go` is notified.
     pub(super) held: AtomicU32,
     pub(super) go: Notify,
 }
@@ -69,8 +69,8 @@ impl MockHandler {
         })
     }
 
-    /// Handlers that echo each request. A request that begins with `h` is held until `go` is
-    /// notified.
+    /// Handlers that echo each request. The reply to a request that begins with `h` is delayed
+    /// until `go` is notified.
     pub(super) fn doors(self: &Arc<MockHandler>) -> Handlers {
         let (asked, told, handed_on) = (Arc::clone(self), Arc::clone(self), Arc::clone(self));
         Handlers {
@@ -121,7 +121,7 @@ pub(super) async fn pair() -> (Arc<Peers>, Arc<MockHandler>, Served) {
     (a, handler, served)
 }
 
-/// Node a, and a bare listener at the address that it has for b.
+/// Creates node a, and a plain TCP listener at the address where node a expects node b.
 pub(super) async fn a_and_listener() -> (Arc<Peers>, TcpListener) {
     let a = peers("a");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -134,7 +134,7 @@ pub(super) async fn call(a: &Peers, body: &[u8]) -> Result<Vec<u8>, PeerError> {
     a.call(&name("b"), body.to_vec(), soon()).await
 }
 
-/// Starts the maximum number of in-flight calls, all held by the handler.
+/// Starts the maximum number of in-flight calls. The handler delays all their replies.
 pub(super) async fn hold_all(
     a: &Arc<Peers>,
     handler: &MockHandler,

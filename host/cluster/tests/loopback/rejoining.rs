@@ -1,5 +1,5 @@
-//! Nodes that return with a lower incarnation than their peers remember, as after losing their data
-//! or their clock.
+//! Tests of nodes that restart with a lower SWIM incarnation than their peers remember, for example
+//! because their data was lost or their clock was set back.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -113,7 +113,7 @@ async fn node_rejoins_with_a_lower_incarnation_than_peers_remember() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_clock_was_set_back_a_day_comes_back() {
+async fn node_is_seen_as_up_after_restarting_with_its_clock_set_back_a_day() {
     let day = (24 * 60 * 60 * 1000) << 20;
     comes_back(peers_remembering(40 * day).await, 39 * day).await;
 }

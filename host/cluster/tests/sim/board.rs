@@ -18,7 +18,7 @@ pub(crate) struct Live {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) vnodes: Arc<Model>,
     pub(crate) sight: watch::Receiver<Sight>,
-    /// The map that was checked last.
+    /// The node's cluster map as of the last invariant check.
     seen: Option<Arc<ClusterMap>>,
 }
 
@@ -53,9 +53,11 @@ pub(crate) struct Board {
     pub(crate) gone: BTreeSet<&'static str>,
     plans: Vec<(ClusterId, u64, Plan)>,
     starts: BTreeMap<&'static str, u64>,
-    /// The sum of the nodes' serving versions at the last ownership check.
+    /// The sum of all nodes' `Model::version` counters at the last ownership check. The check is
+    /// skipped while the sum is unchanged.
     served_at: u64,
-    /// Event counts, which show that a run exercised something.
+    /// How often each kind of event occurred. Tests use the counts to confirm that a run exercised
+    /// a code path.
     pub(crate) counts: BTreeMap<String, u64>,
 }
 
@@ -74,7 +76,7 @@ impl Board {
         *self.counts.entry(what.to_owned()).or_default() += 1;
     }
 
-    /// Counts the runs of a node.
+    /// Records that a node is starting. Returns how many times it has started.
     pub(crate) fn starts(&mut self, node: &'static str) -> u64 {
         self.note(node, "starts");
         self.gone.remove(node);
@@ -88,7 +90,8 @@ impl Board {
         self.live.insert(node, live);
     }
 
-    /// Allows a node's epoch to go backwards, because it was given an old directory.
+    /// Allows a node's epoch to go backwards. Call it after replacing the node's directory with an
+    /// older copy.
     pub(crate) fn may_go_back(&mut self, node: &str) {
         self.epochs.retain(|(other, ..), _| *other != node);
     }
@@ -178,7 +181,7 @@ impl Board {
                 "owner {owner} is not a member"
             );
         }
-        // Decoding a map validates its other invariants.
+        // Decode the map again, because decoding checks the map's internal invariants.
         let read: (ClusterMap, usize) = bincode::serde::decode_from_slice(&bytes, config).unwrap();
         assert_eq!(read.0, *map);
         if let Some(before) = self.maps.get(&(key.0, key.1.wrapping_sub(1))) {
@@ -188,8 +191,8 @@ impl Board {
         self.maps.insert(key, Agreed { map, bytes });
     }
 
-    /// Checks that an owner changes only through a transfer, and never while the old owner is up
-    /// and has the partition's rows.
+    /// Checks that a partition changes owner only through a transfer, and never while its old owner
+    /// is up and still has its rows.
     fn check_owner_changes(&self, old: &ClusterMap, new: &ClusterMap) {
         for partition in new.ring().size().partitions() {
             let (from, to) = (old.ring().owner(partition), new.ring().owner(partition));

@@ -1,4 +1,5 @@
-//! How the feature level rises. `make upgrade-test` does the same with a released host.
+//! Simulator tests of how the cluster's feature level rises. `make upgrade-test` tests the same
+//! behaviour with the binary of an earlier release.
 
 use std::fs;
 use std::time::Duration;
@@ -19,7 +20,7 @@ fn all_at(world: &World, level: FeatureLevel) -> bool {
 }
 
 #[test]
-fn new_cluster_has_the_latest_level_and_a_lone_restart_keeps_it() {
+fn new_cluster_has_the_latest_feature_level_and_a_node_restarted_alone_keeps_it() {
     let mut world = World::formed(1, 3);
     assert!(all_at(&world, FeatureLevel::LATEST));
     for node in world.nodes.clone() {
@@ -31,11 +32,12 @@ fn new_cluster_has_the_latest_level_and_a_lone_restart_keeps_it() {
 }
 
 #[test]
-fn the_level_waits_for_a_member_that_is_down_or_cannot_prepare_it() {
+fn feature_level_does_not_rise_while_a_member_is_down_or_cannot_store_it() {
     let mut world = World::formed(2, 3);
     for node in world.nodes.clone() {
         world.crash(node);
-        // Make the directory look as host 0.1.0 leaves it.
+        // Remove the feature level file, so that the directory looks like one written by host
+        // 0.1.0.
         fs::remove_file(world.directory(node).join("features")).unwrap();
     }
     world.start("n1");

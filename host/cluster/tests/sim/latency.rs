@@ -9,7 +9,7 @@ use crate::world::World;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The claimant, if all running nodes name the same running node.
+/// The claimant, if all running nodes agree on one and it is running.
 fn claimant(world: &World) -> Option<&'static str> {
     let board = world.board();
     let mut named = board.live.values().map(|live| live.cluster.claimant());

@@ -26,7 +26,7 @@ mod storm;
 mod vnodes;
 mod world;
 
-/// A number from the environment.
+/// Reads a number from an environment variable, or returns `otherwise` if the variable is not set.
 fn number(variable: &str, otherwise: u64) -> u64 {
     let set = std::env::var(variable).ok();
     set.and_then(|text| text.parse().ok()).unwrap_or(otherwise)

@@ -1,4 +1,5 @@
-//! Injects one fault at each point in time during one change.
+//! Tests that repeat one membership change many times, injecting a single fault at a different
+//! moment each time.
 
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ fn join_is_atomic_when_the_joining_node_crashes() {
         world.run_for(Duration::from_millis(300));
         let is_listed = world.newest().unwrap().members().contains_key(&name("n2"));
         world.start("n2");
-        // Check before `settle`, which would force-remove a listed node that is not a member.
+        // Check that n2 and the cluster agree on the join before calling `settle`. That call would
+        // hide a disagreement by force-removing n2.
         world.until("both sides agree", Duration::from_secs(10), |world| {
             world.members().contains(&"n2") == is_listed
         });
@@ -56,10 +58,10 @@ fn plan_commit_is_atomic_when_the_claimant_crashes() {
     }
 }
 
-/// The proposer never gets an unknown outcome: it retries at the next claimant, which knows the
-/// result.
+/// The proposer always learns the outcome, because it retries its proposal at the next claimant,
+/// which knows whether the change was committed.
 #[test]
-fn a_change_is_made_once_and_confirmed_whenever_the_claimant_crashes() {
+fn change_is_applied_once_and_confirmed_no_matter_when_the_claimant_crashes() {
     let commits = |world: &World| {
         let board = world.board();
         let count = |outcome| board.counts.get(outcome).copied().unwrap_or_default();
@@ -94,7 +96,7 @@ fn owner_restarted_during_handover_does_not_serve_offered_partitions() {
         world.crash("n3");
         world.run_for(Duration::from_millis(500));
         world.start("n3");
-        // Keep n3 from learning the outcome of its offers.
+        // Cut n3 off, so that it cannot learn whether its handovers were committed.
         world.between(&["n3"], &["n1", "n2"], |sim, one, other| {
             sim.hold(one, other)
         });
@@ -105,7 +107,7 @@ fn owner_restarted_during_handover_does_not_serve_offered_partitions() {
 }
 
 #[test]
-fn a_minority_commits_nothing_and_agrees_after_the_heal() {
+fn minority_commits_nothing_during_a_network_split_and_catches_up_afterwards() {
     for seed in 0..8 {
         let mut world = World::formed(seed, 5);
         let (few, many) = (["n1", "n4"], ["n2", "n3", "n5"]);
@@ -168,7 +170,7 @@ fn minority_does_not_freeze_partitions_for_a_handover_it_cannot_commit() {
 }
 
 #[test]
-fn node_that_crashes_during_its_first_start_still_founds_a_cluster() {
+fn node_that_crashes_during_its_first_start_can_restart_and_join_a_cluster() {
     for moment in (0..700).step_by(35) {
         let mut world = World::asleep(moment, 2);
         world.run_for(Duration::from_millis(moment));

@@ -21,7 +21,8 @@ use crate::vnodes::{Disk, Model};
 
 /// The peer port of every node.
 const PORT: u16 = 7100;
-/// While its directory has a file of this name, a node fails to prepare a feature level.
+/// If a file with this name exists in a node's directory, the node's attempts to prepare a higher
+/// feature level fail.
 pub(crate) const READ_ONLY: &str = "read-only";
 /// The number of partitions in the ring.
 pub(crate) const RING: u32 = 16;

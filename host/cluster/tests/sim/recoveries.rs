@@ -1,4 +1,4 @@
-//! Forced recovery of one node, and its effect on the lost majority.
+//! Tests of forced recovery from one node, and of what happens when the other nodes return.
 
 use std::fs;
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub(crate) fn change_at(world: &mut World, node: &'static str, place: &str) {
     });
 }
 
-/// Three stopped nodes, of which n1 has been recovered; the others had committed more changes
-/// without it. Also returns the recovery epoch.
+/// Builds a stopped three-node cluster in which n1 has been force-recovered. Before that, n2 and n3
+/// committed a change that n1 never saw. Also returns the recovery epoch.
 fn recovered(seed: u64) -> (World, u64) {
     let mut world = World::formed(seed, 3);
     // Build a log that takes several messages to replicate.
@@ -75,7 +75,7 @@ fn emptied_nodes_can_join_the_recovered_node() {
 }
 
 #[test]
-fn returning_majority_follows_the_recovery_despite_a_crash() {
+fn old_majority_adopts_the_force_recovered_nodes_map_even_if_a_node_crashes() {
     for seed in 0..12 {
         let (mut world, epoch) = recovered(seed);
         start(&mut world, &LOST);
@@ -106,7 +106,7 @@ fn returning_majority_follows_the_recovery_despite_a_crash() {
 }
 
 #[test]
-fn removed_majority_stops_on_return_without_changing_the_map() {
+fn nodes_removed_after_a_forced_recovery_stop_on_return_without_changing_the_map() {
     for seed in 0..4 {
         let (mut world, _) = recovered(seed);
         start(&mut world, &["n1"]);
@@ -128,7 +128,7 @@ fn removed_majority_stops_on_return_without_changing_the_map() {
 }
 
 #[test]
-fn later_of_two_recoveries_wins() {
+fn later_of_two_independent_forced_recoveries_wins() {
     for has_heard_of_first in [false, true] {
         let (mut world, first) = recovered(1);
         start(&mut world, &["n1"]);

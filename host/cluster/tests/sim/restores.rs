@@ -1,7 +1,8 @@
-//! A voter loses part or all of its disk, and the nodes start again in every order.
+//! Tests in which a voter loses part or all of its disk, and the nodes then restart in every
+//! possible order.
 //!
-//! The board checks at each step that equal epochs have equal maps, so a leader without the
-//! committed changes fails a run.
+//! At each step, `Board` checks that maps with equal epochs are equal. A run therefore fails if a
+//! leader lacks committed changes.
 
 use std::fs;
 use std::time::Duration;
@@ -27,14 +28,17 @@ const BETWEEN_STARTS: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Loss {
-    /// A copy of the files, so recent that no running peer has seen a later mark.
+    /// The directory is restored from a file copy. The copy is so recent that the peers cannot
+    /// detect the restore by the node's progress counter.
     Copied,
-    /// A snapshot of the disk, which only the peers can detect.
+    /// The directory is rolled back to a disk snapshot. The node cannot detect this by itself, but
+    /// its peers can.
     RolledBack,
     Emptied,
 }
 
-/// Three stopped nodes. Only n1 and n2 committed the last change, and n2 has lost it.
+/// Builds a stopped three-node cluster in which only n1 and n2 stored the last committed change.
+/// Node n2 then loses that change in the way given by `loss`.
 fn after(loss: Loss, seed: u64) -> World {
     let mut world = World::formed(seed, 3);
     let (now, old) = (world.directory("n2"), world.directory("old"));
@@ -102,7 +106,7 @@ fn committed_change_survives_a_voters_data_loss_in_every_start_order() {
 }
 
 #[test]
-fn recovery_releases_a_restored_voter_whose_peer_is_lost() {
+fn restored_voter_stops_waiting_for_a_lost_peer_after_a_forced_recovery() {
     let mut world = after(Loss::Copied, 1);
     start(&mut world, "n2");
     start(&mut world, "n3");

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use crate::{number, storm};
 
-/// Faults and actions per run: fewer than elsewhere, since each seed runs twice.
+/// Number of faults and operator actions in one run. It is lower than in the other tests, since
+/// each seed runs twice.
 const ROUNDS: usize = 25;
 
 /// The variable that makes a child process of this test print the trace of one seed.

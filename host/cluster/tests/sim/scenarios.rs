@@ -77,7 +77,7 @@ fn node_removed_while_cut_off_stops_once_the_network_heals() {
 }
 
 #[test]
-fn most_voters_may_be_removed_by_force_at_once() {
+fn majority_of_the_voters_can_be_force_removed_in_one_plan() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 3);
         for node in ["n1", "n3"] {
@@ -193,7 +193,7 @@ fn nodes_that_join_each_other_concurrently_all_end_up_with_a_claimant() {
 }
 
 #[test]
-fn a_node_with_an_old_directory_catches_up_and_changes_nothing() {
+fn node_restored_from_an_old_directory_catches_up_without_undoing_changes() {
     let mut world = World::formed(7, 3);
     let (now, old) = (world.directory("n3"), world.directory("old"));
     world.crash("n3");

@@ -14,7 +14,7 @@ use crate::node::{Action, RING, name};
 use crate::number;
 use crate::world::World;
 
-/// Faults and actions in one run.
+/// Number of faults and operator actions in one run.
 const ROUNDS: usize = 60;
 /// The default number of seeds.
 const SEEDS: u64 = 6;
@@ -57,7 +57,8 @@ pub(crate) fn run(seed: u64, rounds: usize) -> (Vec<String>, BTreeMap<String, u6
 }
 
 impl Storm {
-    /// Has all nodes join, concurrently or in turn; n2 joins twice.
+    /// Makes all other nodes join n1, either concurrently or one after another. Node n2 sends its
+    /// join twice.
     fn begin(&mut self) {
         let at_once = self.rng.random::<bool>();
         for node in self.world.nodes.clone().into_iter().skip(1) {
@@ -237,7 +238,8 @@ impl Storm {
             let place = Some(format!("the end, at {node}"));
             let change = Action::Stage(node, Change::Location(place));
             self.world.act(node, change);
-            // A link left silent by a fault may lose the first attempt's response.
+            // Allow time for a retry, because the first response may be lost on a link that an
+            // earlier fault left dead.
             self.world
                 .until("a change is committed", Duration::from_secs(4), |world| {
                     world.newest().unwrap().epoch() > before

@@ -65,8 +65,8 @@ impl Model {
         state.view.ring().partitions_of(me).filter(open).collect()
     }
 
-    /// Runs a command that leaves the partition with `rows` or empty. Returns false if the
-    /// partition is frozen or not owned.
+    /// Runs a command that leaves the partition non-empty if `rows` is true, and empty otherwise.
+    /// Returns false if the partition is frozen or this node does not own it.
     pub(crate) async fn command(&self, partition: PartitionId, rows: bool) -> bool {
         {
             let mut state = self.state.lock().unwrap();

@@ -333,8 +333,8 @@ impl World {
     /// Why the cluster has not converged yet, if it has not.
     fn trouble(&mut self) -> Option<String> {
         let Some(map) = self.newest() else {
-            // The main cluster no longer exists: its joins were cancelled, and its last member
-            // joined another.
+            // The main cluster no longer exists, so there is nothing to wait for. All joins to it
+            // were cancelled, and its last member joined another cluster.
             self.board().count("dead ends");
             return None;
         };
@@ -372,7 +372,8 @@ impl World {
         (transfers > 0).then(|| format!("{transfers} transfers are pending"))
     }
 
-    /// Nodes that were away until every member they know had left, and so have no peer to ask.
+    /// The nodes that cannot find the cluster any more, because every member that they know of left
+    /// while they were away.
     fn lost(&self, newest: &ClusterMap) -> BTreeSet<&'static str> {
         let is_lost = |node: &&'static str| {
             let known = self.map(node).unwrap();

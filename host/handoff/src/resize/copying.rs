@@ -13,8 +13,8 @@ use vnode_store::{Batch, Changes, Commit, Verdict};
 
 use crate::resize::Resizer;
 
-/// Limit on the pages of changes copied at a time from a vnode that still accepts writes, which may
-/// arrive faster than they are copied.
+/// Maximum number of pages of changes copied in one call from a vnode that still accepts writes.
+/// Without a limit, a high write rate could keep the copy from ever ending.
 const CHANGED_PAGES_MAX: usize = 64;
 
 impl Resizer {
@@ -30,7 +30,8 @@ impl Resizer {
         if copied && self.copy_changes(number, source, split).await? {
             return Ok(());
         }
-        // The targets' contents are unknown until a full copy finishes.
+        // Mark the cell as not copied until the full copy succeeds, since a failed copy leaves the
+        // resize targets incomplete.
         self.resizing().copied.remove(&number);
         vnodes::with_vnode(&self.runtime, number, Vnode::watch_changes).await?;
         self.copy_all(number, source, split).await?;
@@ -75,8 +76,8 @@ impl Resizer {
         }
     }
 
-    /// Copies the changes since the full copy; all of them if the vnode is closed. Returns false if
-    /// the vnode has no record of its changes.
+    /// Copies the rows that have changed since the vnode was fully copied. The number of pages is
+    /// limited unless the vnode is closed. Returns false if the vnode was not tracking its changes.
     async fn copy_changes(
         &self,
         number: usize,
@@ -164,7 +165,8 @@ impl Resizer {
         split: &Split,
     ) -> Result<(), Failure> {
         if self.is_strong(number) {
-            // No sync is needed: the targets' positions precede this removal in the journal.
+            // No sync is needed. The journal records the resize targets' log positions before this
+            // removal, so a crash cannot persist the removal alone.
             vnode_runtime::strong::retire_in_place(&self.runtime, number).await?;
             return self.remove_vnode(number, source).await;
         }

@@ -16,8 +16,8 @@ pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Fail
     place_at(runtime, size, places)
 }
 
-/// Closes the cells of a ring that is not the cluster's, and puts a vnode into each empty cell that
-/// may have stored rows.
+/// Closes the cells of a ring that is no longer in use. Also opens a vnode for each of that ring's
+/// partitions that exists in the store, so that its rows can be moved.
 pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
     open_cells(runtime, size)?;
     for number in size
@@ -77,8 +77,9 @@ fn place_at(
     Ok(())
 }
 
-/// If all non-empty sources of a vnode only hold rows retained after a handoff, the vnode inherits
-/// their latest retention deadline. Otherwise its rows are ordinary hints.
+/// Passes the post-handoff retention period on to a resize target. If every non-empty source has
+/// only rows that are retained after a handoff, the target keeps its rows until the latest of the
+/// sources' deadlines. Otherwise the target's rows are treated as ordinary hints.
 pub(crate) fn inherit_retention(
     runtime: &Runtime,
     successor: usize,

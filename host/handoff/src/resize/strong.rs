@@ -1,8 +1,10 @@
-//! Resizing the ranges of strong services. Their vnodes hold one range each, and pages replace
-//! the rows of a target instead of being merged.
+//! Resizes the ranges of strong services. Each strong vnode stores one range, and copied pages
+//! overwrite the rows of a resize target instead of being merged.
 //!
-//! Every range is sealed before the flip. A node whose copies are at the sealed positions gives the
-//! new range its first position. Any other node's copy gets none, and is overwritten if needed.
+//! Every range is sealed against writes before the switch to the new ring. If a node's copies of
+//! the old ranges are at the log positions where they were sealed, its copy of the new range starts
+//! with a log position. On any other node the new copy has no position, and is overwritten if
+//! needed.
 
 use std::collections::BTreeSet;
 
@@ -47,7 +49,7 @@ impl Resizer {
         Ok(())
     }
 
-    /// Gives a page of a vnode to each of its targets.
+    /// Writes one page of a vnode's rows to each of the vnode's resize targets.
     pub(super) async fn pass_page(
         &self,
         cell: usize,
@@ -63,8 +65,8 @@ impl Resizer {
         Ok(())
     }
 
-    /// Completes a range of the new ring and lets it serve. `done` lists the sources already
-    /// copied.
+    /// Copies the remaining rows into a range of the new ring, and then lets the range serve
+    /// commands. `done` lists the source cells that have already been copied.
     pub(super) async fn inherit_range(
         &self,
         service: &Service,
@@ -74,7 +76,8 @@ impl Resizer {
     ) -> Result<(), Failure> {
         let (runtime, view) = (&*self.runtime, self.runtime.view());
         let cell_of = |partition| runtime.scheduler.cell(service.index.into(), partition);
-        // Ignore rows left from another cluster's ring.
+        // Copy rows only for this cluster's current resize. Rows left over from the ring of a
+        // previous cluster are ignored.
         let is_resize = view
             .map()
             .resize()

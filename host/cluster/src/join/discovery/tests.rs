@@ -5,7 +5,7 @@ use vnode_ring::ClusterId;
 
 use super::*;
 
-/// A node whose address is its number.
+/// A starting node that uses `number` as its address.
 fn node(number: usize, seeds: &[usize], has_ring: bool) -> Discovery {
     let name = NodeName::new(&format!("node{number}")).unwrap();
     let seeds = seeds.iter().map(usize::to_string).collect();
@@ -31,7 +31,7 @@ impl Round {
         }
     }
 
-    /// Returns false when nothing is left to probe.
+    /// Sends the next probe of the round. Returns false when no address is left to probe.
     fn step(&mut self, nodes: &[Discovery]) -> bool {
         self.pending
             .retain(|address| !self.probed.contains(address));
@@ -57,8 +57,8 @@ impl Round {
     }
 }
 
-/// Interleaves the nodes' probes at random, in bursts, and returns the nodes that found a cluster.
-/// Every round outlasts the quiet period, so timing protects nothing.
+/// Runs the nodes' probes in a random interleaving, and returns the nodes that decide to create a
+/// cluster. Each round takes longer than `QUIET_PERIOD`, so that delay cannot hide a race.
 fn founders(nodes: &[Discovery], rng: &mut SmallRng) -> Vec<usize> {
     let (mut rounds, mut founders) = (BTreeMap::new(), Vec::new());
     let (mut now, mut turn) = (Instant::now(), rng.random_range(0..nodes.len()));
@@ -87,7 +87,7 @@ fn founders(nodes: &[Discovery], rng: &mut SmallRng) -> Vec<usize> {
 }
 
 #[test]
-fn nodes_with_a_common_seed_found_exactly_one_cluster_in_any_interleaving() {
+fn nodes_with_a_common_seed_create_exactly_one_cluster_in_any_interleaving() {
     for seed in 0..500 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let count = rng.random_range(1..=5);
@@ -102,19 +102,19 @@ fn nodes_with_a_common_seed_found_exactly_one_cluster_in_any_interleaving() {
 }
 
 #[test]
-fn a_silent_seed_of_any_node_blocks_founding() {
+fn no_cluster_is_created_while_any_node_has_an_unreachable_seed() {
     let nodes = [node(0, &[0, 1], false), node(1, &[0, 1, 2], false)];
     assert!(founders(&nodes, &mut SmallRng::seed_from_u64(1)).is_empty());
 }
 
 #[test]
-fn a_node_with_a_ring_is_preferred_as_the_founder() {
+fn node_with_a_fixed_ring_size_is_chosen_to_create_the_cluster() {
     let nodes = [node(0, &[0, 1], false), node(1, &[0, 1], true)];
     assert_eq!(founders(&nodes, &mut SmallRng::seed_from_u64(1)), [1]);
 }
 
 #[test]
-fn a_call_from_an_old_cluster_restarts_the_quiet_period() {
+fn connection_from_a_former_cluster_restarts_the_wait_before_creating_a_cluster() {
     let (node, start) = (node(0, &[0], false), Instant::now());
     let founds_after = |periods| {
         let decision = node.decide(Survey::default(), start + QUIET_PERIOD * periods);

@@ -31,7 +31,8 @@ impl Identity {
     }
 }
 
-/// The record of member `number`. A copied or damaged file counts as a restore.
+/// Reads the restore detection record of member `number`. If the file is a copy or is damaged, the
+/// returned record marks the node as restored.
 pub(crate) fn read(directory: &Path, number: u64) -> Record {
     let path = directory.join(FILE);
     let stored: Option<(Identity, Record)> = match read_whole(&path) {

@@ -37,7 +37,7 @@ fn advance(memory: &mut Memory) -> Record {
 }
 
 #[test]
-fn a_peer_that_has_seen_a_later_mark_reveals_a_restore() {
+fn restore_is_detected_when_a_peer_has_seen_a_higher_progress_counter() {
     let (raft, mut node, mut peer) = (state(3, 1, 1), member(2, false), member(3, false));
     let (copy, latest) = (advance(&mut node), advance(&mut node));
     peer.hear(&name(2), node.report(raft.clone()), &raft);
@@ -53,7 +53,7 @@ fn a_peer_that_has_seen_a_later_mark_reveals_a_restore() {
 }
 
 #[test]
-fn restored_voter_honours_the_highest_vote_and_log_of_its_peers() {
+fn restored_voter_rejects_lower_votes_and_shorter_logs_than_its_peers_have() {
     let (own, mut node) = (state(3, 1, 5), member(2, true));
     node.hear(&name(3), member(3, false).report(state(3, 1, 6)), &own);
     node.settle(&own);
@@ -80,7 +80,7 @@ fn restored_node_waits_for_the_voters_listed_in_the_longest_log() {
 }
 
 #[test]
-fn a_copied_or_damaged_file_is_a_restore_and_a_moved_one_is_not() {
+fn copied_or_damaged_record_file_counts_as_a_restore_but_a_moved_file_does_not() {
     let [original, copy, moved] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let marks = |directory: &tempfile::TempDir| directory.path().join("marks");
     assert!(!file::read(original.path(), 2).log_is_restored);
@@ -94,9 +94,10 @@ fn a_copied_or_damaged_file_is_a_restore_and_a_moved_one_is_not() {
 }
 
 proptest! {
-    /// A majority has committed entry 9. Some voters are restored to entry 5, and some answer.
+    /// Entry 9 is committed on a majority. A random subset of the voters is restored to entry 5,
+    /// and a random subset reports to the restored node under test.
     #[test]
-    fn the_floor_has_every_committed_entry_that_an_intact_voter_has(
+    fn restored_voter_never_votes_for_a_log_that_lacks_a_surviving_committed_entry(
         voters in prop::collection::vec(any::<(bool, bool, bool)>(), 1..5),
     ) {
         let count = voters.len() as u64 + 1;

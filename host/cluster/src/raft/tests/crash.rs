@@ -70,7 +70,8 @@ fn truncated_file_keeps_every_complete_record() {
         for tail in [&[][..], &[0; 7], &[0; 40], b"\xf5FRM\xff\0\0\0"] {
             let bytes = [&whole[..len], tail].concat();
             fs::write(&path, &bytes).unwrap();
-            // The tail may happen to match the bytes that were cut off.
+            // Recompute the length of the intact prefix, because the appended garbage may happen to
+            // equal the bytes that were cut off.
             let len = whole
                 .iter()
                 .zip(&bytes)
@@ -93,7 +94,7 @@ fn truncated_file_keeps_every_complete_record() {
 }
 
 #[test]
-fn a_flipped_bit_is_an_error_or_loses_nothing() {
+fn log_with_a_flipped_bit_either_fails_to_open_or_loses_no_data() {
     let directory = tempdir().unwrap();
     let held = written(directory.path());
     let path = directory.path().join(LOG_FILE);
@@ -131,7 +132,7 @@ fn a_flipped_bit_is_an_error_or_loses_nothing() {
 }
 
 #[test]
-fn corrupt_byte_is_an_error_or_loses_nothing() {
+fn log_with_a_corrupt_byte_either_fails_to_open_or_loses_no_data() {
     let directory = tempdir().unwrap();
     let held = written(directory.path());
     let path = directory.path().join(LOG_FILE);
@@ -151,12 +152,12 @@ fn corrupt_byte_is_an_error_or_loses_nothing() {
 #[derive(Debug, Clone)]
 enum Step {
     Append(u64),
-    /// Removes this many entries plus one from the end.
+    /// Removes `n + 1` entries from the end of the log, where `n` is the field.
     Truncate(usize),
-    /// Removes this many entries plus one from the front.
+    /// Removes `n + 1` entries from the front of the log, where `n` is the field.
     Purge(usize),
     Vote,
-    /// Commits the entry this many places before the last.
+    /// Commits the entry that is `n` positions before the last one, where `n` is the field.
     Commit(usize),
     Reopen,
     /// A crash during an append, which leaves these bytes at the end of the file.
@@ -179,7 +180,8 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Default)]
 struct Model {
     now: Content,
-    /// The contents after a restart. Purged entries leave the file only with the next write.
+    /// The contents expected after a restart. They may still include purged entries, which only the
+    /// next write removes from the file.
     on_disk: Content,
 }
 
@@ -273,7 +275,7 @@ fn empty_and_reversed_ranges_return_no_entries() {
 }
 
 #[test]
-fn entries_cannot_leave_a_gap() {
+fn appending_entries_that_would_leave_a_gap_in_the_log_fails() {
     let directory = tempdir().unwrap();
     let mut log = Log::create(directory.path()).unwrap();
     wait(log.blocking_append([entry(1, 0)])).unwrap();

@@ -34,7 +34,7 @@ fn check_in<T: Serialize + DeserializeOwned>(vectors: &Vectors, kind: &'static s
 }
 
 #[test]
-fn handshake_and_control_frames() {
+fn handshake_and_control_frames_match_the_golden_bytes() {
     vectors().check("hello", |frame| {
         let (hello, mut out) = (wire::hello(&frame[4..]).unwrap(), Vec::new());
         wire::put_hello(&hello, &mut out).unwrap();
@@ -53,7 +53,7 @@ fn handshake_and_control_frames() {
 }
 
 #[test]
-fn liveness_packets() {
+fn liveness_packets_match_the_golden_bytes() {
     vectors().check("swim-header", |bytes| {
         let (header, mut out) = (PacketCodec.decode_header(bytes).unwrap(), Vec::new());
         PacketCodec.encode_header(&header, &mut out).unwrap();
@@ -67,19 +67,19 @@ fn liveness_packets() {
 }
 
 #[test]
-fn cluster_rpcs() {
+fn cluster_rpcs_match_the_golden_bytes() {
     check::<rpc::ControlRequest>("cluster-request");
     check::<rpc::Answer>("cluster-response");
 }
 
 #[test]
-fn raft_rpcs() {
+fn raft_rpcs_match_the_golden_bytes() {
     check::<network::Request>("raft-request");
     check::<network::Answer>("raft-response");
 }
 
 #[test]
-fn cluster_map() {
+fn cluster_map_types_match_the_golden_bytes() {
     check::<ClusterMap>("map");
     check::<Stage>("rollout-stage");
     check::<MapEvent>("map-event");
@@ -87,21 +87,21 @@ fn cluster_map() {
 }
 
 #[test]
-fn leases() {
+fn lease_types_match_the_golden_bytes() {
     let vectors = Vectors::load("leases.txt");
     check_in::<LeaseEvent>(&vectors, "lease-event");
     check_in::<Lease>(&vectors, "lease");
 }
 
 #[test]
-fn file_payloads() {
+fn log_snapshot_and_membership_records_match_the_golden_bytes() {
     check::<log::Record>("raft-log-record");
     check::<snapshots::Snapshot>("raft-snapshot");
     check::<Standing>("standing");
 }
 
 #[test]
-fn file_framing() {
+fn file_framing_matches_the_golden_bytes() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("file");
     let mut file = Frames::replace(&path, b"first").unwrap();

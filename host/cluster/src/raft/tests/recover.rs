@@ -15,7 +15,8 @@ use crate::raft::recover::{RecoverError, Recovered, force_new_cluster};
 use crate::raft::{Consensus, Peer, Raft, Vote, machine};
 use crate::standing::Standing;
 
-/// Writes the log of one of several voters: ten entries, seven of them known to be committed.
+/// Writes a Raft log for one of several voters. It has ten entries, of which seven are known to be
+/// committed.
 async fn written(directory: &Path, with_snapshot: bool) {
     let (mut log, mut machine) = machine::open(directory).unwrap();
     log.blocking_append(entries(0, 10)).await.unwrap();
@@ -58,7 +59,7 @@ async fn recovered_node_is_the_only_voter_and_keeps_its_last_map() {
 }
 
 #[test]
-fn a_directory_without_a_map_is_refused_and_left_alone() {
+fn recovery_refuses_a_directory_without_a_map_and_leaves_it_unchanged() {
     let directory = tempfile::tempdir().unwrap();
     let refused = force_new_cluster(directory.path(), 1, Peer::default(), 2000);
     assert!(matches!(refused, Err(RecoverError::Nothing { .. })));
@@ -69,7 +70,7 @@ fn a_directory_without_a_map_is_refused_and_left_alone() {
 }
 
 #[tokio::test]
-async fn old_voter_does_not_campaign_until_its_log_reaches_the_recovery() {
+async fn former_voter_does_not_campaign_until_its_log_includes_the_forced_recovery() {
     // Three seconds are enough for several elections.
     for (era, leads, seconds) in [(0, true, 60), (1000, false, 3)] {
         let directory = tempfile::tempdir().unwrap();

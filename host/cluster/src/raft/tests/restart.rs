@@ -13,8 +13,8 @@ use std::sync::Arc;
 use tempfile::tempdir;
 use vnode_ring::ClusterMap;
 
-/// Ten entries, all committed, with snapshots of the first four and the first eight; the first
-/// three are purged.
+/// Writes a log of ten committed entries, takes snapshots after the fourth and the eighth, and
+/// purges the first three.
 async fn written(directory: &Path) {
     let (mut log, mut machine) = machine::open(directory).unwrap();
     log.blocking_append(entries(0, 10)).await.unwrap();
@@ -59,7 +59,8 @@ async fn map_is_rebuilt_from_the_newest_snapshot_and_later_entries() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     assert_eq!(started(directory.path()).await.unwrap().epoch(), 10);
-    // With the newest snapshot damaged, more entries are applied to the previous one.
+    // If the newest snapshot is damaged, the same map is rebuilt from the previous snapshot and
+    // more log entries.
     damage(&snapshots(directory.path())[1]);
     assert_eq!(started(directory.path()).await.unwrap().epoch(), 10);
 }
@@ -76,7 +77,7 @@ async fn node_does_not_start_if_no_snapshot_covers_the_purged_entries() {
 }
 
 #[tokio::test]
-async fn a_node_does_not_start_without_its_vote() {
+async fn node_does_not_start_if_its_log_file_with_the_vote_is_missing() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     fs::remove_file(directory.path().join(LOG_FILE)).unwrap();
@@ -84,7 +85,7 @@ async fn a_node_does_not_start_without_its_vote() {
     assert!(matches!(error, OpenError::LogMissing { .. }), "{error:?}");
 }
 
-/// As in production: several threads, the usual settings, and a restart.
+/// Runs Raft with several threads and the production settings, and then restarts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_voter_writes_snapshots_and_restarts() {
     let directory = tempdir().unwrap();
@@ -153,8 +154,9 @@ async fn log_resumes_after_the_last_installed_snapshot() {
 }
 
 #[tokio::test]
-async fn only_a_sole_voter_leads_again_without_an_election() {
-    // The leader, the voters, and whether node 1 keeps its committed vote.
+async fn restarted_leader_resumes_without_an_election_only_if_it_is_the_sole_voter() {
+    // Each case gives the old leader, the voters, and whether node 1's vote is expected to stay
+    // committed.
     for (leader, voters, keeps) in [(1, &[1][..], true), (1, &[1, 2], false), (2, &[1, 2], true)] {
         let directory = tempdir().unwrap();
         let (mut log, _) = machine::open(directory.path()).unwrap();

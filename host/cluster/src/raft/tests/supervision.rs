@@ -48,11 +48,11 @@ async fn recovers_from(fault: fn()) {
 }
 
 #[tokio::test]
-async fn a_panic_of_the_core_task_is_recovered_from() {
+async fn raft_restarts_after_a_panic_in_the_openraft_core_task() {
     recovers_from(|| panic!("injected")).await;
 }
 
 #[tokio::test]
-async fn a_panic_of_a_task_that_the_core_spawned_is_recovered_from() {
+async fn raft_restarts_after_a_panic_in_a_task_spawned_by_the_openraft_core() {
     recovers_from(|| drop(Runtime::spawn(async { panic!("injected") }))).await;
 }
