@@ -1,8 +1,8 @@
-//! Reads rows for a backup, and stages those of a restore or an import.
+//! Reads rows for a backup, and stages the rows of a restore or an import.
 //!
-//! A span that must be read atomically can be larger than any page, so its reader *watches* it:
-//! each page then also carries the earlier rows that have changed since the previous page. After
-//! every page the reader has the span's current state, up to its cursor.
+//! A span of rows that must be read atomically can be larger than one page. The reader therefore
+//! *watches* the span: each page then also contains the already-read rows that have changed since
+//! the previous page. After every page, the reader has the span's current state up to its cursor.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow, RangeInclusive};
@@ -15,14 +15,16 @@ use vnode_store::{Batch, Change, Liveness, RowKey, Scan, StoreError};
 use crate::internal::{counts, is_internal, is_live};
 use crate::{Replica, ReplicaError, cursor, memo, tasks};
 
-/// The bytes of rows that one page reads, during which the vnode serves nothing else.
+/// The size of one page of rows, in bytes. The vnode serves nothing else while it reads a page.
 const PAGE_BYTES: usize = 64 * 1024;
-/// Bytes of changed rows in one page. If more have changed, the page has no new rows.
+/// The maximum bytes of changed rows in one page. If more rows have changed, the page contains only
+/// changed rows and the scan does not advance.
 const CHANGED_BYTES: usize = 1024 * 1024;
-/// The most readers that watch one replica at a time.
+/// The maximum number of backup readers for which a replica tracks changed rows at one time.
 const WATCHES_MAX: usize = 4;
-/// A watch is dropped once this much has changed between two pages, counted in bytes of cursors
-/// and with repetitions. That also ends the watch of a reader that has gone.
+/// Change tracking for a backup reader stops if the cursors of the rows changed between two pages
+/// exceed this many bytes, counting duplicates. This also cleans up after a reader that has
+/// disappeared.
 const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A request for a page of rows.
@@ -32,16 +34,17 @@ pub struct Read {
     pub from: Vec<u8>,
     /// The last hash of the span.
     pub to_hash: u64,
-    /// The reader and the number of its page, if the span is watched. Page 0 starts the watch.
+    /// The reader's id and the page number, if the replica should track changes to the span between
+    /// pages. Page 0 starts the tracking.
     pub watch: Option<(u64, u64)>,
 }
 
-/// A page. Rows are packed as in a [`Batch`].
+/// One page of rows for a backup, encoded as in a [`Batch`].
 #[derive(Debug, Default, Encode, Decode)]
 pub struct RowPage {
     /// The next rows, in order.
     pub rows: Vec<u8>,
-    /// Rows before [`Read::from`] that have changed or are gone.
+    /// The rows before [`Read::from`] that have been changed or deleted since the previous page.
     pub changed: Vec<u8>,
     /// The cursor of the first row that was not read; `None` at the end of the span.
     pub next: Option<Vec<u8>>,
@@ -55,7 +58,7 @@ struct Watch {
     noted_bytes: usize,
 }
 
-/// The watches of one replica, least recently read first.
+/// The change trackers of one replica's backup readers, least recently used first.
 #[derive(Default)]
 pub(crate) struct Watches(Vec<Watch>);
 
@@ -97,7 +100,8 @@ fn is_transient(key: &[u8], object: &[u8]) -> bool {
 }
 
 impl Replica {
-    /// A page of rows, or `None` if its watch has been lost.
+    /// Reads a page of rows for a backup. Returns `None` if the reader relies on change tracking
+    /// and its tracker has been dropped.
     pub fn read_rows(&mut self, read: &Read) -> Result<Option<RowPage>, StoreError> {
         let Some((reader, number)) = read.watch else {
             return self.scan_rows(read).map(Some);
@@ -134,7 +138,7 @@ impl Replica {
         Ok(Some(page))
     }
 
-    /// Ends the watch of a reader.
+    /// Stops tracking changed rows for a backup reader.
     pub fn unwatch(&mut self, reader: u64) {
         self.watches.take(reader);
     }
@@ -148,7 +152,8 @@ impl Replica {
             match self.store.get(row)? {
                 Some(object) if is_transient(row.key, object) => {}
                 Some(object) => rows.pass_on(row, object),
-                // Only in strong mode does a delete leave no tombstone.
+                // A strong replica deletes rows without a tombstone, so report a missing row as
+                // deleted.
                 None if self.log.is_some() => rows.remove(row, false)?,
                 None => {}
             }
@@ -206,7 +211,8 @@ impl Replica {
         let staged = self.staged.len();
         self.merge(row, object, policy)?;
         if let Some(old) = old.filter(|_| self.staged.len() == staged) {
-            // An earlier attempt may not have reached the other replicas.
+            // The merge changed nothing, but stage the row anyway so that it is replicated. An
+            // earlier attempt may not have reached the other replicas.
             let after = before;
             self.staged.put(row, &old, Liveness { before, after })?;
         }

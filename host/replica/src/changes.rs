@@ -7,7 +7,8 @@ use vnode_store::Batch;
 
 use crate::{Replica, ReplicaError, cursor};
 
-/// Limits on the tracked rows and on the size of their cursors. Past either, tracking stops.
+/// Limits on the number of tracked rows and on the total size of their cursors. Tracking stops if
+/// either is exceeded.
 const ROWS_MAX: usize = 64 * 1024;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -19,9 +20,10 @@ pub(crate) enum ChangeTracker {
     Unknown,
     /// The cursors of the changed rows.
     Rows {
-        /// Cursors that have not been taken yet.
+        /// The cursors of the changed rows that have not been handed to the resize yet.
         waiting: BTreeSet<Vec<u8>>,
-        /// Taken but not confirmed: the receiver may have failed to store them.
+        /// The cursors of the rows that were handed to the resize, but that the target has not
+        /// confirmed storing.
         taken: Vec<Vec<u8>>,
         /// The total size of `waiting`.
         bytes: usize,
@@ -113,8 +115,9 @@ impl Replica {
         self.changes = ChangeTracker::Unknown;
     }
 
-    /// About `max_bytes` of changed rows and whether those are all, or `None` if the changes are
-    /// unknown. The rows are returned again until they are [confirmed](Self::confirm_changed).
+    /// Returns about `max_bytes` of changed rows, and whether those are all the changed rows.
+    /// Returns `None` if changes are not being tracked. The same rows are returned again until they
+    /// are [confirmed](Self::confirm_changed).
     ///
     /// # Errors
     /// When the store cannot be read. No change is lost then.
@@ -130,7 +133,8 @@ impl Replica {
             let row = cursor::row(at);
             match self.store.get(row)? {
                 Some(object) => rows.pass_on(row, object),
-                // Only in strong mode does a delete leave no tombstone.
+                // A strong replica deletes rows without a tombstone, so report a missing row as
+                // deleted.
                 None if self.log.is_some() => rows.remove(row, false)?,
                 None => {}
             }
@@ -139,7 +143,8 @@ impl Replica {
         Ok(all.map(|all| (rows, all)))
     }
 
-    /// Confirms that the rows taken last are stored. Any that changed since are returned again.
+    /// Confirms that the rows from the last `take_changed` call have been stored. A row that has
+    /// changed since will be returned again.
     pub fn confirm_changed(&mut self) {
         self.changes.confirm();
     }
@@ -157,7 +162,8 @@ mod tests {
     enum Step {
         /// A row gets another value.
         Write(u8),
-        /// Rows are taken, some are written meanwhile, and the target stores them or fails.
+        /// Copies up to this many changed rows while the listed rows are written concurrently. The
+        /// flag says whether the target stores the copied rows.
         Copy(usize, Vec<u8>, bool),
         /// Reading fails after this many rows.
         Unread(usize),

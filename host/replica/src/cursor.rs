@@ -7,8 +7,8 @@ use std::ops::Bound;
 
 use vnode_store::RowKey;
 
-/// A page of a guest's scan ends at a multiple of this hash where it can, so that 48 bits name the
-/// start of the next page.
+/// Where possible, a page of a guest's scan ends at a hash that is a multiple of this value. The
+/// start of the next page then fits in 48 bits.
 pub const PAGE_ALIGNMENT: u64 = 1 << 16;
 
 /// The cursor of a row.
@@ -25,7 +25,7 @@ pub fn decode(cursor: &[u8]) -> Option<RowKey<'_>> {
     Some(RowKey { hash, key })
 }
 
-/// Like [`decode`], but reads a short cursor as a key with hash 0.
+/// Like [`decode`], but treats a cursor that is shorter than a hash as a key with hash 0.
 #[inline]
 pub fn row(cursor: &[u8]) -> RowKey<'_> {
     decode(cursor).unwrap_or(RowKey {

@@ -1,9 +1,9 @@
 //! Frees the rows whose deadlines have passed.
 //!
-//! Each causal replica empties its own expired rows, which changes no digest. In a strong service
-//! only the primary removes them, through its log. Before it replies, it also removes every expired
-//! row that the command has read, so that a successor with a slower clock cannot show the row
-//! again.
+//! Each causal replica drops the values of its own expired rows, which does not change their
+//! digests. In a strong service only the primary removes expired rows, through its log. Before
+//! replying to a command, the primary also removes every expired row that the command read.
+//! Otherwise a later primary with a slower clock could return the row again.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -18,11 +18,11 @@ use vnode_store::{Batch, Changes, Liveness, Page, RowKey, Scan, StoreError};
 use crate::internal::{counted, counts};
 use crate::{Replica, cursor};
 
-/// The limits of one step of a sweep.
+/// The row and byte limits for one step of the scan for expired rows.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 1024 * 1024;
 
-/// When each partition of a service has to be swept next.
+/// When each partition of a service must next be scanned for expired rows.
 #[derive(Default)]
 pub struct ExpirySchedule {
     due: Mutex<BTreeMap<PartitionId, u64>>,
@@ -30,7 +30,7 @@ pub struct ExpirySchedule {
 }
 
 impl ExpirySchedule {
-    /// Schedules a sweep of a partition at `due_ms`, unless an earlier one is scheduled.
+    /// Schedules an expiry scan of a partition at `due_ms`, unless an earlier one is scheduled.
     pub fn add(&self, partition: PartitionId, due_ms: u64) {
         let mut due = self.due.lock();
         let due = due.entry(partition).or_insert(due_ms);
@@ -44,7 +44,7 @@ impl ExpirySchedule {
         taken.map(|(partition, _)| partition).collect()
     }
 
-    /// The number of rows that this node has emptied or removed.
+    /// The number of expired rows that this node has freed.
     pub fn expired_rows(&self) -> u64 {
         self.expired.load(Ordering::Relaxed)
     }
@@ -58,7 +58,8 @@ pub(crate) struct Expiry {
     earliest_ms: Option<u64>,
     /// The cursor of the running sweep; empty between sweeps.
     reached: Vec<u8>,
-    /// In strong mode, the digests of the expired rows that were seen, by cursor.
+    /// In strong mode, the digest of each row that a command found expired, keyed by the row's
+    /// cursor.
     seen: BTreeMap<Vec<u8>, u64>,
 }
 
@@ -92,7 +93,7 @@ impl Replica {
         self.expiry.schedule = schedule;
     }
 
-    /// Notes that a command has found a committed row expired.
+    /// Records that a command read a committed row and found it expired.
     pub fn saw_expired(&mut self, row: RowKey<'_>) -> Result<(), StoreError> {
         if self.log.is_some()
             && let Some(Ok(object)) = self.store.get(row)?.map(ObjectRef::parse)
@@ -103,8 +104,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Commits the removal of the rows that were [seen](Self::saw_expired) expired, ahead of the
-    /// staged changes. A row that has changed since, or is about to, stays.
+    /// Removes the rows that commands [found expired](Self::saw_expired), in a separate commit
+    /// before the staged changes. A row is skipped if it has changed since, or has a staged change.
     pub fn remove_expired(&mut self) -> Result<(), StoreError> {
         if self.expiry.seen.is_empty() {
             return Ok(());
@@ -132,14 +133,16 @@ impl Replica {
         Ok(())
     }
 
-    /// Frees the next rows that have expired by `now_ms`. A sweep ends with [`Page::Last`], and has
-    /// then scheduled the next one. After an error the caller must schedule it.
+    /// Runs one step of the scan that frees the rows expired by `now_ms`. The final step returns
+    /// [`Page::Last`] and schedules the next scan. After an error, the caller must schedule the
+    /// next scan.
     pub fn sweep_expired(&mut self, now_ms: u64) -> Result<Page, StoreError> {
         let from = mem::take(&mut self.expiry.reached);
         if from.is_empty() {
             self.expiry.earliest_ms = None;
         }
-        // A strong vnode may still hold rows of other ranges from causal mode.
+        // A strong vnode may still have rows of other ranges, left from when the service was
+        // causal. Scan only its own range.
         let (first, to_hash) = match self.log {
             Some(_) => self.ring_size.hash_range(self.partition),
             None => (0, u64::MAX),
@@ -177,7 +180,8 @@ impl Replica {
         }
         match (page, self.expiry.earliest_ms) {
             (Page::More, _) => self.expiry.reached = reached,
-            // The entry that an earlier step made may have been used to resume this sweep.
+            // Schedule the next sweep again. An earlier step already scheduled it, but that
+            // schedule entry may have been consumed to resume the current sweep.
             (Page::Last, Some(due_ms)) => self.expiry.schedule.add(self.partition, due_ms),
             (Page::Last, None) => {}
         }

@@ -1,4 +1,5 @@
-//! A lookup table, for the executors, of one service's replicas that lack rows.
+//! A table of this node's replicas of one service that lack rows. Executor threads consult it for
+//! commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,15 +21,17 @@ pub struct Alias {
 /// How an [`Alias`] handles writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AliasState {
-    /// The alias stores nothing; its backing replica takes the writes.
+    /// The alias stores nothing; writes go only to its backing replica on the same node.
     Idle,
     /// The alias stores writes, because a handoff or a resize needs it to become complete.
     Filling,
-    /// The alias stores writes, because the record on disk still marks it as complete.
+    /// The alias still stores writes, because the node's on-disk replica record still lists it as
+    /// complete.
     Retiring,
 }
 
-/// Derived from the node's replica record. Without gaps and aliases, a lookup is an atomic load.
+/// The replicas on this node that are incomplete or are aliases, derived from the node's replica
+/// record. If there are none, a lookup costs only an atomic load.
 #[derive(Default)]
 pub struct Gaps {
     any_incomplete: AtomicBool,
@@ -40,12 +43,13 @@ pub struct Gaps {
 struct Tables {
     incomplete: BTreeSet<ReplicaId>,
     aliases: BTreeMap<ReplicaId, Alias>,
-    /// For each range, the number of idle aliases that its first replica has.
+    /// For each range, the number of idle aliases that are backed by the range's first replica.
     idle_of_first: BTreeMap<PartitionId, u8>,
 }
 
 impl Gaps {
-    /// Whether this node owns `partition` and may lack rows of `range` there.
+    /// Whether this node's replica of `range` on `partition` may lack rows, because it is
+    /// incomplete or an alias.
     pub fn contains(&self, partition: PartitionId, range: PartitionId) -> bool {
         let may_be_alias = partition != range && self.any_alias.load(Ordering::Acquire);
         (may_be_alias || !self.is_empty()) && {
@@ -64,7 +68,7 @@ impl Gaps {
         self.tables.read().incomplete.clone()
     }
 
-    /// The alias that `partition` has for `range`, if its replica is one.
+    /// Returns the alias entry if the replica of `range` on `partition` is an alias.
     pub fn alias(&self, partition: PartitionId, range: PartitionId) -> Option<Alias> {
         if partition == range || !self.any_alias.load(Ordering::Acquire) {
             return None;
@@ -92,13 +96,14 @@ impl Gaps {
         tables.aliases.values().any(|alias| alias.state == state)
     }
 
-    /// The positions at which `partition` is an idle alias, one bit for each.
+    /// A bit mask of the ranges for which `partition` is an idle alias. Bit `i` stands for the
+    /// range in whose preference list the partition has index `i`.
     pub fn idle_positions(&self, size: RingSize, partition: PartitionId) -> u8 {
         let is_idle = |at: &u16| self.is_idle(partition, size.before(partition, *at));
         (1..8).filter(is_idle).fold(0, |bits, at| bits | 1 << at)
     }
 
-    /// How many idle aliases the first replica of `range` has.
+    /// The number of idle aliases that are backed by the first replica of `range`.
     pub fn idle_aliases_of_first(&self, range: PartitionId) -> u8 {
         if !self.any_alias.load(Ordering::Acquire) {
             return 0;
@@ -107,8 +112,8 @@ impl Gaps {
         tables.idle_of_first.get(&range).copied().unwrap_or(0)
     }
 
-    /// Replaces all entries after the replica record has changed. Returns whether any alias stopped
-    /// being idle: it has missed writes, and receives them again from now on.
+    /// Replaces all entries after the node's replica record has changed. Returns whether any alias
+    /// stopped being idle. Such an alias has missed earlier writes, and stores writes from now on.
     pub fn replace(
         &self,
         incomplete: BTreeSet<ReplicaId>,

@@ -5,12 +5,13 @@ use vnode_store::{Batch, Change, Liveness, RowKey, StoreError};
 
 use crate::{Replica, ReplicaError};
 
-/// The key prefix of internal rows. `SCHEMA` distinguishes them from guest rows with such keys.
+/// The key prefix of the host's internal rows. A guest may use the same prefix, so internal rows
+/// are also marked with the schema number `SCHEMA`.
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
 const SCHEMA: u32 = u32::MAX;
 
-/// The versions of an internal row that have a value; none for any other row. Only the rows of
-/// tasks in a causal service can have several.
+/// The non-tombstone versions of an internal row; empty if the row is not internal. Only task rows
+/// in a causal service can have more than one.
 pub(crate) fn versions<'a>(
     key: &[u8],
     object: &'a [u8],
@@ -23,18 +24,19 @@ pub(crate) fn versions<'a>(
     versions.filter(|version| version.schema == SCHEMA && version.value.is_some())
 }
 
-/// The first version of an internal row that has a value.
+/// The first non-tombstone version of an internal row.
 pub(crate) fn version<'a>(key: &[u8], object: &'a [u8]) -> Option<VersionRef<'a>> {
     versions(key, object).next()
 }
 
-/// Whether a key has the internal prefix. A removed row has no object, so only this can be checked.
+/// Whether a key has the prefix of internal rows. For a removed row this is the only possible
+/// check, because there is no object whose schema could be read.
 #[inline]
 pub fn is_internal_key(key: &[u8]) -> bool {
     key.starts_with(PREFIX)
 }
 
-/// Whether a row belongs to the host.
+/// Whether a row is one of the host's internal rows rather than a guest's row.
 #[inline]
 pub fn is_internal(key: &[u8], object: &[u8]) -> bool {
     is_internal_key(key) && version(key, object).is_some()
@@ -52,13 +54,13 @@ pub(crate) fn counts(key: &[u8], object: &ObjectRef<'_>) -> bool {
     object.is_live() && !is_private(key) && !(is_internal_key(key) && object.versions().any(is_own))
 }
 
-/// The effect of a change to a guest's row on the key count. Private rows do not count as keys.
+/// Adjusts `live` for the store's key count: a change to a private row does not affect that count.
 #[inline]
 pub(crate) fn counted(key: &[u8], live: Liveness) -> Liveness {
     if is_private(key) { UNCOUNTED } else { live }
 }
 
-/// Whether an object has a value that is not counted as a key.
+/// Whether a row has a value but is excluded from the key count, because it is internal or private.
 pub(crate) fn is_uncounted_value(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object)
         || is_private(key) && ObjectRef::parse(object).is_ok_and(|object| object.is_live())

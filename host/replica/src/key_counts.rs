@@ -14,23 +14,23 @@ use vnode_store::{Batch, Page, RowKey, Scan, Store, StoreError};
 
 use crate::{Replica, cursor, internal};
 
-/// The limits of one step of the scan.
+/// The row and byte limits for one step of the scan that counts keys.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 1024 * 1024;
-/// A counter is dropped when the writes since its last read exceed its range's row count by this
-/// many. By then its updates have cost more than a new scan.
+/// A key counter is dropped once the number of writes since it was last read exceeds the range's
+/// row count plus this margin. By then, keeping it updated has cost more than a new scan would.
 const UNREAD_WRITES_MAX: u64 = 65_536;
 
 /// The key count of one or more ranges. Field order is wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyCount {
-    /// Keys with a value, including expired ones that have not been freed yet.
+    /// The number of keys with a value, including expired keys that have not been freed yet.
     pub keys: u64,
-    /// Keys that have a deadline.
+    /// The number of keys that have a deadline.
     pub expiring: u64,
     /// The sum of the keys' deadlines, in milliseconds since the Unix epoch.
     pub deadline_sum_ms: u128,
-    /// Ranges whose keys are included only in part, or not at all.
+    /// The number of ranges whose keys are counted only in part, or not at all.
     pub uncounted_ranges: u64,
 }
 
@@ -51,7 +51,7 @@ impl KeyCount {
         self.uncounted_ranges = self.uncounted_ranges.saturating_add(other.uncounted_ranges);
     }
 
-    /// The mean time that the keys with a deadline have left; 0 without any.
+    /// The mean remaining time to live of the keys that have a deadline; 0 if there are none.
     pub fn mean_ttl_ms(&self, now_ms: u64) -> u64 {
         let mean = self.deadline_sum_ms.checked_div(self.expiring.into());
         let mean = mean.and_then(|mean| u64::try_from(mean).ok());
@@ -92,14 +92,15 @@ pub struct KeyCounter(Mutex<Tally>);
 #[derive(Clone, Default)]
 struct Tally {
     count: KeyCount,
-    /// Rows of any kind that were scanned.
+    /// The number of rows scanned so far, of any kind.
     rows: u64,
     /// The cursor of the last row scanned; empty before the first.
     reached: Vec<u8>,
     is_complete: bool,
-    /// The number of keys at the last step of the scan, if the replica knew it.
+    /// The range's key count at the last scan step, if the replica knew it without scanning. It is
+    /// reported until the scan completes.
     known_keys: Option<u64>,
-    /// Writes until the counter is dropped.
+    /// The number of further writes after which the counter is dropped, unless it is read first.
     writes_left: u64,
 }
 
@@ -204,7 +205,8 @@ impl Replica {
     /// The counter of a range, created on first use. Each call advances its scan by one step.
     pub fn count_keys(&mut self, range: PartitionId) -> Result<Arc<KeyCounter>, StoreError> {
         let counter = Arc::clone(self.key_counters.0.entry(range).or_default());
-        // The step works on a copy, so that readers do not wait for the disk.
+        // Scan with a copy of the counts, so that readers of the counter are not blocked during
+        // disk reads.
         let mut tally = counter.0.lock().clone();
         if !tally.is_complete {
             tally.known_keys = self.live_rows(range);

@@ -8,7 +8,8 @@ use vnode_store::{Batch, Change, RowKey, StoreError};
 
 use crate::{Replica, internal};
 
-/// The key of the row with the position. Its hash is outside the range, so it is not replicated.
+/// The key of the row that stores the log position. The row's hash is outside the replica's range,
+/// so the row is not replicated.
 const POSITION_KEY: &[u8] = b"\xffhost:position";
 
 /// The state of a replica in strong mode.
@@ -31,7 +32,8 @@ impl Replica {
         }
     }
 
-    /// The stored position. The outer `None` means that the replica has never been strong.
+    /// The log position in the store. The outer `None` means that the replica has never been in
+    /// strong mode.
     pub fn stored_position(
         &mut self,
         cluster: u64,
@@ -45,7 +47,7 @@ impl Replica {
         Ok(stored.map(position))
     }
 
-    /// Stages a position, which then is stored atomically with the staged rows.
+    /// Stages a log position, which is committed atomically with the staged rows.
     pub fn stage_position(
         &mut self,
         cluster: u64,
@@ -139,7 +141,8 @@ impl Replica {
         Ok(commit)
     }
 
-    /// Turns staged deletes into removals. A stale copy is overwritten, so it needs no tombstones.
+    /// Replaces staged tombstones with plain row removals. A strong service needs no tombstones,
+    /// because a stale copy is overwritten instead of merged.
     fn replace_tombstones(&mut self) -> Result<(), StoreError> {
         let is_kept = |change: &Change<'_>| {
             change.live.after

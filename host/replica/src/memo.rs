@@ -13,9 +13,10 @@ use vnode_store::{Batch, RowKey, Scan, StoreError};
 
 use crate::{Replica, cursor, internal};
 
-/// A reply is kept for at least this long.
+/// The minimum time for which the reply to a command with an idempotency token is stored.
 pub const MEMO_RETENTION: Duration = Duration::from_secs(15 * 60);
-/// After this many stored replies, expired ones are removed from the next [`SWEEP_ROWS`] rows.
+/// Each time this many replies have been stored, the next [`SWEEP_ROWS`] rows are scanned and
+/// expired replies are removed.
 const SWEEP_EVERY: u32 = 8;
 const SWEEP_ROWS: usize = 256;
 
@@ -27,7 +28,7 @@ pub struct Memo {
 }
 
 impl Memo {
-    /// The stored reply called `name`, placed with the rows of this hash.
+    /// The location of the stored reply with the id `name`, among the rows with this hash.
     pub fn new(hash: u64, name: u128) -> Memo {
         // A hexadecimal key has no braces, so a client cannot use a hash tag to address the same
         // row.
@@ -44,8 +45,8 @@ impl Memo {
     }
 }
 
-/// Whether an internal row's key is that of a stored reply. Only those rows have a position as
-/// their dot.
+/// Whether an internal row's key belongs to a stored reply. Only those rows store a log position in
+/// place of a dot.
 pub(crate) fn is_memo(key: &[u8]) -> bool {
     let name = key.strip_prefix(internal::PREFIX);
     name.is_some_and(|name| name.iter().all(u8::is_ascii_hexdigit))
@@ -59,7 +60,8 @@ pub(crate) struct Sweep {
     reached: Vec<u8>,
     /// Replies stored before this position have expired.
     expired: Option<Position>,
-    /// The position that expires next, and when it was reached.
+    /// A log position and the time at which the log reached it. Replies stored before that position
+    /// expire once the retention period has passed.
     ageing: Option<(Position, Instant)>,
 }
 
@@ -67,7 +69,8 @@ impl Sweep {
     /// Notes that the log is at `position`.
     fn observe(&mut self, position: Position, now: Instant) {
         self.expired = match self.ageing {
-            // The node has joined another cluster, whose terms are unrelated.
+            // The position went backwards, so the node has joined another cluster whose terms are
+            // unrelated. Start over.
             Some((ageing, _)) if position < ageing => None,
             Some((_, since)) if now.duration_since(since) < MEMO_RETENTION => return,
             ageing => ageing.map(|(position, _)| position),
@@ -144,7 +147,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-    fn a_position_expires_only_after_the_retention_has_passed_since_it_was_reached() {
+    fn stored_replies_expire_only_a_full_retention_after_their_log_position() {
         let (mut sweep, start) = (Sweep::default(), Instant::now());
         let mut observe = |term, number, minutes: u64| {
             sweep.observe(

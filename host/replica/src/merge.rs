@@ -47,7 +47,8 @@ impl Replica {
             }
         }
         let before = old.as_ref().is_some_and(|old| counts(row.key, old));
-        // A newly set task must survive the concurrent completion of the task that it replaced.
+        // Task rows keep their siblings even under last-write-wins. Otherwise the completion of an
+        // old task could erase a new task that concurrently replaced it.
         let is_task = || is_internal(row.key, bytes);
         if policy == MergePolicy::LastWrite && merged.versions_len() != 1 && !is_task() {
             let mut latest = old.map(|ours| ours.to_object()).unwrap_or_default();
@@ -85,7 +86,8 @@ impl Replica {
     pub fn reap(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
         if let Some(object) = self.store.get(row)? {
             let object = ObjectRef::parse(object)?;
-            // This replica may not have emptied an expired value yet.
+            // Also accept a value with a deadline: another replica may see it as a tombstone
+            // already, while this replica has not freed it yet.
             let is_mortal = !matches!(object.life(0, true), Life::Until(None));
             if is_mortal && object.digest() == digest {
                 self.staged.remove(row, counts(row.key, &object))?;

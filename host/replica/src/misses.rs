@@ -10,8 +10,8 @@ impl Replica {
         self.store.misses().is_some()
     }
 
-    /// Makes reads that need the disk fail until [`take_misses`](Self::take_misses). Returns false
-    /// if no read can need it.
+    /// Makes reads fail instead of blocking on the disk, until [`take_misses`](Self::take_misses)
+    /// is called. Returns false if no read could need the disk.
     pub fn defer_misses(&mut self) -> bool {
         self.store.misses().map(Misses::defer).is_some()
     }

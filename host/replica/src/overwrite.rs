@@ -1,4 +1,5 @@
-//! Makes a strong replica's rows equal to another's: log entries and pages replace, never merge.
+//! Makes a strong replica's rows equal to the primary's. Received log entries and pages overwrite
+//! the local rows; nothing is merged.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -9,11 +10,11 @@ use vnode_store::{Batch, Changes, Liveness, RowKey, Scan, StoreError};
 
 use crate::{Replica, ReplicaError, cursor, internal};
 
-/// Bytes of rows in a page.
+/// The size of one page of rows, in bytes.
 const PAGE_BYTES: usize = 512 * 1024;
-/// Rows that one commit removes.
+/// The maximum number of rows that one commit removes.
 const REMOVALS_MAX: usize = 4096;
-/// Steps by which one request advances a hash tree.
+/// The number of scan steps by which one request advances an incomplete hash tree.
 const TREE_STEPS: usize = 16;
 
 fn hash_span(first: u64, last: u64) -> Span {
@@ -45,7 +46,7 @@ impl Rows for Replica {
         })
     }
 
-    /// Returns an empty summary for a range without rows, which needs no tree.
+    /// Encodes the range's hash tree. A range without rows needs no tree and returns no bytes.
     fn summarize(&mut self) -> Option<Vec<u8>> {
         let mut summary = Vec::new();
         if self.has_rows_in_range()? {
@@ -111,15 +112,16 @@ impl Replica {
         hash_span(first, last)
     }
 
-    /// Stages the parts of the log entries and the page that are in this replica's range. Returns
-    /// false, and stages only some removals, if the page removes too many rows.
+    /// Stages the rows of `batches` and `page` that belong to this replica's range. If the page
+    /// would remove too many rows for one commit, stages only some of the removals and returns
+    /// false.
     pub fn stage_overwrite(
         &mut self,
         batches: &[strong::Batch],
         page: &Page,
     ) -> Result<bool, ReplicaError> {
         self.roll_back();
-        // A commit changes a row only once, so the last change wins.
+        // A commit may change each row only once, so keep only the last change of each row.
         let mut changed = BTreeMap::new();
         for rows in batches
             .iter()
@@ -179,8 +181,8 @@ impl Replica {
         }
     }
 
-    /// Stores the migrated values of rows that have not changed since they were read. This changes
-    /// no digest or position, so each copy does it independently.
+    /// Stores values that were migrated to a new schema, skipping rows that have changed since they
+    /// were read. Migration changes no digest or log position, so each copy migrates independently.
     pub fn rewrite(&mut self, rows: &[u8]) -> Result<(), ReplicaError> {
         self.roll_back();
         for change in Changes::new(rows) {
@@ -196,7 +198,8 @@ impl Replica {
         Ok(self.commit_locally().map(drop)?)
     }
 
-    /// Removes some rows of a copy that is not needed. Returns whether none are left.
+    /// Removes one batch of rows from a copy that this node no longer needs. Returns whether the
+    /// copy is now empty.
     pub fn discard_copy(&mut self) -> Result<bool, StoreError> {
         if self.log.as_ref().is_some_and(|log| log.position.is_some()) {
             self.roll_back();
@@ -206,7 +209,8 @@ impl Replica {
             || self.drop_rows(REMOVALS_MAX)? == vnode_store::Page::Last)
     }
 
-    /// Removes some of the rows of other ranges that are left from causal mode.
+    /// Removes one batch of the rows of other ranges, which are left from when the service was
+    /// causal.
     pub fn discard_surplus(&mut self) -> Result<(), StoreError> {
         let own = self.whole_range();
         let before = Span {

@@ -14,18 +14,18 @@ pub enum RangeOperation {
     Delete,
 }
 
-/// The totals of one operation.
+/// The counters for one kind of range operation.
 #[derive(Debug, Default)]
 pub struct RangeTotals {
-    /// Calls by the guest, one for each page.
+    /// The number of calls by the guest; each call handles one page.
     pub calls: AtomicU64,
-    /// Rows returned or deleted.
+    /// The number of rows returned or deleted.
     pub rows: AtomicU64,
-    /// Stored rows that the calls examined, deleted and expired ones included.
+    /// The number of stored rows that the calls examined, including deleted and expired rows.
     pub examined: AtomicU64,
 }
 
-/// The totals of one service on one node.
+/// The counters of one service's range reads and range deletes on one node.
 #[derive(Debug, Default)]
 pub struct RangeCounters {
     reads: RangeTotals,
@@ -33,7 +33,7 @@ pub struct RangeCounters {
 }
 
 impl RangeCounters {
-    /// The totals of an operation.
+    /// The counters for one kind of range operation.
     pub fn of(&self, operation: RangeOperation) -> &RangeTotals {
         match operation {
             RangeOperation::Read => &self.reads,
@@ -43,12 +43,13 @@ impl RangeCounters {
 }
 
 impl Replica {
-    /// Adds later range operations to `counters`. The replica of a dry run is given none.
+    /// Makes this replica count its future range operations in `counters`. Dry-run replicas are not
+    /// given counters.
     pub fn count_ranges_in(&mut self, counters: Arc<RangeCounters>) {
         self.range_counters = Some(counters);
     }
 
-    /// Counts a call that has returned or deleted `rows` of the `examined` ones.
+    /// Counts one call that examined `examined` rows and returned or deleted `rows` of them.
     pub fn count_range(&self, operation: RangeOperation, rows: usize, examined: usize) {
         if let Some(counters) = &self.range_counters {
             let totals = counters.of(operation);

@@ -12,10 +12,11 @@ use vnode_store::{Batch, Page, RowKey, Scan};
 use crate::trees::scan_tree_rows;
 use crate::{Replica, ReplicaError, cursor};
 
-/// Rows that one search for tombstones examines.
+/// The maximum number of rows that one search for tombstones examines.
 const TOMBSTONE_ROWS: usize = 4096;
-/// The most rows in one page of a leaf; a leaf can be large because it has all rows of a tag. An
-/// executor lists, fetches or merges one page without serving anything else.
+/// The maximum number of rows in one page of a hash tree leaf. A leaf can be large, because all
+/// rows of a tag fall into one leaf. An executor serves nothing else while it lists, fetches or
+/// merges a page.
 const LEAF_ROWS: usize = 2048;
 
 /// The digests of rows, by [`cursor`].
@@ -52,7 +53,8 @@ impl Replica {
         })
     }
 
-    /// A page of rows of all ranges, in ring order. Incomplete hash trees reuse the rows.
+    /// Reads a page of rows of all ranges, in ring order. The rows are also added to incomplete
+    /// hash trees, to save those a scan.
     pub fn page(
         &mut self,
         from: &[u8],
@@ -111,7 +113,8 @@ impl Replica {
         Ok((found, next))
     }
 
-    /// The leaves of a range's hash tree, or `None` while it is incomplete. Each call builds more.
+    /// The leaves of a range's hash tree, or `None` while the tree is incomplete. Each call builds
+    /// more of the tree.
     pub fn leaves(&mut self, range: PartitionId) -> Result<Option<&Leaves>, ReplicaError> {
         self.trees.leaves(range, self.store.as_mut())
     }

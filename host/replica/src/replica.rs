@@ -31,7 +31,7 @@ const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 pub struct Replica {
     pub(crate) ring_size: RingSize,
     pub(crate) partition: PartitionId,
-    /// Replicas of each key.
+    /// The number of replicas of each key.
     pub(crate) n: u16,
     pub(crate) store: Box<dyn Store>,
     first_dot: vnode_store::Dot,
@@ -52,7 +52,7 @@ pub struct Replica {
     pub(crate) surplus: bool,
     /// See [`Replica::idle_positions`].
     pub(crate) idle: u8,
-    /// Set in strong mode.
+    /// The replication log state; `None` unless the service is strong.
     pub(crate) log: Option<Log>,
     pub(crate) sweep: Sweep,
     pub(crate) expiry: Expiry,
@@ -130,7 +130,8 @@ impl Replica {
         self.writer.actor()
     }
 
-    /// The dot that was reserved when the replica was opened. No other opening has the same one.
+    /// The dot that was reserved when the replica was opened. It is different each time that any
+    /// replica is opened.
     pub fn first_dot(&self) -> vnode_store::Dot {
         self.first_dot
     }
@@ -167,7 +168,8 @@ impl Replica {
     pub fn live_rows(&self, range: PartitionId) -> Option<u64> {
         match self.holds_one_range() && range == self.partition {
             true => Some(self.store.stats().live),
-            // A strong replica does not keep its tree.
+            // A strong replica does not keep its hash tree up to date, so the tree's row count
+            // cannot be used.
             false if self.log.is_some() || self.is_dry_run() && self.n == 1 => None,
             false => self.trees.live_rows(range),
         }
@@ -183,8 +185,9 @@ impl Replica {
         self.writer.tick(seen, now_ms)
     }
 
-    /// Encodes the object that `update` makes of a row, without staging it. `pending` is the
-    /// caller's own uncommitted object for the row and takes the place of the stored one.
+    /// Encodes the object that a row would have after `update`, without staging it. If the caller
+    /// has its own uncommitted object for the row, it passes that as `pending`, which is used
+    /// instead of the stored object.
     ///
     /// Returns `None` if the update deletes a key that has no value.
     pub fn successor(
@@ -222,7 +225,8 @@ impl Replica {
             encode_successor(old.as_ref(), version, out);
             object_bytes = out.len() - start;
         })?;
-        // A check at the commit would also fail the deletes of other commands in the batch.
+        // Check for free space now. If the commit failed for lack of space, it would also fail
+        // other commands' deletes in the same write batch.
         if live.after
             && let Err(refusal) = self.store.check_room(row, object_bytes)
         {
@@ -246,7 +250,8 @@ impl Replica {
         self.stage_objects(std::iter::once((row, object, live)))
     }
 
-    /// Stages all writes of a command. A full store accepts them unless they add data on balance.
+    /// Stages all writes of a command. A full store accepts the writes only if they do not increase
+    /// the total size of the values.
     #[doc(hidden)]
     pub fn stage_objects<'a>(
         &mut self,
@@ -305,7 +310,8 @@ impl Replica {
         let commit = self.apply();
         match commit {
             Ok(commit) => self.last_commit = Some(commit),
-            // The digests already include changes that the store rejected.
+            // The hash trees and tag digests were already updated for the changes that the store
+            // rejected, so discard them.
             Err(_) => self.clear_digests(),
         }
         mem::swap(&mut self.staged, &mut self.committed);
@@ -338,7 +344,8 @@ impl Replica {
         self.key_counters.clear();
     }
 
-    /// The last commit since the replica was opened. Anything older is already durable.
+    /// The last commit since the replica was opened. Commits from before it was opened are already
+    /// durable.
     #[inline]
     pub fn last_commit(&self) -> Option<Commit> {
         self.last_commit
@@ -375,8 +382,9 @@ impl Replica {
         self.writer.is_dry_run()
     }
 
-    /// Exchanges rows with `other`; a second call gives them back. A dry-run replica also adopts
-    /// the actor and clock of `other`, so its writes get the dots and timestamps they would there.
+    /// Swaps this replica's rows with those of `other`; a second call swaps them back. A dry-run
+    /// replica also copies the actor and clock of `other`, so that its writes get the same dots and
+    /// timestamps as they would on `other`.
     pub fn swap_rows(&mut self, other: &mut Replica) {
         other.writer.learn_seq(other.store.as_mut());
         mem::swap(&mut self.store, &mut other.store);

@@ -6,9 +6,9 @@ use vnode_store::{Liveness, RowKey};
 use crate::{Replica, ReplicaError};
 
 impl Replica {
-    /// Stages a write that gives a row the values of the object `earlier`, siblings included, or
-    /// deletes it if there are none. Returns false, and stages nothing, unless the row still has
-    /// the digest `expected`.
+    /// Stages a write that restores a row to the values of the object `earlier`, including
+    /// siblings. If `earlier` has no values, the row is deleted. Returns false and stages nothing
+    /// unless the row still has the digest `expected`.
     ///
     /// The values get new dots, so they replace the current ones on every replica.
     pub fn restore(
@@ -19,7 +19,8 @@ impl Replica {
         now_ms: u64,
     ) -> Result<bool, ReplicaError> {
         let current = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
-        // A strong service keeps no tombstone of a deleted key.
+        // A missing row is acceptable only in a strong service, which keeps no tombstones for
+        // deleted keys.
         if current.map_or(0, |object| object.digest()) != expected
             || current.is_none() && self.log.is_none()
         {
@@ -40,7 +41,8 @@ impl Replica {
         let latest = current.map(|object| object.hlc()).unwrap_or_default();
         let mut object = current.map(|object| object.to_object()).unwrap_or_default();
         let earlier = earlier.map(Object::decode).transpose()?.unwrap_or_default();
-        // An emptied version is restored too, because it hides older siblings.
+        // Also restore versions whose expired value was freed, because they still hide older
+        // siblings.
         let mut versions = earlier.versions().to_vec();
         versions.retain(|one| one.value.is_some());
         versions.sort_by_key(|one| (one.hlc, one.dot));
@@ -50,7 +52,7 @@ impl Replica {
             values.push((FIRST_SCHEMA, None));
         }
         let seen = object.context().clone();
-        // Oldest first, so that the same sibling is the latest again.
+        // Write the oldest value first, so that the siblings keep their order.
         for value in values {
             let (dot, hlc) = (self.next_dot()?, self.tick(Some(latest), now_ms));
             object.put(&seen, dot, hlc, value)?;

@@ -1,4 +1,5 @@
-//! Decides which commands a full store accepts: those that add no data on balance.
+//! Decides which commands a full store accepts: those that do not increase the total size of the
+//! values.
 //!
 //! Only value bytes count. If deadlines and causal contexts counted too, a full store would refuse
 //! to set an expiry, or to remove a short member from a collection.

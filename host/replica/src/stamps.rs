@@ -13,13 +13,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Replica, is_internal_key};
 
-/// A replica forgets all its watch versions when it would exceed this many.
+/// The maximum number of watch versions in a replica. At this limit the replica forgets all of
+/// them.
 const STAMPS_MAX: usize = 16 * 1024;
 
 /// A watch version: identifies the state of a key at one time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Stamp {
-    /// Identifies one opening of one replica.
+    /// Identifies the replica that issued this watch version. It changes each time that the replica
+    /// is opened.
     opening: (u64, u64),
     number: u64,
 }
@@ -54,7 +56,8 @@ impl Stamps {
 }
 
 impl Replica {
-    /// The watch version of a row, or with `whole_tag` of all rows with its hash.
+    /// The watch version of a row. If `whole_tag` is true, the version covers all rows with the
+    /// same hash.
     pub fn stamp(&mut self, row: RowKey<'_>, whole_tag: bool) -> Stamp {
         let (dot, Stamps { numbers, issued }) = (self.first_dot(), &mut self.stamps);
         let whole_tag = whole_tag && !is_internal_key(row.key);

@@ -1,5 +1,5 @@
-//! Detects rows of ranges that a partition does not store: after `n` was lowered, or where its
-//! replica is an idle [alias](crate::Alias).
+//! Detects surplus rows: rows of ranges that a partition should no longer store. They are left
+//! behind when `n` is lowered, or when a replica becomes an idle [alias](crate::Alias).
 
 use std::ops::{Bound, ControlFlow};
 
@@ -21,12 +21,14 @@ impl Replica {
         }
     }
 
-    /// The positions at which this partition is an idle alias, one bit for each.
+    /// A bit mask of the ranges for which this partition is an idle alias. Bit `i` stands for the
+    /// range in whose preference list the partition has index `i`.
     pub fn idle_positions(&self) -> u8 {
         self.idle
     }
 
-    /// Sets the positions at which this partition is an idle alias.
+    /// Sets the bit mask of the ranges for which this partition is an idle alias; see
+    /// `idle_positions`.
     pub fn set_idle_positions(&mut self, idle: u8) {
         if self.idle != idle {
             self.idle = idle;
@@ -34,9 +36,9 @@ impl Replica {
         }
     }
 
-    /// Updates [`has_surplus`](Self::has_surplus) with a few seeks. The replicated ranges form one
-    /// arc of the ring, so a surplus begins at the very first row, at the first after the arc, or
-    /// at the first of an idle range.
+    /// Updates [`has_surplus`](Self::has_surplus) without a full scan. The partition's ranges form
+    /// one arc of the ring, so it is enough to check the store's first row, the first row after
+    /// that arc, and the first row of each range for which the partition is an idle alias.
     pub fn check_surplus(&mut self) {
         let (size, partition, idle) = (self.ring_size, self.partition, self.idle);
         let (_, arc_end) = size.hash_range(partition);

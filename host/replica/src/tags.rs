@@ -15,9 +15,10 @@ use crate::{Replica, cursor};
 
 /// A tag with at most this many rows is cheap to scan again.
 const SMALL_ROWS: usize = 16;
-/// At this many digests the cache drops those of small tags, or all of them if few are small.
+/// The maximum number of cached tag digests. When the cache is full, it drops the digests of tags
+/// with few rows. If that frees too little, it drops all digests.
 const CACHED_MAX: usize = 4096;
-/// Rows of one step of a scan.
+/// The maximum number of rows in one step of a scan.
 const STEP_ROWS: usize = 1024;
 
 /// The digests of tags, by the tag's hash and the coordinating replica's actor.
@@ -26,7 +27,7 @@ pub(crate) struct TagDigests(BTreeMap<(u64, u64), Cached>);
 
 struct Cached {
     digest: u64,
-    /// The tag was not small when it was scanned.
+    /// The tag had more than `SMALL_ROWS` rows when it was scanned.
     is_large: bool,
 }
 

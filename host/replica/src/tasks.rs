@@ -42,10 +42,11 @@ pub use self::task::{
 };
 use crate::{Replica, ReplicaError, internal};
 
-/// The key of the row with the number of a tag's last message.
+/// The key of the row that stores the sequence number of a tag's last sent message.
 const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
 
-/// One version of a task's row. A result for this version is ignored once the row has changed.
+/// Identifies one version of a task's row. The result of running this version is ignored if the row
+/// has changed meanwhile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct TaskVersion {
     /// The task.
@@ -68,8 +69,8 @@ pub struct StoredTask {
 pub enum Settlement {
     /// The task ran successfully.
     Succeeded,
-    /// An attempt has failed. If the task was at fault, with the number of such failures that make
-    /// it a dead letter.
+    /// An attempt has failed with this error. If the task itself was at fault, the second field is
+    /// the number of such failures after which the task becomes a dead letter.
     Failed(String, Option<u32>),
     /// An operator retries a dead letter. A message goes to the end of its queue.
     Revived,
@@ -80,15 +81,16 @@ pub enum Settlement {
 /// The changes of one commit to the tasks of a tag. A commit may change a row only once.
 type Changes = BTreeMap<TaskId, Option<Row>>;
 
-/// Decodes a task's row, with the time of its write. Among concurrent versions the one set last
-/// wins, however often another was retried.
+/// Decodes a task's row, and returns it with the time at which it was written. If the row has
+/// concurrent versions, the task that was scheduled last wins, even if another one was retried more
+/// recently.
 fn read(key: &[u8], object: &[u8]) -> Option<(Row, u64)> {
     let versions = internal::versions(key, object);
     let rows = versions.filter_map(|one| Some((decode::<Row>(one.value?)?, one.hlc.millis())));
     rows.max_by_key(|(row, _)| row.task.set_ms)
 }
 
-/// A stored task, with metadata that stays within its replica.
+/// A task read from the store, plus metadata that is used only inside the replica.
 struct Found {
     stored: StoredTask,
     /// See [`Cause`].
@@ -102,7 +104,8 @@ fn values<T: Decode<()>>(key: &[u8], object: &[u8]) -> impl Iterator<Item = T> {
 }
 
 impl Found {
-    /// The next run of a repeating timer. Its identity does not depend on which runs were skipped.
+    /// The row for the next run of a repeating timer. The run's identity is the same whether or not
+    /// earlier runs were skipped.
     fn succeeded(self, now_ms: u64) -> Option<Row> {
         let (task, periods) = self.stored.task.succeeded(now_ms)?;
         let identity = Some(self.identity.wrapping_add(periods));
@@ -116,8 +119,9 @@ impl Replica {
         Ok(self.task_at(version)?.is_some())
     }
 
-    /// Stages the deferred actions of a command of the tag with this hash. If the command ran for a
-    /// task, that task is marked as succeeded, unless the command replaced or cancelled it.
+    /// Stages the timers, messages and HTTP requests that a command requested. `of` has the hash of
+    /// the command's tag, and the task that triggered the command, if any. That task is marked as
+    /// succeeded, unless the command replaced or cancelled it.
     pub fn stage_deferred(
         &mut self,
         of: (u64, Option<TaskVersion>),
@@ -127,8 +131,8 @@ impl Replica {
         self.stage_caused(of, None, deferred, now_ms)
     }
 
-    /// Like [`stage_deferred`](Self::stage_deferred), for a command that may have run for a
-    /// message.
+    /// Like [`stage_deferred`](Self::stage_deferred), but also takes the identity of the message
+    /// that triggered the command, if any.
     #[doc(hidden)]
     pub fn stage_caused(
         &mut self,
@@ -162,7 +166,9 @@ impl Replica {
                         nonce: 0,
                     };
                     id.nonce = descendants.next(id).map_or_else(|| self.next_nonce(), Ok)?;
-                    // Two runs may make one request, but each gets a response of its own.
+                    // If a command runs twice, both runs send their HTTP request with the same
+                    // idempotency key. Give each run's task a separate identity, because each
+                    // handles its own response.
                     let identity = descendants.may_repeat().then(|| self.next_nonce());
                     (id, Some(action), identity.transpose()?)
                 }
@@ -225,7 +231,7 @@ impl Replica {
         self.stage_tasks(id.hash, changes, last_seq, now_ms)
     }
 
-    /// Keeps the publications of a command that has committed.
+    /// Buffers the pub/sub messages that a committed command has published.
     pub fn note_published(&mut self, deferred: &[Deferred]) {
         for one in deferred {
             if let Deferred::Publish(publication) = one {
@@ -234,7 +240,7 @@ impl Replica {
         }
     }
 
-    /// Takes the publications kept by [`note_published`](Self::note_published).
+    /// Takes the pub/sub messages buffered by [`note_published`](Self::note_published).
     pub fn take_published(&mut self) -> Vec<Publication> {
         std::mem::take(&mut self.published)
     }
@@ -296,7 +302,8 @@ impl Replica {
         Task::new(action, now_ms, self.log.is_some())
     }
 
-    /// Advances the number of a tag's last message, which is read on first use.
+    /// Allocates the next sequence number for a message from this tag. `last` caches the previous
+    /// number, which is read from the store on first use.
     fn next_seq(&mut self, hash: u64, last: &mut Option<u64>) -> Result<u64, ReplicaError> {
         let key = LAST_SEQ_KEY;
         let known = match *last {
@@ -309,7 +316,7 @@ impl Replica {
         Ok(*last.insert(known.unwrap_or(0) + 1))
     }
 
-    /// A number that no other task has, because no dot is used twice.
+    /// Returns a unique number for a task. It is derived from a new dot, and dots are never reused.
     fn next_nonce(&mut self) -> Result<u64, ReplicaError> {
         let dot = self.next_dot()?;
         Ok(digest(&dot.actor.0.to_le_bytes(), &dot.seq.to_le_bytes()))

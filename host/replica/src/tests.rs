@@ -105,8 +105,8 @@ fn copy(source: &mut Replica) -> Replica {
 }
 
 proptest! {
-    /// Three replicas write, delete and exchange one key. The objects that they held on the way are
-    /// then merged in two different orders.
+    /// Three replicas write, delete and exchange one key. All intermediate objects are then merged
+    /// in two different orders, which must give the same result.
     #[test]
     fn merge_is_commutative_and_idempotent(
         policy in prop_oneof![Just(LastWrite), Just(Siblings)],
@@ -137,7 +137,7 @@ proptest! {
 }
 
 #[test]
-fn the_policy_decides_whether_concurrent_writes_become_siblings() {
+fn merge_policy_decides_whether_concurrent_writes_become_siblings() {
     let theirs = foreign(7, 1, FIRST_SCHEMA, Some("theirs"));
     let cases = [
         (Siblings, &["theirs", "ours"][..]),
@@ -213,7 +213,7 @@ fn compare_returns_the_object_only_if_it_differs() {
 }
 
 #[test]
-fn trees_follow_writes_during_and_after_their_scan() {
+fn hash_trees_reflect_writes_made_during_and_after_their_initial_scan() {
     let mut replica = replica();
     for nth in 0..600 {
         write(&mut replica, row(nth), Some("first"));
@@ -288,7 +288,7 @@ fn tombstone_gc_removes_only_a_tombstone_with_the_given_digest() {
 }
 
 #[test]
-fn forget_keeps_a_row_that_has_changed() {
+fn forget_does_not_remove_a_row_whose_digest_has_changed() {
     let mut replica = replica();
     let actor = replica.actor();
     write(&mut replica, row(0), Some("old"));
@@ -301,7 +301,7 @@ fn forget_keeps_a_row_that_has_changed() {
 }
 
 #[test]
-fn a_write_after_forget_has_a_new_actor_and_does_not_cover_the_forgotten_value() {
+fn write_after_dropping_a_row_uses_a_new_actor_and_does_not_supersede_the_old_value() {
     let mut replica = replica();
     write(&mut replica, row(0), Some("forgotten"));
     write(&mut replica, row(1), Some("forgotten too"));
@@ -324,7 +324,7 @@ fn a_write_after_forget_has_a_new_actor_and_does_not_cover_the_forgotten_value()
 }
 
 #[test]
-fn a_context_with_unissued_dots_changes_the_actor() {
+fn replica_switches_actor_if_a_received_context_has_dots_it_never_issued() {
     let mut replica = replica();
     let actor = replica.actor();
     let issued = replica.next_dot().unwrap().seq;
@@ -353,7 +353,7 @@ fn changed_rows_are_returned_until_they_are_confirmed() {
 }
 
 #[test]
-fn a_row_of_another_range_is_surplus_until_it_is_removed() {
+fn replica_reports_surplus_while_it_stores_a_row_of_a_range_it_does_not_replicate() {
     let mut replica = replica();
     write(&mut replica, row(0), Some("own"));
     assert!(!replica.has_surplus());

@@ -10,7 +10,7 @@ use vnode_store::{Batch, Change, Page, RowKey, Scan, Store, StoreError, prefetch
 
 use crate::{ReplicaError, cursor, internal};
 
-/// Rows that one step of the scan adds to an incomplete tree.
+/// The number of rows that one scan step adds to an incomplete hash tree.
 const STEP_ROWS: usize = 256;
 
 /// The trees of the ranges that have been compared with another replica.
@@ -50,7 +50,8 @@ impl Trees {
         self.by_range.get(&range)?.tree.live()
     }
 
-    /// Offers the incomplete trees a page of rows that was read for another purpose.
+    /// Adds a page of rows that was read for another purpose to the incomplete hash trees, which
+    /// saves them from scanning those rows.
     pub(crate) fn add_page(&mut self, after: Option<RowKey<'_>>, rows: &Batch, page: Page) {
         for entry in self.by_range.values_mut() {
             entry.add_page(after, rows, page);
@@ -130,8 +131,9 @@ impl RangeTree {
         Ok(())
     }
 
-    /// Adds the rows of a page that continue the scan, and ignores a page that would leave a gap.
-    /// The page holds every row of any range between `after` (or the start) and its own last row.
+    /// Adds a page of rows to the hash tree if the page continues the tree's own scan. A page that
+    /// would leave a gap is ignored. The page must contain every stored row from `after` (or the
+    /// start) to its last row.
     fn add_page(&mut self, after: Option<RowKey<'_>>, rows: &Batch, page: Page) {
         let (first, last) = self.bounds;
         let reached = cursor::decode(&self.reached);
@@ -184,7 +186,7 @@ fn of_object(key: &[u8], object: &ObjectRef<'_>) -> TreeRow {
     }
 }
 
-/// Rows as a tree sees them, each with its cursor.
+/// Rows reduced to what a hash tree needs, each with its cursor.
 type TreeRows = Vec<(Vec<u8>, TreeRow)>;
 
 /// Scans one page. Fails at an unreadable object.
@@ -220,7 +222,7 @@ mod tests {
 
     use super::*;
 
-    /// A page of rows, each with an object of its own.
+    /// Builds a page of rows in which each row has a distinct object.
     fn page(rows: &[(u64, u8)]) -> Batch {
         let mut batch = Batch::new();
         for (hash, key) in rows {
@@ -239,7 +241,8 @@ mod tests {
         batch
     }
 
-    /// Hashes of a few ranges, among them the first and last ones of a range.
+    /// Generates rows whose hashes lie in several ranges, including at both boundaries of the range
+    /// under test.
     fn row() -> impl Strategy<Value = (u64, u8)> {
         let size = RingSize::new(8).unwrap();
         let (first, last) = size.hash_range(PartitionId::from_id(2));
@@ -253,8 +256,8 @@ mod tests {
     }
 
     proptest! {
-        /// For any page size and any progress of its own scan, the tree is complete after the last
-        /// page and has each row once.
+        /// For any page size, and however far the tree's own scan has got, the tree is complete
+        /// after the last page and contains each row once.
         #[test]
         fn a_tree_is_completed_from_pages_read_for_other_purposes(
             rows in prop::collection::btree_set(row(), 0..40),
@@ -287,7 +290,7 @@ mod tests {
         }
 
         #[test]
-        fn a_page_that_would_leave_a_gap_is_ignored(rows in prop::collection::btree_set(row(), 2..40)) {
+        fn hash_tree_ignores_a_page_that_does_not_continue_its_scan(rows in prop::collection::btree_set(row(), 2..40)) {
             let (size, range) = (RingSize::new(8).unwrap(), PartitionId::from_id(2));
             let rows: Vec<_> = rows.into_iter().collect();
             let mut growing = RangeTree::new(size, range);

@@ -7,11 +7,11 @@ use vnode_store::Batch;
 use crate::Replica;
 use crate::tasks::Agenda;
 
-/// At this many watched tags, all are reported as changed. Commands that still wait watch theirs
-/// again.
+/// The maximum number of watched tags. At this limit, all of them are reported as changed, and
+/// commands that are still waiting register their tags again.
 const WATCHED_MAX: usize = 64 * 1024;
 
-/// The hashes of the awaited tags.
+/// The hashes of the tags that blocked commands are waiting on.
 #[derive(Default)]
 pub(crate) struct Watched(BTreeSet<u64>);
 

@@ -30,7 +30,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// A writer that continues after `last`.
+    /// Creates a writer whose dots continue after the dot `last`.
     pub(crate) fn new(last: vnode_store::Dot) -> Writer {
         Writer {
             actor: last.actor,
@@ -77,8 +77,8 @@ impl Writer {
     #[inline]
     pub(crate) fn tick(&mut self, seen: Option<Hlc>, now_ms: u64) -> Hlc {
         if self.clock.millis() > now_ms.saturating_add(AHEAD_MAX_MS) {
-            // Some node's clock jumped. If all timestamps followed it, no tombstone would be
-            // collected on time.
+            // The logical clock is far ahead of the wall clock, so some node's clock has jumped.
+            // Reset it, because tombstones with future timestamps would not be collected on time.
             self.clock = Hlc::default();
         }
         let last = seen.map_or(self.clock, |seen| seen.max(self.clock));
@@ -110,7 +110,8 @@ impl Writer {
         Some((version, live))
     }
 
-    /// Makes later writes succeed an object from another replica, whatever the wall clocks say.
+    /// Accounts for an object received from another replica, so that later local writes are ordered
+    /// after it regardless of wall clocks.
     #[inline]
     pub(crate) fn observe(
         &mut self,
@@ -119,8 +120,9 @@ impl Writer {
     ) -> Result<(), StoreError> {
         self.clock = self.clock.max(theirs.hlc());
         if theirs.seq(Actor(self.actor)) > self.last_seq {
-            // The context covers dots that this actor has not issued, so a client made it up.
-            // Other replicas would discard the actor's next writes as already seen.
+            // The received context covers dots that this actor never issued, so a client forged it.
+            // Switch actors, or other replicas would discard this actor's next writes as already
+            // seen.
             self.change_actor(store)?;
         }
         Ok(())

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::grant::{Denied, Grant, Resource, Role};
 
-/// The most users of a cluster.
+/// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 1024;
-/// The most tokens of one user.
+/// The maximum number of tokens that one user can have.
 pub const TOKENS_MAX: usize = 16;
-/// The longest name of a user, in bytes.
+/// The maximum length of a user name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
 /// The hash of a password or a token. It is never printed.
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_limited_and_the_newest_can_be_kept() {
+    fn tokens_per_user_are_limited_and_revocation_can_keep_the_newest() {
         let mut users = Users::default().after("ada", &added(Role::Admin)).unwrap();
         let issue = |nth: usize| UserEvent::TokenIssued(hash(&nth.to_string()));
         for nth in 1..=TOKENS_MAX {

@@ -31,14 +31,15 @@ pub use self::safety::{Cure, Safety, Spread, safety};
 use self::spacing::{Assignment, Spacing};
 use crate::ring::NodeName;
 
-/// Search budget of a claim, in partition evaluations: about a second of work, and far more than a
-/// typical ring needs.
+/// The maximum number of partition evaluations in one run of the ring claim. That is about a second
+/// of work, and far more than a typical ring needs.
 const EVALUATIONS_MAX: usize = 300_000;
 
-/// The most iterations of a claim; it usually converges in two or three.
+/// The maximum number of iterations of the ring claim, which usually converges in two or three.
 const STEPS_MAX: usize = 16;
 
-/// Limits the rotations tried for a fresh layout: their number times the ring size.
+/// Limits how many rotations of a new layout are tried: the number of rotations times the ring size
+/// stays within this value.
 const ROTATIONS_MAX: usize = 1 << 24;
 
 /// A node that may own partitions.
@@ -56,10 +57,10 @@ pub struct Claimer {
 /// Why a ring claim failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
-    /// There is no claimer with a weight above 0.
+    /// No node has a weight above 0, so none can own a partition.
     #[error("no node may own partitions; let a node join, or give one a weight above 0")]
     Nobody,
-    /// A node is named twice.
+    /// A node appears twice in the list of candidate owners.
     #[error("node {node} is named twice among those that may own partitions")]
     Duplicate {
         /// The node.
@@ -96,7 +97,7 @@ pub fn claim(
         .collect())
 }
 
-/// How many partitions hold the replicas of a key.
+/// The length of a preference list: `n`, clamped between 1 and the ring size.
 fn width(n: u16, partitions: usize) -> usize {
     usize::from(n).min(partitions).max(1)
 }
@@ -117,7 +118,8 @@ fn assign(members: &Members, before: &Assignment, n: usize) -> Assignment {
     ring
 }
 
-/// The better of a ring close to `before` and the best one from scratch.
+/// Runs one iteration of the claim. It builds one ring by adjusting `before` and another from
+/// scratch, and returns the better of the two.
 fn step(
     members: &Members,
     spacing: &Spacing<'_>,

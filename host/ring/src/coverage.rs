@@ -25,7 +25,7 @@ pub struct CoverageVnode {
     pub ranges: Vec<PartitionId>,
 }
 
-/// A plan that may leave ranges out.
+/// A coverage plan, which may omit the ranges that have no replica up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoveragePlan {
     /// The vnodes to query. No vnode or range appears twice.
@@ -44,9 +44,9 @@ pub enum CoverageError {
         Named(partitions)
     )]
     Missing {
-        /// How many replicas each key has.
+        /// The number of replicas of each key.
         n: u16,
-        /// The first-replica partitions of those keys, ascending.
+        /// The partitions that hold the first replica of the unavailable keys, ascending.
         partitions: Vec<PartitionId>,
     },
 }
@@ -94,7 +94,8 @@ pub fn partial_coverage_plan(
     let available: Vec<bool> = ring.owners().iter().map(up).collect();
     let offset = u16::try_from(offset % u64::from(size.get())).unwrap_or_default();
     let first = size.at(offset);
-    // Among equally small covers the first wins, so the offset determines the choice.
+    // If several plans need equally few vnodes, the first one is chosen. Different offsets
+    // therefore give different plans.
     let best = (0..=n)
         .map(|steps| Cover::from(size, &available, n, size.after(first, steps)))
         .min_by_key(|cover| cover.arcs.len())
@@ -129,7 +130,8 @@ struct Cover {
 }
 
 impl Cover {
-    /// Goes round once from `first`, always taking the furthest vnode that holds the next range.
+    /// Builds a cover by walking once around the ring from `first`. For each uncovered range it
+    /// picks the last replica that is up, since that vnode covers the most following ranges.
     fn from(size: RingSize, available: &[bool], n: u16, first: PartitionId) -> Cover {
         let is_up = |partition: PartitionId| {
             let up = available.get(usize::from(partition.number()));
@@ -257,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn one_vnode_is_enough_when_each_holds_every_range() {
+    fn plan_has_one_vnode_if_every_vnode_holds_all_ranges() {
         assert_eq!(
             planned(&ring(8, "ab"), "ab", 300, 3).unwrap(),
             "2a:3,4,5,6,7,0,1,2"

@@ -81,7 +81,7 @@ mod tests {
         );
     }
 
-    /// The partitions that riak_core tutorials print for keys given as atoms.
+    /// The expected partitions are those that riak_core tutorials print for atom keys.
     #[test]
     fn key_placement_matches_riak_core_tutorials() {
         let rkv = |key| hash_pair(Term::Binary(b"rkv"), Term::Atom(key));

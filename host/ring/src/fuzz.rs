@@ -19,8 +19,8 @@ use crate::{
 const KEY: &[u8] = b"key";
 const CHECKSUM_BYTES: usize = 4;
 
-/// Reads the input as a token without its checksum, and as two objects. The first byte is then the
-/// length of the first object.
+/// Checks one fuzz input in two ways: as a context token without its checksum, and as two encoded
+/// objects to merge. In the second case, the first byte gives the length of the first object.
 pub fn check(input: &[u8]) {
     check_token(input);
     let Some((&length, rest)) = input.split_first() else {
@@ -43,7 +43,8 @@ fn check_token(body: &[u8]) {
     }
 }
 
-/// The borrowed and the owned form agree, and both survive a round trip.
+/// Checks that an `ObjectRef` agrees with the owned `Object`, and that the object survives an
+/// encoding round trip.
 fn check_object(view: &ObjectRef<'_>) {
     let object = view.to_object();
     assert_eq!(Object::decode(&encode(&object)).unwrap(), object);
@@ -77,7 +78,8 @@ fn check_object(view: &ObjectRef<'_>) {
     }
 }
 
-/// Merges bytes and owned objects, which must agree.
+/// Merges two objects both in encoded form and as owned values, and asserts that the results are
+/// equal.
 fn merge(ours: &ObjectRef<'_>, theirs: &ObjectRef<'_>) -> Object {
     let mut bytes = Vec::new();
     let merged = match merge_encoded(ours, theirs, &mut bytes) {
@@ -97,7 +99,8 @@ fn encode(object: &Object) -> Vec<u8> {
     bytes
 }
 
-/// The golden tokens, and every pair of the golden objects and one that expires.
+/// The fuzzer's seed inputs: the golden tokens, and all pairs of sample objects. The samples are
+/// the golden objects plus one object with a deadline.
 pub fn seeds() -> Vec<Vec<u8>> {
     const GOLDEN: &str = include_str!("../../../tests/golden/replicas.txt");
     let content = Content {
@@ -133,6 +136,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn the_properties_hold_for_the_seeds_and_for_damaged_copies() {
+fn fuzz_checks_pass_for_seed_inputs_and_corrupted_copies() {
     seeds::exercise(&seeds(), check);
 }

@@ -13,7 +13,7 @@ use sha1::{Digest, Sha1};
 use crate::etf::{self, Term};
 use crate::index::IndexError;
 
-/// Bytes of a SHA-1.
+/// The length of a SHA-1 hash, in bytes.
 pub(crate) const HASH_BYTES: usize = 20;
 
 /// The SHA-1 by which a key is placed on the ring.
@@ -21,8 +21,8 @@ pub(crate) const HASH_BYTES: usize = 20;
 pub struct KeyHash(pub [u8; HASH_BYTES]);
 
 impl KeyHash {
-    /// The first 8 bytes as a big-endian number. Rows are ordered by it, and ranges are intervals
-    /// of it.
+    /// The first 8 bytes of the hash as a big-endian number. Rows are sorted by this prefix, and
+    /// each range of the ring is an interval of prefixes.
     #[must_use]
     pub fn prefix(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.0;
@@ -53,18 +53,19 @@ pub enum HashId {
     /// riak_core puts the key.
     #[serde(rename = "etf-sha1")]
     EtfSha1,
-    /// [`V1`](Self::V1) with the first 12 bits taken from the bucket alone, so that all its keys
-    /// share one range of any ring. It is the hash of a service with single placement, never that
-    /// of a ring.
+    /// Like [`V1`](Self::V1), but the first 12 bits depend only on the bucket, so all keys of a
+    /// bucket fall into one range at any ring size. Services with single placement use this hash; a
+    /// ring never does.
     #[serde(rename = "single")]
     Single,
-    /// [`V1`](Self::V1) with the first 14 bits replaced by the key's [`slot`], so that each range
-    /// is a run of Redis Cluster's slots.
+    /// Like [`V1`](Self::V1), but the first 14 bits are the key's [`slot`], so each range consists
+    /// of consecutive Redis Cluster slots.
     #[serde(rename = "slots")]
     Slots,
 }
 
-/// Bits of a hash's [prefix](KeyHash::prefix) below those of its slot.
+/// The number of low bits in a hash's [prefix](KeyHash::prefix) that are not part of the slot
+/// number.
 pub const BITS_BELOW_SLOT: u32 = 50;
 
 /// The hash slot of a key in Redis Cluster, from 0 to 16383.
@@ -187,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn braces_choose_what_is_hashed() {
+    fn only_the_hash_tag_in_braces_is_hashed() {
         let table = [
             ("user:1", "user:1"),
             ("{user}:1", "user"),
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn v1_is_frozen() {
+    fn v1_hash_matches_fixed_test_vectors() {
         // Computed independently of this code: sha1(be32(2) "kv" be32(2) "k1") and so on.
         let table = [
             ("kv", "k1", "e6756b99a1a504fb57d4649d6008c850e03bf6ce"),

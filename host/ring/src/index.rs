@@ -11,7 +11,8 @@ use crate::hash::{HASH_BYTES, KeyHash};
 
 /// The number of ring generations that partition ids distinguish. At most two are in use at once.
 pub const GENERATIONS: u8 = 16;
-/// Bits of a partition id below its generation.
+/// The number of low bits in a partition id that hold the position. The ring generation is stored
+/// above them.
 const NUMBER_BITS: u32 = 12;
 
 /// Why a ring size, a partition id or a hash id was refused.
@@ -97,7 +98,7 @@ impl RingSize {
         })
     }
 
-    /// How often the ring was resized, modulo 16.
+    /// The number of times that the ring has been resized, modulo 16.
     #[must_use]
     pub fn generation(self) -> u8 {
         self.generation
@@ -146,12 +147,13 @@ impl RingSize {
     /// The partition `steps` further along the ring, wrapping at its end.
     #[must_use]
     pub fn after(self, partition: PartitionId, steps: u16) -> PartitionId {
-        // The size is a power of two, so it divides 2^16 and wrapping additions stay right.
+        // The ring size is a power of two and divides 2^16, so a wrapping addition gives the
+        // correct position.
         self.at(partition.number().wrapping_add(steps))
     }
 
-    /// The partition `steps` earlier on the ring: the range whose replica number `steps` is on
-    /// `partition`.
+    /// The partition `steps` positions before `partition`, wrapping at the start of the ring. In
+    /// the preference list of that range, `partition` has the index `steps`.
     #[must_use]
     pub fn before(self, partition: PartitionId, steps: u16) -> PartitionId {
         self.at(partition.number().wrapping_sub(steps))
@@ -216,7 +218,7 @@ impl RingSize {
         KeyHash(self.index(partition)).to_string()
     }
 
-    /// The index, big-endian.
+    /// The partition's 160-bit index as big-endian bytes.
     fn index(self, partition: PartitionId) -> [u8; HASH_BYTES] {
         // N is 2^k with k at most 12, so partition * 2^(160-k) touches only the top 16 bits.
         let top = self.after(partition, 0).number() << (u16::BITS - self.partitions.ilog2());
@@ -228,7 +230,7 @@ impl RingSize {
         index
     }
 
-    /// How many bits of a 64-bit prefix lie below the segment number.
+    /// The number of low bits in a 64-bit hash prefix that do not affect which range it falls into.
     fn segment_bits(self) -> u32 {
         u64::BITS - self.partitions.ilog2()
     }
@@ -300,7 +302,7 @@ impl PartitionId {
         self.0
     }
 
-    /// The generation of its ring, modulo 16.
+    /// The generation of the ring that this partition belongs to, modulo 16.
     #[must_use]
     pub fn generation(self) -> u8 {
         let [upper, _] = self.0.to_be_bytes();
@@ -411,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_is_not_read_from_a_position_without_its_ring() {
+    fn partition_id_cannot_be_deserialized_from_a_human_readable_format() {
         use serde::de::IntoDeserializer;
         use serde::de::value::{Error, U16Deserializer};
         let position: U16Deserializer<Error> = 31_u16.into_deserializer();
@@ -434,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_replica_is_at_the_next_boundary() {
+    fn first_replica_is_the_partition_at_the_next_boundary_after_the_hash() {
         let hash = |prefix: u64| {
             let mut bytes = [0xff; HASH_BYTES];
             bytes[..8].copy_from_slice(&prefix.to_be_bytes());
@@ -476,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_wrap_at_the_end_of_the_ring() {
+    fn stepping_between_partitions_wraps_around_the_ring() {
         let size = size(16);
         let table = [(15, 1, 0), (0, 15, 15), (3, 16, 3), (3, u16::MAX, 2)];
         for (from, steps, to) in table {

@@ -44,8 +44,8 @@ use crate::rollout::{Release, RolloutEvent, Versions};
 use crate::service::{ServiceEvent, Services};
 use crate::strong::{Groups, Proposal};
 
-/// The most members of a cluster, including joining ones. Every node keeps all members in memory
-/// and in its Raft log.
+/// The maximum number of members in a cluster, including joining ones. Every node keeps all members
+/// in memory and in its Raft log.
 pub const MEMBERS_MAX: usize = 1024;
 
 /// An ownership handoff of one partition. The current owner serves it until the map records the
@@ -64,7 +64,7 @@ pub struct Transfer {
 #[serde(try_from = "Parts", into = "Parts")]
 pub struct ClusterMap {
     cluster: ClusterId,
-    /// Replicas of a key that the claim spreads over nodes.
+    /// The replica count for which the ring claim keeps preference lists on distinct nodes.
     n: u16,
     /// The ring's epoch is also the map's epoch.
     ring: Ring,
@@ -76,7 +76,8 @@ pub struct ClusterMap {
     limits: TransferLimits,
     /// Guest versions by service name, for services that are deployed or have had a rollout.
     versions: BTreeMap<String, Versions>,
-    /// Set from the commit of a resize until no node has rows of the other ring.
+    /// The resize in progress. It is set when a resize is committed, and cleared once every node
+    /// has deleted the rows of the ring size that is no longer used.
     resize: Option<Resize>,
     services: Services,
     /// In-sync sets by the name of their strong service. Shared, since every event clones the map.
@@ -123,8 +124,8 @@ pub enum MapEvent {
         /// The node's current self-description.
         card: Card,
     },
-    /// Partitions have been handed off, each with its successful attempt number. Nothing is applied
-    /// if any attempt is outdated.
+    /// These partitions have been handed off, each in the attempt with the given number. If any
+    /// attempt number is outdated, the whole event is rejected.
     HandedOver(BTreeMap<PartitionId, u64>),
     /// The owner abandons these handoff attempts, which get new numbers. Outdated attempts are
     /// ignored.
@@ -142,9 +143,9 @@ pub enum MapEvent {
     },
     /// A change to the resize in progress.
     Resize(ResizeEvent),
-    /// One node continues without a majority of the voters. The epoch and the attempt numbers jump
-    /// to this value, beyond any that the majority may have committed, as with etcd's
-    /// `--bump-revision`.
+    /// A forced recovery: one node continues without a majority of the Raft voters. The epoch and
+    /// the handoff attempt numbers jump to this value, which exceeds any that the lost majority may
+    /// have committed (like etcd's `--bump-revision`).
     Recovered(u64),
     /// A node that has lost its data directory takes the place of the member with its name. The
     /// first release cannot decode this event: propose it only once every member is upgraded.
@@ -153,10 +154,10 @@ pub enum MapEvent {
         node: NodeName,
         /// The member number of the node being replaced.
         old_number: u64,
-        /// The new node's card, with a new number.
+        /// The new node's self-description, which has a new member number.
         card: Card,
     },
-    /// A change to the services. The first release cannot decode this event either.
+    /// A change to the services. Release 0.1.0 cannot decode this event.
     Service(Box<ServiceEvent>),
     /// A node reconfigures ranges of strong services. Outdated changes are ignored.
     Reconfigured(Vec<Proposal>),
@@ -223,7 +224,7 @@ impl ClusterMap {
         self.ring.epoch()
     }
 
-    /// Replicas of a key that the claim spreads over nodes.
+    /// The replica count for which the ring claim keeps preference lists on distinct nodes.
     #[must_use]
     pub fn n(&self) -> u16 {
         self.n
@@ -275,7 +276,8 @@ impl ClusterMap {
         &self.users
     }
 
-    /// The resize in progress. It lasts until no node has rows of the other ring.
+    /// The resize in progress. A resize lasts until every node has deleted the rows of the ring
+    /// size that is no longer used.
     #[must_use]
     pub fn resize(&self) -> Option<&Resize> {
         self.resize.as_ref()
@@ -485,7 +487,8 @@ impl ClusterMap {
         size: RingSize,
         hash: HashId,
     ) -> Result<(), MapError> {
-        // The generation does not matter: the node's rows are renumbered for the cluster's ring.
+        // The ring generation may differ, because the joining node renumbers its partitions to
+        // match the cluster's ring.
         if (size.get(), hash) != (self.ring.size().get(), self.ring.hash()) {
             return Err(MapError::OtherRing {
                 node: node.clone(),
@@ -498,7 +501,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// Adds a joining member. A repeated request only updates the member's card.
+    /// Adds a joining member. A repeated request only updates the member's self-description.
     fn add_joining(&mut self, node: &NodeName, card: &Card, location: Option<&String>) {
         let member = self.members.entry(node.clone()).or_insert_with(|| Member {
             status: MemberStatus::Joining,
@@ -531,8 +534,8 @@ impl ClusterMap {
             member.card.number = card.number;
         }
         self.mark_returned(node, card)?;
-        // Restart the node's transfers: the rows it received are lost, and its old offers must not
-        // be accepted.
+        // Restart every transfer to or from the replaced node. The rows that it had received are
+        // lost, and transfer offers that the old node sent must be rejected.
         for (partition, transfer) in &mut self.transfers {
             if transfer.to == *node || self.ring.is_owner(node, *partition) {
                 transfer.attempt = self.next_attempt;

@@ -19,12 +19,12 @@ pub enum MemberStatus {
     Joining,
     /// The node may own partitions.
     Valid,
-    /// The node is handing off its partitions, and serves them until then.
+    /// The node is handing off its partitions. It serves each one until its handoff completes.
     Leaving,
     /// The node owns nothing any more and may stop.
     Exiting,
-    /// An operator has marked the node as not returning soon. Only its own transfers still wait for
-    /// it.
+    /// An operator has marked the node as not returning soon. Nothing waits for the node any more,
+    /// except transfers to or from it.
     Down,
 }
 
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_transitions_are_one_way_except_down_to_valid() {
+    fn member_status_never_moves_backwards_except_from_down_to_valid() {
         let legal: Vec<String> = MemberStatus::ALL
             .into_iter()
             .flat_map(|from| MemberStatus::ALL.map(|to| (from, to)))

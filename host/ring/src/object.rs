@@ -22,7 +22,7 @@ pub use self::encoded::{ObjectRef, VersionRef, encode_successor};
 pub use self::expiry::{Content, Life};
 pub use self::merging::{Merged, merge_encoded};
 
-/// The most siblings an object may have after a client's write.
+/// The maximum number of siblings that an object may have after a client's write.
 pub const VERSIONS_MAX: usize = 100;
 
 /// The default schema, for values that do not record one.
@@ -60,7 +60,7 @@ pub enum ObjectError {
     TrailingBytes {
         /// The kind of item being decoded.
         what: &'static str,
-        /// How many bytes are left.
+        /// The number of extra bytes.
         count: usize,
     },
     /// Context entries are not in strictly ascending order of actors.
@@ -69,13 +69,13 @@ pub enum ObjectError {
         actor.0
     )]
     ContextOrder {
-        /// The actor found out of place.
+        /// The actor that is out of order.
         actor: Actor,
     },
     /// Versions are not in strictly ascending order of dots.
     #[error("version {dot} is out of order; fetch the object from another replica")]
     VersionOrder {
-        /// The dot found out of place.
+        /// The dot that is out of order.
         dot: Dot,
     },
     /// A version's dot is not covered by the object's own context.
@@ -185,18 +185,20 @@ impl Object {
         &self.versions
     }
 
-    /// Applies one write: a value in its schema, or a deletion for `None`, by a writer who had seen
-    /// `seen`.
+    /// Applies one write. `value` is the new value in `schema`, or `None` for a deletion. `seen` is
+    /// the causal context that the writer had read.
     ///
-    /// Versions covered by `seen` are superseded, the others stay as siblings. `dot` must be fresh:
-    /// covered neither by this object's context nor by `seen` (if it is, the vnode lost its counter
-    /// and needs a new [`Actor`], because other replicas would take the write for a superseded
-    /// one). Repeating the same write changes nothing.
+    /// Versions covered by `seen` are superseded; the others stay as siblings. Repeating the same
+    /// write changes nothing.
+    ///
+    /// `dot` must be new: neither this object's context nor `seen` may cover it. Otherwise other
+    /// replicas would treat the write as already superseded. A vnode that has lost its counter
+    /// therefore needs a new [`Actor`].
     ///
     /// # Errors
-    /// More than [`VERSIONS_MAX`] siblings would be left, or `seen` would bring the context above
-    /// [`CONTEXT_ACTORS_MAX`] actors. The object is unchanged. Only writes are limited: what
-    /// replicas merge must never be refused.
+    /// Fails, leaving the object unchanged, if more than [`VERSIONS_MAX`] siblings would remain, or
+    /// if `seen` would grow the context beyond [`CONTEXT_ACTORS_MAX`] actors. These limits apply
+    /// only to writes; a merge between replicas must never fail.
     pub fn put(
         &mut self,
         seen: &Context,
@@ -266,7 +268,8 @@ impl Object {
         self.context.join(&other.context);
     }
 
-    /// The live values, latest first. Expired ones count until they are emptied.
+    /// The values that are not tombstones, latest first. An expired value is included until its
+    /// bytes have been freed.
     pub fn live(&self) -> impl Iterator<Item = &[u8]> {
         let live = self.live_versions();
         live.filter_map(|version| version.as_ref().content().value)

@@ -101,7 +101,8 @@ pub fn preflist_from(
         .skip(width)
         .map(|(_, node)| node)
         .filter(|node| up(node));
-    // Counting the owners that are up would cost as much as it saves.
+    // Pass `usize::MAX` as the number of live owners. The real number would let the walk stop
+    // early, but counting it costs as much as the walk.
     let stand_ins = stand_ins(others, listed, absent.len(), usize::MAX);
     let fallbacks = absent
         .into_iter()
@@ -117,11 +118,12 @@ pub fn preflist_from(
     list
 }
 
-/// Picks up to `places` fallback nodes, in the order in which they fill a list's vacancies.
+/// Picks up to `places` fallback nodes for a preference list, in the order in which they replace
+/// the owners that are down.
 ///
 /// `others` are the live owners on the rest of the ring, and `listed` the nodes already in the
-/// list. `owners_up`, the number of live nodes that own a partition, only lets the walk stop once
-/// it has seen them all.
+/// list. `owners_up` is the number of live nodes that own a partition. It is only an optimization:
+/// the walk stops once it has seen that many nodes.
 pub(crate) fn stand_ins<N: Copy + Ord>(
     others: impl Iterator<Item = N>,
     mut listed: BTreeSet<N>,
@@ -144,7 +146,7 @@ pub(crate) fn stand_ins<N: Copy + Ord>(
     distinct.into_iter().chain(repeated).take(places)
 }
 
-/// Every partition once with its owner, from the first replica on.
+/// Iterates once around the ring from the first replica, yielding each partition with its owner.
 fn walk<'r>(
     ring: &'r Ring,
     first: PartitionId,
@@ -192,7 +194,7 @@ mod tests {
     const LAST_IN_RING: KeyHash = KeyHash([0xff; 20]);
 
     #[test]
-    fn four_nodes_on_eight_partitions_as_in_riak_core_apl() {
+    fn preference_lists_of_four_nodes_on_eight_partitions_match_riak_core_apl() {
         let ring = ring(8, "abcd");
         let table = [
             ("abcd", "0a 1b 2c"),
@@ -206,9 +208,9 @@ mod tests {
     }
 
     #[test]
-    fn six_nodes_as_in_riak_core_apl() {
-        // The owners there repeat dev2 .. dev6, dev1 from partition 19 on; here letters a to f
-        // stand for dev1 to dev6.
+    fn preference_lists_of_six_nodes_match_riak_core_apl() {
+        // In riak_core_apl's test, the owners repeat dev2 .. dev6, dev1 from partition 19 on. The
+        // letters a to f stand for dev1 to dev6.
         let ring = ring(64, "fabcde");
         let hash = KeyHash([
             73, 212, 27, 234, 104, 13, 150, 207, 0, 82, 86, 183, 125, 225, 172, 154, 135, 46, 6,
@@ -234,7 +236,7 @@ mod tests {
 
     #[test]
     fn fallbacks_prefer_nodes_that_are_not_yet_in_the_list() {
-        // Riak would give both places to c, the next owner on the ring.
+        // Riak would use c, the next owner on the ring, as the fallback for both a and b.
         assert_eq!(
             listed(&ring(8, "abccabdd"), "cd", &LAST_IN_RING, 3),
             "2c 0d(a) 1c(b)"
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_never_wider_than_the_ring() {
+    fn preference_list_is_never_longer_than_the_ring() {
         let ring = ring(8, "ab");
         assert_eq!(primaries(&ring, &LAST_IN_RING, 300).len(), 8);
         assert_eq!(listed(&ring, "a", &LAST_IN_RING, 8), "0a 2a 4a 6a");

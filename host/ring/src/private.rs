@@ -2,7 +2,7 @@
 //!
 //! A private key embeds its placement hash, after a marker that no other key has by accident.
 
-/// Never change it: it is part of stored keys.
+/// The prefix of every private row's key. It must never change, because it is part of stored keys.
 const MARKER: &[u8] = b"\xff\x1c\xa7\x5e\x93\x0b\xd4\x68\xe2\x71\x8f\xc6";
 
 /// The key prefix of the private rows with this hash.

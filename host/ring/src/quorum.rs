@@ -14,7 +14,7 @@ use crate::view::{Holder, REPLICAS_MAX};
 pub struct Quorum {
     /// How many replicas a key has.
     pub n: u8,
-    /// How many must answer: r of a read, w of a write.
+    /// The number of replicas that must respond: r for a read, w for a write.
     pub need: u8,
     /// How many of the answers must come from owners rather than fallbacks: pr or pw.
     pub primaries: u8,
@@ -22,8 +22,9 @@ pub struct Quorum {
     pub durable: u8,
     /// How many distinct nodes must answer: node_confirms.
     pub nodes: u8,
-    /// Also requires answers from `need` distinct nodes, or from all nodes that have not failed if
-    /// those are fewer. Losing one node then loses at most one of the answers.
+    /// If true, the responses must also come from `need` distinct nodes, so that losing one node
+    /// loses at most one acknowledged copy. If fewer nodes are available, all nodes that have not
+    /// failed must respond.
     pub spread: bool,
 }
 
@@ -100,7 +101,7 @@ impl fmt::Display for Requirement {
 /// Why a quorum was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumError {
-    /// A key cannot have that many replicas.
+    /// The replica count is outside the allowed range.
     #[error("n={n} is not a number of replicas from 1 to {REPLICAS_MAX}")]
     Replicas {
         /// The rejected replica count.
@@ -124,8 +125,8 @@ pub enum QuorumError {
 /// A replica's response to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The replica executed the request; a write is in memory. The reader decides whether a missing
-    /// object counts as this (riak's notfound_ok).
+    /// The replica executed the request; a write is in memory but may not be on disk. A read may
+    /// also report a missing object this way, if that should count as success (riak's notfound_ok).
     Applied,
     /// Like [`Answer::Applied`], and the write survives a crash.
     Durable,
@@ -170,17 +171,17 @@ pub struct Shortage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Collector {
     quorum: Quorum,
-    /// The holders that were sent the request.
+    /// The replicas that were sent the request.
     asked: Set,
-    /// The holders that are owners rather than fallbacks.
+    /// The replicas that are owners rather than fallbacks.
     primaries: Set,
-    /// For each holder, the first holder on the same node.
+    /// For each replica, the index of the first replica on the same node.
     first_on_node: [u8; REPLICAS_MAX as usize],
     applied: Set,
     durable: Set,
     /// Fallbacks that answered [`Answer::Absent`].
     absent: Set,
-    /// Holders that answered [`Answer::Failed`].
+    /// The replicas that responded with [`Answer::Failed`].
     failed: Set,
 }
 
@@ -215,7 +216,7 @@ impl Collector {
         collector
     }
 
-    /// Records the answer of the holder at this index, and returns the resulting outcome.
+    /// Records the response of the replica at index `holder`, and returns the resulting outcome.
     pub fn answer(&mut self, holder: usize, answer: Answer) -> Outcome {
         let holder = u8::try_from(holder).ok();
         if let Some(holder) = holder.filter(|&holder| self.asked.contains(holder)) {
@@ -257,7 +258,7 @@ impl Collector {
         self.quorum
     }
 
-    /// The count needed for a requirement, taking failed holders into account.
+    /// The count needed to meet a requirement, taking failed replicas into account.
     fn wanted(&self, requirement: Requirement) -> u8 {
         let wanted = self.quorum.wanted(requirement);
         match requirement {
@@ -279,8 +280,8 @@ impl Collector {
         self.count(requirement, applied, self.durable)
     }
 
-    /// The first requirement that cannot be met any more, else the first that is not met yet;
-    /// `None` if all are met.
+    /// The first requirement that can no longer be met, or else the first one that is not met yet.
+    /// `None` if all requirements are met.
     #[must_use]
     pub fn missing(&self) -> Option<Shortage> {
         let unreachable = |one: &Requirement| self.at_best(*one) < self.wanted(*one);
@@ -310,7 +311,8 @@ impl Collector {
         given.map(|(_, answer)| answer)
     }
 
-    /// The outcome if the holders in `done` had also answered [`Answer::Durable`].
+    /// The outcome that would result if the replicas in `done` also responded with
+    /// [`Answer::Durable`].
     #[must_use]
     pub fn with(&self, done: impl IntoIterator<Item = usize>) -> Outcome {
         let mut then = self.clone();
@@ -320,19 +322,19 @@ impl Collector {
         then.outcome()
     }
 
-    /// The number of holders that were sent the request.
+    /// The number of replicas that were sent the request.
     #[must_use]
     pub fn asked(&self) -> u8 {
         self.asked.len()
     }
 
-    /// The number of holders that have answered, including failures.
+    /// The number of replicas that have responded, including failures.
     #[must_use]
     pub fn answered(&self) -> u8 {
         self.applied.or(self.absent).or(self.failed).len()
     }
 
-    /// Whether every holder has answered.
+    /// Whether every replica has responded.
     #[must_use]
     pub fn all_answered(&self) -> bool {
         self.answered() == self.asked()
@@ -362,7 +364,7 @@ impl Collector {
     }
 }
 
-/// A bit set of holder indices, which is also an iterator over them.
+/// A bit set of replica indices, which is also an iterator over them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Set(u64);
 
@@ -393,7 +395,7 @@ impl Set {
         u8::try_from(self.0.count_ones()).unwrap_or(u8::MAX)
     }
 
-    /// The holder's bit, or 0 if the index is out of range.
+    /// The bit for the replica at this index, or 0 if the index is out of range.
     fn bit(holder: u8) -> u64 {
         1_u64.checked_shl(holder.into()).unwrap_or_default()
     }
@@ -415,7 +417,8 @@ mod tests {
     use crate::index::PartitionId;
     use crate::view::Role;
 
-    /// Parses holders from text: one letter per node, upper case for an owner.
+    /// Parses a preference list from text: one letter for each replica's node, upper case for an
+    /// owner.
     fn holders(text: &str) -> Vec<Holder> {
         let holder = |(at, letter): (u16, char)| Holder {
             partition: PartitionId::from_id(at),
@@ -439,8 +442,9 @@ mod tests {
         }
     }
 
-    /// The outcomes at the start and after each answer, as letters. `1a` means that holder 1
-    /// applied the request; `d` is durable, `n` absent and `f` failed.
+    /// Feeds `answers` to a collector, and returns one letter for the initial outcome and one for
+    /// the outcome after each response. In `answers`, `1a` means that replica 1 applied the
+    /// request; `d` means durable, `n` absent and `f` failed.
     fn followed(quorum: Quorum, list: &str, answers: &str) -> String {
         let mut collector = Collector::new(quorum, &holders(list));
         let mut outcomes = vec![collector.outcome()];
@@ -519,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn spread_requires_answers_from_distinct_nodes_where_possible() {
+    fn spread_quorum_requires_responses_from_distinct_nodes_where_possible() {
         let table = [
             ("ABC", "0a 1a", "wwE"),
             ("ABb", "1a 2a 0a", "wwwE"),
@@ -542,7 +546,7 @@ mod tests {
     }
 
     #[test]
-    fn quorums_that_cannot_be_met_are_refused_with_their_numbers() {
+    fn impossible_quorums_are_rejected_with_the_offending_counts_in_the_error() {
         let refusal = |numbers| quorum(numbers).check().unwrap_err().to_string();
         assert_eq!(quorum([3, 2, 3, 3, 3]).check(), Ok(()));
         assert_eq!(quorum([64, 64, 0, 0, 0]).check(), Ok(()));

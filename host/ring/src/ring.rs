@@ -207,7 +207,7 @@ impl Ring {
         self.size.contains(partition) && self.owner(partition) == node
     }
 
-    /// The same ring with another owner of one partition.
+    /// Returns a copy of the ring in which `owner` owns `partition`.
     pub(crate) fn with_owner(&self, partition: PartitionId, owner: NodeName) -> Ring {
         let mut ring = self.clone();
         if let Some(place) = ring.owners.get_mut(usize::from(partition.number())) {
@@ -216,7 +216,7 @@ impl Ring {
         ring
     }
 
-    /// The same ring at another epoch.
+    /// Returns a copy of the ring with the given epoch.
     pub(crate) fn at_epoch(&self, epoch: u64) -> Ring {
         let mut ring = self.clone();
         ring.epoch = epoch;
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn letters_follow_the_order_of_names_and_go_on_after_z() {
+    fn node_letters_are_assigned_in_name_order_and_continue_with_aa_after_z() {
         let owners: Vec<NodeName> = (0..1024)
             .map(|i| name(&format!("n{:04}", i % 800)))
             .collect();
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn rings_are_checked_when_they_are_read() {
+    fn deserializing_a_ring_validates_it() {
         let config = bincode::config::standard();
         let ring = Ring::single(name("a"), size(8), HashId::EtfSha1);
         let bytes = bincode::serde::encode_to_vec(&ring, config).unwrap();

@@ -44,8 +44,8 @@ pub struct Release {
     pub schema_reads_from: u32,
     /// The schema that the guest writes, which is also the newest that it reads.
     pub schema_writes: u32,
-    /// The oldest schema to which the guest can migrate its own writes for storage; `schema_writes`
-    /// if it has no such migration.
+    /// The oldest schema in which the guest can store its writes, by migrating them down. Equals
+    /// `schema_writes` if the guest has no such migration.
     pub schema_stores_from: u32,
     /// The size of the component, in bytes.
     pub bytes: u64,
@@ -54,14 +54,14 @@ pub struct Release {
 /// The options of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutOptions {
-    /// Replicas of each key of the service.
+    /// The number of replicas of each key of the service.
     pub n: u16,
-    /// Replicas that a write waits for.
+    /// The number of replicas that a write waits for.
     pub w: u16,
     /// The canaries' share of the ring, in percent. There is at least one canary, and at most one
     /// per node.
     pub canary_percent: u8,
-    /// Every partition moves at once.
+    /// Whether all partitions switch to the new version at once, without canaries or waves.
     pub all_at_once: bool,
     /// How long each stage is observed before the next, in milliseconds.
     pub soak_ms: u64,
@@ -101,8 +101,8 @@ impl Stage {
 }
 
 impl Release {
-    /// Whether `before` can read what this version stores until it is finalized, so that a rollback
-    /// is possible.
+    /// Whether a rollback from this version to `before` is possible: `before` must be able to read
+    /// the schema that this version stores during the rollout.
     #[must_use]
     pub fn leads_back_to(&self, before: &Release) -> bool {
         self.schema_stores_from.min(self.schema_writes) <= before.schema_writes
@@ -134,7 +134,7 @@ pub enum RolloutEvent {
         to: Release,
         /// The rollout's options.
         terms: RolloutOptions,
-        /// The node that has the component.
+        /// The node that has the new version's WebAssembly component.
         by: NodeName,
     },
     /// A node reports that it has completed a step, or failed to.
@@ -148,8 +148,8 @@ pub enum RolloutEvent {
         /// The result, with the reason for a failure.
         outcome: Result<(), String>,
     },
-    /// The next stage begins. Unreachable nodes are not waited for: they must catch up before they
-    /// serve.
+    /// The rollout advances to its next stage without waiting for unreachable nodes. Those nodes
+    /// must catch up before they serve again.
     Advanced {
         /// The rollout.
         id: u64,
@@ -197,7 +197,8 @@ pub struct Rollout {
     pub terms: RolloutOptions,
     /// The current stage.
     pub stage: Stage,
-    /// Incremented whenever the nodes have new work to do. Their reports refer to it.
+    /// A counter that is incremented whenever the rollout gives the nodes new work. Each node
+    /// reports the step that it has completed.
     pub step: u32,
     /// The reason for the pause, if the rollout is paused.
     pub paused: Option<String>,
@@ -245,15 +246,16 @@ impl Rollout {
         Rollout::new(0, (from, to), terms, ring, no_reports)
     }
 
-    /// The partitions that are to run the new version now, in the order in which they moved.
+    /// The partitions that are assigned the new version, in the order in which they switched to it.
     #[must_use]
     pub fn moved(&self) -> &[PartitionId] {
         let moved = usize::from(self.moved);
         self.order.partitions.get(..moved).unwrap_or_default()
     }
 
-    /// The partitions where the old version runs as the shadow of the new one: the canaries, during
-    /// the canary and wave stages. Empty if the old version cannot read what the new one stores.
+    /// The partitions on which the old version also runs each command, so that its results can be
+    /// compared with the new version's. These are the canaries, during the canary and wave stages.
+    /// Empty if the old version cannot read what the new one stores.
     #[must_use]
     pub fn shadowed(&self) -> &[PartitionId] {
         let canaries = usize::from(self.order.canaries);
@@ -376,8 +378,8 @@ impl Rollout {
             Ok(()) => {
                 self.reported.insert(node.clone(), step);
             }
-            // Roll back, so that the old version keeps serving on the node that failed to replace
-            // it.
+            // A node could not switch to the new version. Roll back, so that all nodes run the old
+            // version.
             Err(why) if !self.stage.is_over() => self.roll_back(&format!("{node}: {why}")),
             // The rollout is already over; the failure is visible only on that node.
             Err(_) => {}

@@ -21,9 +21,10 @@ pub use self::staging::{is_staged, serving_name};
 use crate::rollout::{Release, RolloutEvent, Versions};
 use crate::strong::MemberId;
 
-/// The most services that have rows at one time.
+/// The maximum number of services that have stored rows at one time.
 pub const SERVICES_MAX: usize = 256;
-/// The most names that a cluster remembers, those of purged services included.
+/// The maximum number of service names that a cluster remembers, including those of purged
+/// services.
 pub const NAMES_MAX: usize = 4096;
 
 /// Every service that the cluster has or has had.
@@ -41,24 +42,26 @@ pub struct Entry {
     pub state: State,
     /// The service's settings.
     pub settings: Settings,
-    /// Whether an operator has set the settings. Otherwise they follow the flags of the nodes that
-    /// name the service.
+    /// Whether an operator has set the service's settings. If not, they follow the command-line
+    /// flags of the nodes that were started with the service.
     pub pinned: bool,
-    /// The number of replicas of each key that have existed since before the service's first write.
-    /// 0 if the service ran on a node before the cluster adopted it.
+    /// How many of each key's replicas have existed since before the service's first write. It is 0
+    /// if the service ran on a node before it was added to the cluster map.
     pub founding_replicas: u16,
-    /// Whether any version of the guest could create timers or messages, so that the rows may hold
-    /// some.
+    /// Whether any version of the guest was able to create timers or messages. If so, the service's
+    /// rows may contain pending ones.
     pub has_tasks: bool,
     /// The epoch at which an operator last changed the service's settings.
     pub(crate) changed_at: u64,
     /// The commands that clients can call without the service name as a prefix.
     short_names: BTreeSet<String>,
     upgrade: Option<Upgrade>,
-    /// The numbers of the members that were told to delete earlier generations.
+    /// The member numbers of the nodes that must delete the rows of earlier, purged services with
+    /// this name.
     purged_on: BTreeSet<u64>,
     restored: Option<restore::Restored>,
-    /// The id of the restore that is loading its rows, or was interrupted doing so.
+    /// The id of the restore that is loading this service's rows, or was interrupted while doing
+    /// so.
     pub restore: Option<u64>,
 }
 
@@ -73,13 +76,13 @@ pub enum State {
     Purged,
 }
 
-/// State of a service's last rollout that the released [`Rollout`](crate::Rollout) type has no
-/// fields for.
+/// Extra state of a service's last rollout. It is kept here because [`Rollout`](crate::Rollout) is
+/// part of a released API and cannot gain fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Upgrade {
     rollout: u64,
     guard: Guarding,
-    /// The short names of the new version, reserved until the rollout is over.
+    /// The new version's unprefixed command names, which are reserved until the rollout ends.
     short_names: Option<BTreeSet<String>>,
 }
 
@@ -123,11 +126,13 @@ pub struct Adoption {
 pub enum ServiceEvent {
     /// An operator adds a service, or brings a removed one back.
     Deployed(Deployment),
-    /// A node adds the services that it runs. Those that the cluster has ever had are ignored.
+    /// A node registers the services that it was started with. A service that the cluster has or
+    /// once had is ignored.
     Adopted(Vec<Adoption>),
     /// An operator changes the settings of a service.
     Changed(String, Change),
-    /// A node has started with other flags for a service. Ignored if its settings are pinned.
+    /// A node has started with different command-line flags for a service. Ignored if an operator
+    /// has set the service's settings.
     FlagsChanged(String, Settings),
     /// An operator stops a service and keeps its rows.
     Removed(String),
@@ -144,22 +149,25 @@ pub enum ServiceEvent {
         /// Whether the rollout is guarded.
         guarded: bool,
     },
-    /// The rollout of a service with this id has compared enough commands.
+    /// Ends the guard of a rollout, given its service and id, because enough commands have been
+    /// compared between the two versions.
     GuardLifted(String, u64),
-    /// The owner of each range of a converting service has gathered its rows. Ignored if the
-    /// settings have changed after this epoch, or the ring has other owners than these.
+    /// A service's conversion from causal to strong is complete: the owner of each range has
+    /// collected the range's rows. The fields are the service, an epoch and the owners. The event
+    /// is ignored if the settings changed after that epoch, or if the owners have changed.
     Converted(String, u64, Vec<MemberId>),
-    /// A node has a version of the service that can leave timers or messages.
+    /// A node reports that a version of the service can create timers or messages.
     UsesTasks(String),
-    /// An operator adds a service of a backup, without rows.
+    /// An operator starts to restore a service from a backup. The service is added without rows.
     RestoreBegun(Restoration),
-    /// The restore with this id has loaded the rows of these services. Each gets its short names,
-    /// or stays removed if it has `None`.
+    /// The restore with this id has loaded the rows of these services. Each service comes with its
+    /// unprefixed command names; `None` leaves the service in the removed state.
     RestoreFinished(u64, BTreeMap<String, Option<BTreeSet<String>>>),
 }
 
-/// The name under which a service's rows are stored and sent. It changes with every purge, so a
-/// node that missed one cannot bring deleted rows into a later service of the same name.
+/// The name under which a service's rows are stored and replicated. The name changes with every
+/// purge, so a node that missed a purge cannot bring deleted rows into a later service of the same
+/// name.
 #[must_use]
 pub fn storage_name(name: &str, generation: u32) -> String {
     let name = serving_name(name);
@@ -249,13 +257,14 @@ impl Services {
         if generation <= current {
             return (generation < current).then_some(&self.get(name)?.purged_on);
         }
-        // The later generations are those of restores.
+        // A generation above the service's current one can only belong to a restore that has not
+        // completed.
         let (_, staged) = self.staged(name)?;
         let is_purged = generation <= staged.generation && self.stored_as(stored).is_none();
         is_purged.then_some(&staged.purged_on)
     }
 
-    /// The owner of each short command name.
+    /// Maps each command name that works without a service prefix to the service that owns it.
     #[must_use]
     pub fn short_names(&self) -> BTreeMap<&str, &str> {
         let owned = self.0.iter().flat_map(|(service, entry)| {
@@ -265,7 +274,7 @@ impl Services {
         owned.collect()
     }
 
-    /// Adds an operator's service, or brings a removed one back.
+    /// Adds a service that an operator deploys, or reactivates a removed one.
     pub(crate) fn deploy(
         &mut self,
         deployment: &Deployment,
@@ -314,7 +323,8 @@ impl Services {
         Ok(())
     }
 
-    /// Adds a service that a node runs, unless the cluster has ever had it.
+    /// Adds a service that a node was started with, unless the cluster has or once had a service of
+    /// that name.
     pub(crate) fn adopt(
         &mut self,
         adoption: &Adoption,
@@ -357,7 +367,8 @@ impl Services {
     fn new_entry(&self, deployment: &Deployment) -> Result<Entry, ServiceError> {
         let name = &deployment.name;
         self.check_case(name)?;
-        // A staged service counts as the one that it will replace.
+        // For the limits, a service being restored and the service that it will replace count as
+        // one.
         let others = || {
             self.0
                 .iter()
@@ -385,7 +396,7 @@ impl Services {
         })
     }
 
-    /// The subset of `commands` whose short names no other service owns.
+    /// The subset of `commands` whose unprefixed names no other service owns.
     fn unclaimed(&self, service: &str, commands: &BTreeSet<String>) -> BTreeSet<String> {
         let owners = self.short_names();
         let is_free = |name: &&String| owners.get(name.as_str()).is_none_or(|one| *one == service);
@@ -398,8 +409,8 @@ impl Services {
         entry.ok_or_else(|| ServiceError::Unknown(name.to_owned()))
     }
 
-    /// Stops a service and frees its short names. No other service inherits them: the clients of
-    /// the removed one would silently write elsewhere.
+    /// Stops a service and frees its unprefixed command names. No other service inherits those
+    /// names, because clients of the removed service would then silently write to the other one.
     pub(crate) fn remove(&mut self, name: &str) -> Result<&mut Entry, ServiceError> {
         let entry = self.hosted_mut(name)?;
         entry.state = State::Removed;
@@ -408,7 +419,7 @@ impl Services {
         Ok(entry)
     }
 
-    /// Deletes a service on the members with these numbers.
+    /// Purges a service, and records that the nodes with these member numbers must delete its rows.
     pub(crate) fn purge(&mut self, name: &str, members: BTreeSet<u64>) -> Result<(), ServiceError> {
         self.hosted_mut(name)?;
         let generation = self.forget_staged(name) + 1;
@@ -455,7 +466,8 @@ impl Services {
         Ok(())
     }
 
-    /// When a rollout ends, keeps the short names of whichever version remains.
+    /// Updates a service's unprefixed command names when its rollout ends. The new version's names
+    /// take effect only if the rollout was not rolled back.
     pub(crate) fn follow_rollout(&mut self, name: &str, before: &Versions, after: &Versions) {
         if let Some(entry) = self.0.get_mut(name)
             && let Some(upgrade) = &mut entry.upgrade

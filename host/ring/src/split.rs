@@ -7,7 +7,7 @@
 //! exactly one of the smaller. For an even `n` both are even, which would leave the odd partitions
 //! without a source. Halving is the reverse, and requires that 2p and 2p - n have the same owner.
 //!
-//! An *target* is a resize target: a partition of the new ring that takes over a source's rows.
+//! A *resize target* is a partition of the new ring that takes over a source's rows.
 //! Between rings of equal size and different generations, each partition maps to the same position.
 //!
 //! Only the arithmetic is here; `map/resize.rs` drives a resize.
@@ -42,7 +42,7 @@ impl Split {
         Split::new(from, to, 1)
     }
 
-    /// The same resize, for vnodes that hold one range each.
+    /// Returns the mapping between the same two rings, for vnodes that hold one range each.
     #[must_use]
     pub fn of_single_ranges(&self) -> Split {
         Split { n: 1, ..*self }
@@ -78,21 +78,21 @@ impl Split {
         }
     }
 
-    /// The released name of [`Self::targets`].
+    /// Deprecated alias of [`Self::targets`], kept for API compatibility.
     #[deprecated(since = "0.1.2", note = "renamed to `targets`")]
     pub fn heirs(&self, source: PartitionId) -> Vec<PartitionId> {
         self.targets(source)
     }
 
-    /// The resize target of a row with this hash on partition `source`. A row outside its
-    /// partition's ranges, such as one written with a larger `n`, goes to the first replica of its
-    /// new range.
+    /// The partition of the new ring that takes over the row with this hash from the old partition
+    /// `source`. If the row is outside the ranges of `source` (for example, written with a larger
+    /// `n`), it goes to the first replica of its new range.
     #[must_use]
     pub fn target(&self, source: PartitionId, hash: u64) -> PartitionId {
         self.target_of_range(source, self.to.range_of(hash))
     }
 
-    /// The released name of [`Self::target`].
+    /// Deprecated alias of [`Self::target`], kept for API compatibility.
     #[deprecated(since = "0.1.2", note = "renamed to `target`")]
     pub fn heir(&self, source: PartitionId, hash: u64) -> PartitionId {
         self.target(source, hash)
@@ -111,7 +111,7 @@ impl Split {
             .unwrap_or(range)
     }
 
-    /// The released name of [`Self::target_of_range`].
+    /// Deprecated alias of [`Self::target_of_range`], kept for API compatibility.
     #[deprecated(since = "0.1.2", note = "renamed to `target_of_range`")]
     pub fn heir_of_range(&self, source: PartitionId, range: PartitionId) -> PartitionId {
         self.target_of_range(source, range)
@@ -141,7 +141,8 @@ impl Split {
         owners.collect()
     }
 
-    /// The two partitions of the larger ring that make up one of the smaller.
+    /// The two partitions of the larger ring that correspond to partition `whole` of the smaller
+    /// ring.
     fn parts(&self, whole: u16) -> [u16; 2] {
         // A ring has at most 2^12 partitions, and the caller reduces the numbers modulo the ring
         // size.
@@ -149,7 +150,7 @@ impl Split {
         [upper.wrapping_sub(self.n), upper]
     }
 
-    /// The partition of the smaller ring of which one of the larger is a part.
+    /// The partition of the smaller ring that corresponds to partition `part` of the larger ring.
     fn whole(&self, part: u16) -> u16 {
         match part % 2 {
             0 => part / 2,
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_outside_its_partitions_ranges_goes_to_the_first_replica() {
+    fn resize_sends_a_misplaced_row_to_the_first_replica_of_its_range() {
         let split = Split::new(size(16), size(32), 3).unwrap();
         let (hash, far) = (0, PartitionId::from_id(9));
         assert_eq!(split.target(far, hash), size(32).range_of(hash));
@@ -330,7 +331,8 @@ mod tests {
     fn a_real_key_maps_to_the_expected_resize_targets() {
         let hash: KeyHash = HashId::V1.hash(b"kv", b"k1");
         let split = Split::new(size(16), size(32), 3).unwrap();
-        // 0xe6 of 0x100: segment 14 of 16 and 28 of 32.
+        // The hash starts with the byte 0xe6, so it lies in segment 14 of a 16-partition ring and
+        // in segment 28 of a 32-partition ring.
         let sources = [15, 0, 1].map(PartitionId::from_id);
         let targets = sources.map(|source| split.target(source, hash.prefix()).number());
         assert_eq!(targets, [30, 29, 31]);

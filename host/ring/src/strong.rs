@@ -28,14 +28,14 @@ pub use self::groups::{Groups, Proposal};
 pub use self::machine::{Admission, Context, Effect, Machine};
 pub use self::message::{Answer, Batch, Body, Page, Report, Request, Span, decode, encode};
 
-/// Identifies a state of a range: copies at equal positions have equal rows.
+/// A position in a range's replication log. Copies at equal positions have equal rows.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Encode, Decode,
 )]
 pub struct Position {
     /// The term in which the last log entry was written.
     pub term: u64,
-    /// The number of that log entry.
+    /// The number of the last log entry.
     pub number: u64,
 }
 
@@ -50,18 +50,20 @@ impl Position {
 
 /// The stored rows of one copy.
 pub trait Rows {
-    /// Applies the log entries and then the page, and stores `position` atomically with them. The
-    /// rows of a copy without a position must not be relied on.
+    /// Applies the log entries in `batches`, then the rows in `page`, and stores `position` in the
+    /// same atomic write. If `position` is `None`, the copy's rows must not be relied on.
     fn install(&mut self, batches: &[Batch], page: &Page, position: Option<Position>) -> Installed;
 
-    /// A hash tree of the rows, or `None` while it is being built. Each call builds more.
+    /// The encoded hash tree of the rows, or `None` while the tree is incomplete. Each call builds
+    /// more of the tree.
     fn summarize(&mut self) -> Option<Vec<u8>>;
 
-    /// The spans that may differ from the copy with this summary, or `None` while the local tree is
-    /// being built.
+    /// Compares the local hash tree with another copy's encoded tree, and returns the key spans
+    /// that may differ. Returns `None` while the local tree is incomplete.
     fn compare(&mut self, summary: &[u8]) -> Option<Vec<Span>>;
 
-    /// Reads a page of `spans` and removes from them what it covers. `None` on a read error.
+    /// Reads one page of rows from `spans`, and shrinks `spans` to the part that is still unread.
+    /// Returns `None` on a read error.
     fn read_page(&mut self, spans: &mut Vec<Span>) -> Option<Page>;
 }
 
@@ -77,28 +79,31 @@ pub enum Installed {
     Failed,
 }
 
-/// A rule that the model can switch off, to show that a test fails without it.
+/// A protocol rule that the model checker can disable, to show that the protocol is unsafe without
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     /// Rule 1: the map changes by compare-and-set.
     CompareAndSet,
-    /// Rules 1 and 6: a restarted node takes part only in new terms.
+    /// Rules 1 and 6: a restarted node takes part only in terms that began after its restart.
     NewTermAfterRestart,
     /// Rule 2: a range serves only with enough members in sync.
     MinimumSet,
     /// Rule 3: a follower applies requests in order.
     InOrder,
-    /// Rule 4: a reply waits for every member.
+    /// Rule 4: the primary replies to a client only after every in-sync member has the write.
     WaitForAll,
     /// Rule 5: a read also waits until the members confirm the term.
     ConfirmReads,
-    /// Rule 6: the copy with the furthest position becomes primary.
+    /// Rule 6: the copy with the highest log position becomes primary.
     Furthest,
-    /// Rule 6: one restarted copy cannot vouch for members that do not respond.
+    /// Rule 6: while some members do not respond, a single restarted copy is not assumed to have
+    /// every acknowledged write.
     Evidence,
-    /// Rule 6: two restarted copies do not suffice if the primary's is known to be restored.
+    /// Rule 6: two restarted copies are not assumed to have every acknowledged write if the
+    /// primary's disk is known to be restored from an older copy.
     KnownRestore,
-    /// Rule 7: replies wait for a copy that may be added to the set.
+    /// Rule 7: client replies also wait for a copy that is about to be added to the in-sync set.
     AwaitNewcomer,
     /// Rule 8: a copy that cannot follow the log has its differing rows overwritten.
     Overwrite,

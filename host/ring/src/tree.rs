@@ -46,7 +46,7 @@ pub enum TreeError {
 /// The data that a tree needs about one row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TreeRow {
-    /// See [`ObjectRef::digest`]. No two keys may share one.
+    /// The row's [`ObjectRef::digest`]. Rows with different keys must have different digests.
     pub digest: u64,
     /// Whether the object has a live value.
     pub live: bool,
@@ -127,10 +127,11 @@ impl Leaves {
 pub struct Tree {
     /// The first hash of the range.
     first: u64,
-    /// How many bits of a hash lie below the number of its leaf.
+    /// The number of low bits in a hash that do not affect which leaf it belongs to.
     leaf_shift: u32,
     leaves: Leaves,
-    /// The number of live rows. Negative only if an update named an old row that never existed.
+    /// The number of live rows. It is negative only if a caller reported the change of a row that
+    /// never existed.
     live: i64,
     progress: Progress,
 }
@@ -138,24 +139,25 @@ pub struct Tree {
 /// How much of its range a tree covers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Progress {
-    /// Scanned up to and including this hash and row; `None` at the start.
+    /// The tree is being built. `upto` is the last hash and row scanned, or `None` before the scan
+    /// starts.
     Building {
         upto: Option<(u64, Through)>,
     },
     Complete,
 }
 
-/// The last row of a hash that has been scanned.
+/// How far the scan has progressed among the rows that share one hash.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Through {
     Key(Vec<u8>),
-    /// All rows of the hash.
+    /// All rows with the hash have been scanned.
     All,
 }
 
 impl Tree {
-    /// The complete tree of a range without rows. `range` is where the first replica of its keys
-    /// is, on a ring of `size`.
+    /// Creates the complete hash tree of an empty range. The range is identified by the partition
+    /// of its first replica, on a ring of `size`.
     #[must_use]
     pub fn new(size: RingSize, range: PartitionId) -> Tree {
         Tree::with(size, range, Progress::Complete)
@@ -279,7 +281,8 @@ impl Tree {
         self.leaves.0.get(self.leaf_of(hash)?)
     }
 
-    /// Whether updates of this row are applied: it is in the range, and the scan has passed it.
+    /// Whether a write to this row must update the tree: the row is in the tree's range, and the
+    /// scan has already passed it.
     fn counts(&self, hash: u64, key: &[u8]) -> bool {
         let scanned = match &self.progress {
             Progress::Complete => true,
@@ -365,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn root_depends_on_both_hash_and_digest() {
+    fn tree_root_depends_on_both_the_key_hash_and_the_digest_of_a_row() {
         let root = |hash, digest| {
             let mut tree = Tree::new(size(8), PartitionId::from_id(1));
             tree.update(hash, b"k", None, Some(row(digest)));

@@ -14,7 +14,7 @@ use crate::map::ClusterMap;
 use crate::preflist::{Replica, ReplicaKind};
 use crate::ring::{NodeName, Ring};
 
-/// The most replicas of a key that a view keeps preference lists for.
+/// The largest replica count for which a view computes preference lists.
 pub const REPLICAS_MAX: u16 = 64;
 
 /// The role in which a vnode serves a command.
@@ -39,15 +39,15 @@ impl Role {
 /// Where the commands for a partition go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// To a vnode of this node.
+    /// Commands go to a vnode on this node.
     Here(Role),
-    /// To the node at this position of [`View::nodes`].
+    /// Commands go to the node at this index of [`View::nodes`].
     There(usize, Role),
     /// No node that could serve the partition is up.
     Nowhere,
 }
 
-/// One vnode of a preference list, as a view sees it.
+/// One replica in a preference list: a partition, the node that serves it, and its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The partition served. A fallback serves the partition of the owner that it stands in for.
@@ -111,8 +111,8 @@ impl View {
         }
     }
 
-    /// Returns this view with the `unheard` members presumed up, although they have not been seen
-    /// yet.
+    /// Returns this view with the `unheard` members assumed to be up, although this node has not
+    /// heard from them yet.
     #[must_use]
     pub fn presuming(self, unheard: BTreeSet<NodeName>) -> View {
         let up = self.up.union(&unheard).cloned().collect();
@@ -120,7 +120,7 @@ impl View {
         View { unheard, ..view }
     }
 
-    /// The members that are presumed up although they have not been seen yet.
+    /// The members that are assumed to be up, although this node has not heard from them yet.
     #[must_use]
     pub fn unheard(&self) -> &BTreeSet<NodeName> {
         &self.unheard

@@ -27,7 +27,7 @@ fn nodes(count: usize) -> Vec<Claimer> {
     (0..count).map(|number| claimer(number, None)).collect()
 }
 
-/// As many nodes in each location as `sizes` says.
+/// Creates nodes in several locations; `sizes` has the number of nodes in each location.
 fn located(sizes: &[usize]) -> Vec<Claimer> {
     let locations = (0..sizes.len()).flat_map(|location| vec![location; sizes[location]]);
     (0..)
@@ -63,7 +63,8 @@ fn moves(before: &[NodeName], after: &[NodeName]) -> usize {
         .count()
 }
 
-/// The fewest moves that lead from `before` to a ring with the counts of `after`.
+/// The minimum number of partition moves that gives each node as many partitions as it has in
+/// `after`, starting from `before`.
 fn moves_least(before: &[NodeName], after: &[NodeName]) -> usize {
     let nodes: BTreeSet<&NodeName> = after.iter().collect();
     let count = |ring: &[NodeName], node| ring.iter().filter(|&owner| owner == node).count();
@@ -73,7 +74,7 @@ fn moves_least(before: &[NodeName], after: &[NodeName]) -> usize {
         .sum()
 }
 
-/// Bad lists by node and by location.
+/// The numbers of preference lists that span too few nodes and too few locations.
 fn bad(safety: &Safety) -> (usize, usize) {
     (safety.nodes.bad.len(), safety.locations.bad.len())
 }
@@ -83,7 +84,7 @@ fn unavoidable(safety: &Safety) -> (usize, usize) {
 }
 
 #[test]
-fn three_node_tutorial_rings_have_the_minimum_of_two_bad_lists() {
+fn three_node_rings_have_only_the_two_unavoidable_unsafe_preference_lists() {
     for partitions in [64, 16] {
         let at_once = fresh(partitions, &nodes(3), 3);
         let one_by_one = (1..=3).fold(vec![node(0); partitions], |ring, count| {
@@ -104,7 +105,7 @@ fn three_node_tutorial_rings_have_the_minimum_of_two_bad_lists() {
 }
 
 #[test]
-fn five_nodes_on_sixteen_partitions_keep_lists_of_four_distinct() {
+fn five_nodes_on_sixteen_partitions_give_four_distinct_nodes_per_preference_list() {
     let ring = fresh(16, &nodes(5), 4);
     let safety = safety(&ring, &nodes(5), 4).unwrap();
     assert_eq!((bad(&safety), unavoidable(&safety)), ((0, 0), (0, 0)));
@@ -112,10 +113,10 @@ fn five_nodes_on_sixteen_partitions_keep_lists_of_four_distinct() {
 }
 
 #[test]
-fn riaks_hard_cases_have_no_bad_list() {
-    // The first four are known_hard_tests of riak_core_claim_swapping, which leaves bad lists in
-    // them. The others cannot be both safe and balanced. The last number is the expected imbalance
-    // in partitions.
+fn riaks_known_hard_cases_get_only_safe_preference_lists() {
+    // The first four cases are the known_hard_tests of riak_core_claim_swapping, for which riak
+    // leaves unsafe preference lists. The other cases cannot be both safe and balanced. The last
+    // column is the expected difference between the nodes' partition counts.
     let table: [(usize, &[usize], u16, usize); 8] = [
         (32, &[2, 2, 2, 2, 2], 4, 1),
         (16, &[1, 3, 2, 1, 1, 1], 4, 1),
@@ -142,7 +143,7 @@ fn riaks_hard_cases_have_no_bad_list() {
 }
 
 #[test]
-fn claim_reaches_the_reported_minimum_of_bad_lists() {
+fn claim_leaves_only_the_unsafe_preference_lists_reported_as_unavoidable() {
     let table: [(usize, &[usize], u16, usize); 7] = [
         (512, &[3, 3, 3], 3, 2),
         (64, &[2, 2, 2], 3, 2),
@@ -161,7 +162,7 @@ fn claim_reaches_the_reported_minimum_of_bad_lists() {
 }
 
 #[test]
-fn each_suggested_cure_removes_all_bad_lists() {
+fn each_suggested_cluster_change_makes_all_preference_lists_safe() {
     let table: [(&[usize], u16); 5] = [
         (&[3, 3, 3], 3),
         (&[10, 10, 1], 3),
@@ -195,12 +196,13 @@ fn each_suggested_cure_removes_all_bad_lists() {
 fn a_location_with_one_node_does_not_get_a_replica_of_everything() {
     let claimers = located(&[10, 10, 1]);
     let ring = fresh(64, &claimers, 3);
-    // The third location's node has a share of 64 / 21, and may own at most twice that.
+    // The only node of the third location has a fair share of 64 / 21 partitions, and may own at
+    // most twice that, rounded up.
     assert_eq!(counts(&ring, &claimers)[20], 7);
 }
 
 #[test]
-fn impossible_claims_are_refused() {
+fn claim_rejects_zero_replicas_duplicate_nodes_and_clusters_without_weight() {
     let ring = vec![node(0); 8];
     let zero_weight = Claimer {
         weight: 0,
@@ -220,7 +222,7 @@ fn impossible_claims_are_refused() {
 }
 
 #[test]
-fn safety_report_includes_owners_that_are_not_claimers() {
+fn safety_report_includes_owners_missing_from_the_node_list() {
     let ring: Vec<NodeName> = (0..8).map(|partition| node(partition % 4)).collect();
     let leaving = Claimer {
         weight: 0,
@@ -228,21 +230,22 @@ fn safety_report_includes_owners_that_are_not_claimers() {
     };
     let claimers = [leaving, claimer(1, Some(0)), claimer(2, Some(1))];
     let safety = safety(&ring, &claimers, 2).unwrap();
-    // Node 3 is not a claimer; nodes 0 and 1 share a location.
+    // Node 3 owns partitions but is not among the candidate owners. Nodes 0 and 1 share a location.
     assert_eq!(safety.nodes.bad, []);
     assert_eq!(safety.locations.bad, [0, 4]);
 }
 
 mod small_rings {
-    //! Every ring of 8 partitions, up to renaming of nodes.
+    //! Compares the ring claim with a brute-force search of every 8-partition ring, up to renaming
+    //! of nodes.
 
     use super::*;
 
     const PARTITIONS: usize = 8;
     const N_MAX: usize = 4;
 
-    /// A brute-force search for the minimum of (bad lists by node, by location, imbalance), for
-    /// every n.
+    /// A brute-force search for the best ring for each n. It minimizes, in order, the preference
+    /// lists on too few nodes, those in too few locations, and the imbalance.
     struct Search {
         location_of: Vec<usize>,
         sizes: Vec<usize>,
@@ -363,7 +366,7 @@ mod small_rings {
     }
 }
 
-/// Claimers in no, in few and in many locations.
+/// Generates sets of nodes without locations, with a few locations, or with many.
 fn claimers(count: std::ops::Range<usize>) -> impl Strategy<Value = Vec<Claimer>> {
     let weight = proptest::sample::select(vec![0, 50, 100, 100, 100, 250]);
     let location = proptest::option::of(0..4usize);
@@ -389,7 +392,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn every_partition_is_owned_by_a_claimer_with_nonzero_weight(
+    fn every_partition_is_owned_by_a_listed_node_with_nonzero_weight(
         (mut claimers, shuffled) in claimers(1..10).prop_flat_map(|c| (Just(c.clone()), Just(c).prop_shuffle())),
         owners in proptest::sample::select(vec![8, 16, 32])
             .prop_flat_map(|size: usize| proptest::collection::vec((0..12usize).prop_map(node), size)),
@@ -404,7 +407,7 @@ proptest! {
     }
 
     #[test]
-    fn shares_follow_weights_unless_that_is_unsafe(
+    fn partition_counts_follow_node_weights_unless_preference_lists_would_be_unsafe(
         weights in proptest::collection::vec(1..300u16, 1..20),
         size in ring_sizes(),
         n in 1..4u16,
@@ -454,13 +457,14 @@ proptest! {
         let after = claim(&before, &staying, n).unwrap();
         prop_assert_eq!(bad(&safety(&after, &staying, n).unwrap()), (0, 0));
         let least = moves_least(&before, &after);
-        // A swap that fixes a bad list moves two partitions.
+        // Allow two extra moves, because one swap that fixes an unsafe preference list moves two
+        // partitions.
         let most = least + least / 5 + 2;
         prop_assert!(moves(&before, &after) <= most, "{} of {least}", moves(&before, &after));
     }
 
     #[test]
-    fn membership_histories_leave_only_unavoidable_bad_lists(
+    fn random_membership_changes_leave_only_unavoidable_unsafe_preference_lists(
         steps in proptest::collection::vec((any::<proptest::sample::Index>(), 0..6u8), 1..10),
         locations in 1..6usize,
         size in ring_sizes(),

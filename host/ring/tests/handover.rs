@@ -1,4 +1,4 @@
-//! The orderly change of a strong range's primary.
+//! Tests the planned handover of a strong range from one primary to another.
 
 use vnode_ring::strong::{
     Admission, Answer, Batch, Context, Effect, Group, Installed, Machine, Page, Position, Rows,
@@ -75,7 +75,8 @@ fn a_primary_that_has_proposed_a_successor_runs_no_more_commands_in_its_term() {
     settle(&mut primary, &mut follower);
     assert_eq!(proposed(&primary), Some(vec![2, 1]));
 
-    // The placement changes back before that proposal is committed.
+    // The preferred primary changes back to the current one before the proposed handover is
+    // committed.
     assert!(primary.configure(context(1, [1, 2])).is_empty());
     settle(&mut primary, &mut follower);
     assert_eq!(primary.admission(), Admission::Wait);

@@ -1,4 +1,4 @@
-//! Properties of the pure core, tested through its public API.
+//! Property tests of the ring crate, through its public API.
 
 mod claim;
 mod handover;

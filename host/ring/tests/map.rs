@@ -100,7 +100,7 @@ fn statuses(map: &ClusterMap) -> String {
 }
 
 #[test]
-fn two_nodes_join_the_first_as_in_the_tutorials() {
+fn two_nodes_join_a_single_node_cluster_and_take_over_partitions() {
     for (partitions, shares) in [(64, [22, 21, 21]), (16, [6, 5, 5])] {
         let mut map = single(partitions);
         map.apply(&join(&map, "b")).unwrap();
@@ -480,7 +480,8 @@ fn check_step(
     for (node, member) in before.members() {
         match after.members().get(node) {
             Some(now) if now.status != member.status => {
-                // A leaving node that owns nothing becomes exiting in the same commit.
+                // A node that owns nothing goes from valid through leaving to exiting in a single
+                // commit.
                 let through =
                     (member.status, now.status) == (MemberStatus::Valid, MemberStatus::Exiting);
                 assert!(through || member.status.may_become(now.status), "{event:?}");
@@ -516,7 +517,7 @@ proptest! {
 
     /// Any sequence of events keeps the map's invariants, and every leave eventually completes.
     #[test]
-    fn every_history_keeps_the_invariants(
+    fn any_event_sequence_keeps_the_map_invariants(
         steps in prop::collection::vec((0_u8..26, 0_usize..16, 0_usize..16), 1..80),
     ) {
         let mut map = single(16);

@@ -51,7 +51,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Plays a history and returns the replicas, with every write that no later write had seen.
+/// Runs `steps` and returns each replica's final object, plus the dots of the writes that no later
+/// write superseded.
 fn play(steps: &[Step]) -> (Vec<Object>, Vec<Dot>) {
     let mut replicas = vec![Object::default(); REPLICAS];
     let mut remembered = vec![Context::default(); CLIENTS];
@@ -128,7 +129,8 @@ fn object() -> impl Strategy<Value = Object> {
             seq,
         });
         let actor = Actor(9);
-        // A write that has seen the extra dots and is itself superseded: only its context remains.
+        // Add the extra dots to the object's context, by merging a deletion whose writer has seen
+        // them.
         seen.put(
             &dots.collect(),
             Dot { actor, seq: 1 },
@@ -151,7 +153,7 @@ proptest! {
     }
 
     #[test]
-    fn every_merge_can_be_written_and_read_back(a in object(), b in object()) {
+    fn every_merged_object_survives_an_encoding_round_trip(a in object(), b in object()) {
         let both = merged(&a, &b);
         prop_assert_eq!(Object::decode(&encoded(&both)).unwrap(), both);
     }
@@ -229,7 +231,7 @@ proptest! {
     }
 
     #[test]
-    fn a_successor_equals_put_with_the_full_context(
+    fn encode_successor_equals_put_with_the_full_context(
         old in proptest::option::of(object()),
         actor in 0..7u64,
         seq in 1..20u64,
@@ -251,7 +253,7 @@ proptest! {
     }
 
     #[test]
-    fn keep_latest_leaves_one_version_and_a_merge_restores_no_others(object in object()) {
+    fn keep_latest_leaves_one_version_and_merges_do_not_bring_dropped_siblings_back(object in object()) {
         let mut latest = object.clone();
         latest.keep_latest();
         prop_assert!(latest.versions().len() <= 1);
@@ -259,7 +261,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_refused_or_read_consistently(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_random_bytes_either_fails_or_gives_a_consistent_object(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(object) = Object::decode(&bytes) {
             prop_assert_eq!(Object::decode(&encoded(&object)).unwrap(), object);
         }

@@ -15,7 +15,8 @@ fn node(number: u8) -> NodeName {
     NodeName::new(&format!("n{number}")).unwrap()
 }
 
-/// A ring of any generation with any owners, well placed or not, and some of its nodes up.
+/// Generates a ring with a random generation and random owners, plus a random set of nodes that are
+/// up.
 fn ring_and_up(sizes: &'static [u32]) -> impl Strategy<Value = (Ring, UpSet)> {
     let of = (proptest::sample::select(sizes), 0..16_u8, 1..8u8);
     of.prop_flat_map(|(partitions, generation, nodes)| {
@@ -137,8 +138,8 @@ proptest! {
         let vnodes: BTreeSet<PartitionId> = plan.vnodes.iter().map(|v| v.partition).collect();
         prop_assert_eq!(vnodes.len(), plan.vnodes.len(), "no vnode may be listed twice");
 
-        // A full plan fails exactly when some range has no replica that is up, for every offset
-        // alike.
+        // Planning full coverage fails exactly when some range has no replica up, regardless of the
+        // offset.
         let uncovered: Vec<PartitionId> = ring.size().partitions()
             .filter(|&first| !holders(&ring, first, n).iter().any(|&p| up.contains(ring.owner(p))))
             .collect();
@@ -153,7 +154,7 @@ proptest! {
     }
 
     #[test]
-    fn a_healthy_ring_is_covered_by_one_vnode_for_n_ranges(
+    fn with_all_nodes_up_coverage_needs_one_vnode_per_n_ranges(
         bits in 3..13u32,
         n in 1..8u16,
         offset in any::<u64>(),

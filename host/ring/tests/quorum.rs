@@ -1,5 +1,5 @@
-//! Checks the quorum collector against a model that tries every future: exhaustively for up to
-//! three replicas, and on random requests for up to five.
+//! Checks the quorum collector against a model that enumerates all possible remaining responses.
+//! The check is exhaustive for up to three replicas, and uses random requests for up to five.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ const ANSWERS: [Answer; 4] = [
     Answer::Failed,
 ];
 
-/// One holder's answers so far.
+/// The responses that one replica has given so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Answered {
     Nothing,
@@ -62,8 +62,8 @@ impl Answered {
     }
 }
 
-/// The counts of answers, owners, durable writes and distinct nodes, then of nodes that have not
-/// failed.
+/// Five counts: responses, responses from owners, durable writes, distinct responding nodes, and
+/// nodes that have not failed.
 type Counts = [u8; 5];
 
 fn counts(holders: &[Holder], answered: &[Answered]) -> Counts {
@@ -96,7 +96,8 @@ fn counts(holders: &[Holder], answered: &[Answered]) -> Counts {
     counts.map(|count| u8::try_from(count).unwrap())
 }
 
-/// The counts now, and in every future, found by trying all.
+/// Returns the current counts, and the counts for every possible combination of remaining
+/// responses.
 fn futures(holders: &[Holder], answered: &[Answered]) -> (Counts, BTreeSet<Counts>) {
     let mut futures = vec![Vec::new()];
     for (answered, holder) in answered.iter().zip(holders) {
@@ -163,13 +164,13 @@ fn quorums(n: u8) -> impl Iterator<Item = Quorum> {
         .filter(|quorum| quorum.check().is_ok() && !(quorum.spread && quorum.nodes > 0))
 }
 
-/// One combination of the holders' answers, and the state that each further answer leads to.
+/// One combination of the replicas' responses, and the state that each further response leads to.
 struct State {
     futures: (Counts, BTreeSet<Counts>),
     next: Vec<(usize, Answer, usize)>,
 }
 
-/// All states of these holders; in the first, no holder has answered.
+/// All combinations of responses from these replicas. In the first, no replica has responded.
 fn states(holders: &[Holder]) -> Vec<State> {
     let start = vec![Answered::Nothing; holders.len()];
     let mut known = BTreeMap::from([(start.clone(), 0)]);
@@ -241,8 +242,8 @@ fn all_requests_of_up_to_three_replicas_agree_with_the_model() {
     }
 }
 
-/// A request of up to five replicas: quorum, holders, and answers that may be repeated or out of
-/// range.
+/// Generates a request with up to five replicas: its quorum, its preference list, and responses
+/// that may be repeated or have an invalid replica index.
 fn request() -> impl Strategy<Value = (Quorum, Vec<Holder>, Vec<(usize, Answer)>)> {
     (1..=5_u8).prop_flat_map(|n| {
         let numbers = (1..=n, 0..=n, 0..=n, 0..=n, any::<bool>());
@@ -264,7 +265,7 @@ fn request() -> impl Strategy<Value = (Quorum, Vec<Holder>, Vec<(usize, Answer)>
 
 proptest! {
     #[test]
-    fn larger_requests_agree_with_the_model((quorum, holders, answers) in request()) {
+    fn random_requests_of_up_to_five_replicas_agree_with_the_model((quorum, holders, answers) in request()) {
         let mut collector = Collector::new(quorum, &holders);
         let mut answered = vec![Answered::Nothing; holders.len()];
         prop_assert_eq!(collector.outcome(), expected(quorum, &futures(&holders, &answered)));

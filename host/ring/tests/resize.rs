@@ -1,5 +1,5 @@
-//! Properties of a resize: the old ring applies until the flip, an abort restores it, and every key
-//! keeps its nodes.
+//! Properties of a ring resize: the old ring stays in use until the new one takes over, an abort
+//! restores the old owners, and every key stays on its nodes.
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
@@ -122,8 +122,8 @@ fn refusal(error: MapError) -> ResizeError {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// For any cluster, the old ring applies until the flip and the new one after it. The flip
-    /// moves no key between nodes, and the final ring is as safe as a fresh one of that size.
+    /// For any cluster, the switch from the old ring to the new one moves no key between nodes. The
+    /// final ring is as safe as a newly created ring of that size.
     #[test]
     fn a_resize_keeps_every_key_on_its_nodes(
         nodes in 1_usize..7,
@@ -163,8 +163,8 @@ proptest! {
         prop_assert!(bad(&map) <= bad(&fresh));
     }
 
-    /// A resize that is aborted at any point before its flip restores the old owners through
-    /// ordinary transfers.
+    /// If a resize is aborted at any point before the new ring takes over, ordinary transfers
+    /// restore the old owners.
     #[test]
     fn an_aborted_resize_restores_the_previous_owners(
         nodes in 1_usize..7,
@@ -240,7 +240,7 @@ fn invalid_resizes_are_rejected_with_clear_messages() {
 }
 
 #[test]
-fn a_resize_excludes_other_membership_changes() {
+fn membership_changes_are_rejected_during_a_resize() {
     let mut map = cluster(3, 16);
     let leaves = |number| {
         MapEvent::ChangeStaged(Staged {
@@ -277,7 +277,7 @@ fn a_resize_excludes_other_membership_changes() {
 }
 
 #[test]
-fn members_that_are_down_are_not_waited_for_and_clean_up_when_they_are_back() {
+fn resize_does_not_wait_for_down_members_and_they_clean_up_when_they_return() {
     let mut map = cluster(3, 16);
     let id = begin(&mut map, 32);
     for number in [0, 1] {
@@ -378,7 +378,7 @@ fn events_for_another_resize_or_stage_are_rejected() {
 }
 
 #[test]
-fn a_recovered_map_may_be_ahead_in_a_resize_but_not_behind() {
+fn recovered_map_is_rejected_only_if_it_is_at_an_earlier_resize_stage() {
     let mut map = cluster(3, 16);
     let before = map.clone();
     let id = begin(&mut map, 32);

@@ -220,7 +220,7 @@ fn a_rollout_passes_through_its_stages_and_waits_to_be_finalized() {
 }
 
 #[test]
-fn the_old_version_shadows_the_canaries_during_the_stages() {
+fn old_version_runs_as_a_shadow_on_canary_partitions_until_the_rollout_is_done() {
     let mut map = cluster(64, &["a", "b", "c"]);
     apply_event(&mut map, begin("1", "2", terms())).unwrap();
     assert_eq!(rollout(&map).shadowed(), []);
@@ -255,7 +255,7 @@ fn no_shadow_runs_if_the_old_version_cannot_read_the_new_schema() {
 }
 
 #[test]
-fn all_at_once_has_no_canaries() {
+fn all_at_once_rollout_has_no_canary_stage() {
     let mut map = cluster(8, &["a"]);
     let terms = RolloutOptions {
         all_at_once: true,
@@ -270,7 +270,7 @@ fn all_at_once_has_no_canaries() {
 }
 
 #[test]
-fn a_new_rollout_needs_the_previous_one_done_and_finalizes_it() {
+fn new_rollout_is_rejected_until_the_previous_one_is_done_and_then_finalizes_it() {
     let mut map = cluster(8, &["a"]);
     let at_once = RolloutOptions {
         all_at_once: true,
@@ -308,7 +308,7 @@ fn a_rollout_must_go_from_the_running_version_to_a_different_one() {
 }
 
 #[test]
-fn schemas_that_cannot_be_read_need_force() {
+fn rollout_between_versions_with_incompatible_schemas_requires_force() {
     for (reads_from, writes) in [(2, 2), (1, 2)] {
         let mut map = cluster(8, &["a"]);
         let event = |forced| RolloutEvent::Begun {
@@ -360,7 +360,8 @@ fn stored_schema_stays_readable_by_the_old_version_until_finalized() {
     let id = rollout(&map).id;
     apply_event(&mut map, RolloutEvent::Finalized { id }).unwrap();
     assert_eq!(ceiling(&map), 2);
-    // Now there are values that the first version does not read.
+    // Values are now stored in schema 2, which version 1 cannot read, so a rollout back to version
+    // 1 is rejected.
     let refused = apply_event(&mut map, begun(&to, &release("1"))).unwrap_err();
     assert!(
         matches!(
@@ -426,7 +427,7 @@ fn a_paused_rollout_does_not_advance_and_stale_events_are_rejected() {
 }
 
 #[test]
-fn a_rollout_is_not_made_final_while_partitions_move() {
+fn rollout_cannot_be_finalized_during_partition_transfers() {
     let mut map = cluster(16, &["a", "b"]);
     let at_once = RolloutOptions {
         all_at_once: true,
@@ -461,8 +462,9 @@ fn owners() -> impl Strategy<Value = Vec<NodeName>> {
 }
 
 proptest! {
-    /// The order has every partition once, and at most one canary per preference list and per node.
-    /// Up to `spared`, every preference list keeps a quorum on the old version.
+    /// The rollout order lists every partition once, with at most one canary per preference list
+    /// and per node. While only the first `spared` partitions have switched, every preference list
+    /// keeps a quorum on the old version.
     #[test]
     fn canaries_are_spread_out_and_quorums_stay_on_the_old_version(
         owners in owners(),
@@ -492,10 +494,11 @@ proptest! {
         prop_assert!(in_lists(spared).into_iter().all(|count| count <= most));
     }
 
-    /// For any sequence of events: a moved partition stays moved until a rollback, a finished
-    /// rollout assigns one version, and the map survives an encoding round trip.
+    /// For any sequence of events: a partition stays on the new version unless there is a rollback,
+    /// all partitions run one version after a rollout ends, and the map survives an encoding round
+    /// trip.
     #[test]
-    fn moved_partitions_stay_moved(steps in prop::collection::vec(0_u8..7, 1..60)) {
+    fn partitions_stay_on_the_new_version_unless_rolled_back(steps in prop::collection::vec(0_u8..7, 1..60)) {
         let mut map = cluster(16, &["a", "b", "c"]);
         let (mut next, mut current) = (2, "1".to_owned());
         let mut moved: BTreeSet<PartitionId> = BTreeSet::new();
@@ -565,7 +568,7 @@ fn sample(commands: u64, errors: u64, traps: u64, bucket: usize) -> Sample {
 }
 
 #[test]
-fn the_gate_distinguishes_good_breach_and_too_few_commands() {
+fn rollout_gate_distinguishes_healthy_unhealthy_and_too_few_commands() {
     let old = sample(10_000, 10, 0, 2);
     let verdict = |new: Sample| judge(&new, &old, &THRESHOLDS);
     let breach = |new: Sample, word: &str| match verdict(new) {
@@ -610,7 +613,7 @@ fn the_gate_distinguishes_good_breach_and_too_few_commands() {
     breach(sample(1000, 13, 0, 2), "failed");
     breach(sample(1000, 0, 0, 8), "99 of 100");
     breach(sample(1000, 0, 0, 14), "more than a second");
-    // Failures at the old version's rate are not held against the new version.
+    // The new version is not rolled back for failing at the same rate as the old version.
     let old = sample(10_000, 500, 100, 9);
     let judged = |traps| judge(&sample(1000, 50, traps, 9), &old, &THRESHOLDS);
     assert_eq!(judged(30), Verdict::Good);
@@ -706,7 +709,7 @@ fn missing_or_restarted_nodes_do_not_distort_the_samples() {
 }
 
 #[test]
-fn earlier_counts_are_used_once_no_vnode_runs_the_old_version() {
+fn gate_uses_the_old_versions_past_counts_once_no_vnode_runs_it() {
     let mut baseline = Baseline::default();
     let mut old = |commands: u64| {
         let samples = [Sample::default(), sample(commands, commands / 10, 0, 1)];
@@ -725,7 +728,7 @@ fn durations_of_several_nodes_are_added_up() {
 }
 
 #[test]
-fn a_recovered_map_must_include_a_rollout_that_the_node_has_seen() {
+fn recovered_map_is_rejected_if_it_lacks_a_rollout_that_the_node_has_seen() {
     let before = cluster(16, &["a", "b", "c"]);
     let mut map = before.clone();
     apply_event(&mut map, begin("1", "2", terms())).unwrap();

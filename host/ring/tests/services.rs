@@ -82,7 +82,7 @@ fn event() -> impl Strategy<Value = ServiceEvent> {
 
 proptest! {
     #[test]
-    fn names_ids_and_rows_stay_with_their_service(events in prop::collection::vec(event(), 1..40)) {
+    fn random_events_never_give_a_services_commands_id_or_rows_to_another_service(events in prop::collection::vec(event(), 1..40)) {
         let (mut map, mut purged) = (empty(), BTreeSet::new());
         for event in events {
             let before = map.clone();
@@ -109,7 +109,7 @@ prop_assert_eq!(decode_from_slice(&bytes, standard()).unwrap(), (map.clone(), by
 }
 
 #[test]
-fn adoption_does_not_restore_a_removed_or_purged_service() {
+fn node_started_with_a_removed_or_purged_service_does_not_bring_it_back() {
     for remove in [ServiceEvent::Removed, ServiceEvent::Purged] {
         let (mut map, adopt) = (empty(), adopted(deployment("a", &["GET"], 1)));
         apply(&mut map, adopt.clone()).unwrap();
@@ -121,7 +121,7 @@ fn adoption_does_not_restore_a_removed_or_purged_service() {
 }
 
 #[test]
-fn kept_rows_are_only_served_by_a_guest_that_reads_them() {
+fn redeploying_a_removed_service_requires_a_guest_that_can_read_its_rows() {
     let (mut map, deploy) = (empty(), |schema| {
         ServiceEvent::Deployed(deployment("a", &["GET"], schema))
     });
@@ -159,7 +159,7 @@ fn a_majority_quorum_stays_a_majority_when_n_changes() {
 }
 
 #[test]
-fn only_nondeterminism_of_the_old_version_excuses_a_difference() {
+fn differing_results_are_tolerated_only_if_the_old_version_is_nondeterministic() {
     let distance = |a: &&str, b: &&str| match (a == b, a.chars().rev().eq(b.chars())) {
         (true, _) => Distance::Same,
         (false, true) => Distance::Reordered,

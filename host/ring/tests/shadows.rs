@@ -38,7 +38,7 @@ fn seen(command: &str, compared: u64, differ: u64) -> BTreeMap<String, Compared>
 }
 
 #[test]
-fn a_breach_names_the_command_and_an_example() {
+fn rollback_reason_names_the_differing_command_and_gives_an_example() {
     let mut all = seen("ADD", 1_000_000, 0);
     all.extend(seen("GET", 40, 4));
     let why = breach(&all, &Expected::Nothing, 1).unwrap();
@@ -49,7 +49,7 @@ fn a_breach_names_the_command_and_an_example() {
 }
 
 #[test]
-fn expected_or_rare_differences_are_no_breach() {
+fn expected_or_rare_differences_do_not_cause_a_rollback() {
     let all = seen("GET", 40, 4);
     assert_eq!(breach(&all, &Expected::Anything, 0), None);
     let of = |name: &str| Expected::Of(BTreeSet::from([name.to_owned()]));
@@ -64,7 +64,8 @@ fn expected_or_rare_differences_are_no_breach() {
     );
 }
 
-/// Calls of GET with their times in both versions, nanoseconds.
+/// Builds comparison results for GET calls. Each pair has one call's durations in the two versions,
+/// in nanoseconds.
 fn timed(pairs: &[(u64, u64)]) -> BTreeMap<String, Compared> {
     let mut compared = Compared::default();
     for (running, shadow) in pairs {
@@ -75,7 +76,7 @@ fn timed(pairs: &[(u64, u64)]) -> BTreeMap<String, Compared> {
 }
 
 #[test]
-fn a_version_that_is_slower_in_most_calls_of_a_command_is_too_slow() {
+fn new_version_is_reported_as_too_slow_if_most_calls_of_a_command_are_slower() {
     let three_times = timed(&[(60_000, 20_000); 500]);
     assert_eq!(
         slower(&three_times, 250).unwrap(),
@@ -113,10 +114,11 @@ fn a_version_that_is_slower_in_most_calls_of_a_command_is_too_slow() {
     );
 }
 
-/// Durations measured for two versions with the same logic. The one on the canaries runs with cold
-/// caches: half of its calls take about 2.5 times as long, but the fastest do not.
+/// These durations were measured for two versions with the same logic. The version on the canaries
+/// has cold caches: half of its calls take about 2.5 times as long, but its fastest calls are no
+/// slower.
 #[test]
-fn an_equal_version_with_cold_caches_is_not_too_slow() {
+fn slowdown_from_cold_caches_alone_is_not_reported_as_too_slow() {
     let seen = [
         (2_400, 1_500),
         (3_700, 1_600),
@@ -152,7 +154,7 @@ proptest! {
 }
 
 #[test]
-fn a_shadow_survives_occasional_failures_but_not_repeated_ones() {
+fn shadow_runs_are_disabled_after_repeated_failures_but_not_occasional_ones() {
     let mut patience = FailureBudget::default();
     for _ in 0..100 {
         patience.fail();
@@ -169,9 +171,10 @@ fn a_shadow_survives_occasional_failures_but_not_repeated_ones() {
 }
 
 proptest! {
-    /// The verdict depends only on the total counts, not on how they are split into parts.
+    /// The rollback decision depends only on the total counts, not on how they were split into
+    /// partial reports.
     #[test]
-    fn the_verdict_does_not_depend_on_how_counts_are_split(
+    fn rollback_decision_is_the_same_however_the_counts_are_split_into_reports(
         parts in vec((0_u64..50, 0_u64..50), 1..6),
         per_mille in 0_u64..1000,
     ) {

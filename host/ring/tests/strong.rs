@@ -89,7 +89,8 @@ fn first_group(map: &ClusterMap) -> Group {
         .clone()
 }
 
-/// Proposes members for the first range, and returns the members that it has afterwards.
+/// Proposes `members` as the in-sync set of the first range, and returns the set that the range has
+/// afterwards.
 fn propose(map: &mut ClusterMap, term: u64, members: &[MemberId]) -> Vec<MemberId> {
     let change = Reconfiguration {
         term,
@@ -125,7 +126,7 @@ fn the_copies_of_every_range_are_on_distinct_nodes() {
 }
 
 #[test]
-fn a_dead_node_is_replaced_only_in_its_own_ranges_and_only_by_a_spare_one() {
+fn dead_node_is_replaced_in_its_ranges_only_if_a_spare_node_exists() {
     for count in 3..=6 {
         let mut map = cluster(count);
         let before = map.placement(3);
@@ -141,7 +142,7 @@ fn a_dead_node_is_replaced_only_in_its_own_ranges_and_only_by_a_spare_one() {
 }
 
 #[test]
-fn the_events_of_dead_nodes_keep_their_encoding() {
+fn member_dead_and_alive_events_have_a_stable_encoding() {
     for (event, name) in [
         (Extension::MemberDead(7), "\u{0}0007"),
         (Extension::MemberAlive(7), "\u{0}0107"),
@@ -164,7 +165,7 @@ fn reconfiguration_needs_current_term_enough_members_and_an_in_sync_primary() {
 }
 
 #[test]
-fn a_conversion_completes_only_for_current_settings_and_is_irreversible() {
+fn conversion_to_strong_ignores_a_stale_completion_and_cannot_be_reversed() {
     let mut map = serving(1, Mode::Causal);
     let epoch = set_mode(&mut map, Mode::Strong).unwrap();
     let (converting, owners) = (map.clone(), map.owner_ids());
@@ -182,7 +183,7 @@ fn a_conversion_completes_only_for_current_settings_and_is_irreversible() {
 }
 
 #[test]
-fn the_flags_of_a_node_do_not_lower_the_copies_of_a_strong_service() {
+fn command_line_flags_cannot_lower_the_replica_count_of_a_strong_service() {
     let mut map = serving(3, Mode::Strong);
     apply(
         &mut map,

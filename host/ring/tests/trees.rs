@@ -21,8 +21,8 @@ fn size() -> RingSize {
     RingSize::new(8).unwrap()
 }
 
-/// One of a few positions, so that rows repeat: in few leaves, with several keys per hash (as with
-/// hash tags), and at both ends of the range.
+/// Generates a row position from a small set, so that rows repeat. The positions fall into few
+/// leaves, include both ends of the range, and have several keys per hash (as with hash tags).
 fn position() -> impl Strategy<Value = Position> {
     let (first, last) = size().hash_range(RANGE);
     let hash = prop_oneof![
@@ -59,7 +59,7 @@ enum Step {
     Write(Position, Option<TreeRow>),
     /// The scan reads this many rows and passes them to the tree at once.
     Page(usize),
-    /// The scan goes on through the end of a leaf and takes a snapshot, to be read later.
+    /// The scan advances to the end of this leaf, and takes a snapshot of the rows to read later.
     Snapshot(u16),
     /// This many snapshot rows are passed to the tree.
     Deliver(usize),
@@ -149,7 +149,7 @@ fn rows() -> impl Strategy<Value = Rows> {
 
 proptest! {
     #[test]
-    fn a_scan_amid_writes_gives_the_tree_built_at_once(
+    fn tree_built_by_a_scan_during_writes_equals_one_built_from_the_final_rows(
         rows in rows(),
         steps in proptest::collection::vec(step(), 0..60),
     ) {
@@ -175,7 +175,7 @@ proptest! {
     }
 
     #[test]
-    fn replicas_differ_exactly_in_the_leaves_of_rows_that_differ(ours in rows(), theirs in rows()) {
+    fn two_trees_differ_exactly_in_the_leaves_that_contain_differing_rows(ours in rows(), theirs in rows()) {
         let (our_tree, their_tree) = (at_once(&ours), at_once(&theirs));
         let mut bytes = Vec::new();
         their_tree.leaves().unwrap().encode(&mut bytes);

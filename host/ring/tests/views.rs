@@ -70,7 +70,7 @@ fn view() -> impl Strategy<Value = View> {
     })
 }
 
-/// The expected holder for an entry of a preference list.
+/// Converts an entry of a preference list into the `Holder` that the view should return for it.
 fn holder(view: &View, replica: &Replica) -> Holder {
     let node = view.nodes().binary_search(&replica.node).unwrap();
     Holder {
@@ -93,7 +93,7 @@ fn expected(view: &View, range: PartitionId, n: u16) -> Vec<Holder> {
 
 proptest! {
     #[test]
-    fn holders_are_the_preference_list_in_ring_order(view in view()) {
+    fn view_returns_the_preference_list_in_ring_order(view in view()) {
         for n in 1..=view.ring().size().get().min(10) {
             for range in view.ring().size().partitions() {
                 let holders = view.holders(range, n);
@@ -114,7 +114,7 @@ proptest! {
     }
 
     #[test]
-    fn local_holders_are_identified_by_node_index(view in view()) {
+    fn view_identifies_local_replicas_by_node_index(view in view()) {
         for range in view.ring().size().partitions() {
             for holder in view.holders(range, 3) {
                 let name = &view.nodes()[usize::from(holder.node)];
@@ -131,7 +131,7 @@ proptest! {
     }
 
     #[test]
-    fn place_matches_the_preference_list_of_one_replica(view in view()) {
+    fn single_replica_routing_matches_the_preference_list_for_n_1(view in view()) {
         for range in view.ring().size().partitions() {
             let list = preflist_from(view.ring(), &|node| view.is_up(node), range, 1);
             let place = view.place(range);

@@ -1,5 +1,5 @@
-//! The timer schedule through which a service's replicas notify the node's dispatcher: which ranges
-//! have tasks due, and which awaited tags have changed.
+//! Shared state through which a service's replicas notify the node's task dispatcher. It records
+//! which ranges have tasks due, and which tags have changed while commands were waiting on them.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -35,7 +35,8 @@ impl Agenda {
         }
     }
 
-    /// The backlog of a range, as of the last time that this node led it.
+    /// The number of tasks in a range, as of the last time that this node dispatched the range's
+    /// tasks.
     pub fn backlog(&self, range: PartitionId) -> Backlog {
         let backlogs = self.backlogs.lock();
         backlogs.get(&range).copied().unwrap_or_default()
@@ -61,7 +62,8 @@ impl Agenda {
         self.tallies.lock().insert(range, tally);
     }
 
-    /// Lets tasks store their identities, which hosts below feature level 3 cannot read.
+    /// Sets whether task rows may include the task's identity. Hosts below feature level 3 cannot
+    /// read such rows.
     #[doc(hidden)]
     pub fn allow_identities(&self, allowed: bool) {
         self.stores_identities.store(allowed, Ordering::Relaxed);
@@ -76,7 +78,8 @@ impl Agenda {
         self.has_changed.notify_one();
     }
 
-    /// Waits for the hashes of tags that commands wait for and that have changed.
+    /// Waits until a tag on which a command is blocked has changed. Returns the hashes of all such
+    /// tags.
     pub async fn changed_tags(&self) -> Vec<u64> {
         self.has_changed.notified().await;
         mem::take(&mut self.changed.lock())
@@ -100,8 +103,8 @@ impl Schedule {
         }
     }
 
-    /// Removes and returns the ranges that are due, with the next due time. Busy ranges are
-    /// skipped.
+    /// Removes and returns the ranges that are due, along with the earliest remaining due time.
+    /// Ranges for which `is_busy` is true are ignored.
     pub fn take_due(
         &self,
         now_ms: u64,

@@ -1,25 +1,28 @@
-//! Derives task identities deterministically, so that they are the same wherever a task runs.
+//! Derives task identities deterministically, so that a task has the same identity wherever it
+//! runs.
 //!
-//! A restored cluster runs the tasks of its backup again. The requests that they make, directly or
-//! through further timers and messages, must carry the idempotency keys that they had the first
-//! time. So a new task's identity is derived from that of the task whose command made it.
+//! A restored cluster runs the tasks in its backup again. The HTTP requests that result, directly
+//! or through further timers and messages, must have the same idempotency keys as the first time. A
+//! new task's identity is therefore derived from the identity of the task that triggered its
+//! command.
 
 use std::collections::BTreeMap;
 
 use super::{Kind, TaskId, digest};
 
-/// The task for which a command runs.
+/// The task that triggered a command.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The identity of a task whose command has its service's normal commit guarantee.
+    /// The identity of an ordinary task. A strong service commits the task's command only once.
     Task(u64),
-    /// A message from a causal service, which even a strong receiver may run twice.
+    /// The identity of a message from a causal service. Even a strong receiver may run such a
+    /// message twice.
     Repeatable(u64),
 }
 
 impl Cause {
-    /// The identity of a message, as its receiver knows it.
+    /// Computes a message's identity from the stream id and nonce that its receiver gets.
     pub fn identity(stream: u64, nonce: u64) -> u64 {
         digest(&stream.to_le_bytes(), &nonce.to_le_bytes())
     }
@@ -42,13 +45,15 @@ impl Descendants {
         }
     }
 
-    /// Whether a strong service may commit this command twice. The messages that follow from the
-    /// second run must then differ, or their receivers would drop them as repeats.
+    /// Whether this command runs in a strong service and may still be committed twice. If so, the
+    /// messages sent by the second run need new identities, or their receivers would drop them as
+    /// duplicates.
     pub(super) fn may_repeat(&self) -> bool {
         self.is_strong && matches!(self.cause, Some(Cause::Repeatable(_)))
     }
 
-    /// The identity of the next task in the queue of `id`, or `None` if it needs a new one.
+    /// Derives the identity of the command's next task in the given queue. Returns `None` if the
+    /// caller must generate a unique identity instead.
     pub(super) fn next(&mut self, TaskId { kind, queue, .. }: TaskId) -> Option<u64> {
         let (Cause::Task(cause) | Cause::Repeatable(cause)) = self.cause?;
         if self.may_repeat() && kind != Kind::Http {

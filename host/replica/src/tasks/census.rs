@@ -26,7 +26,7 @@ impl Call {
         let (service, run, more) = match action {
             Action::Timer { run, .. } => (None, run, 0),
             Action::Message { service, run } => (Some(service), run, 0),
-            // The response's status and body are two more arguments.
+            // The callback command gets two extra arguments: the HTTP response's status and body.
             Action::Http { on_response, .. } => (None, on_response?, 2),
         };
         Some(Call {
@@ -41,9 +41,9 @@ impl Call {
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Census {
-    /// Pending tasks, by [`Kind`](super::Kind).
+    /// The number of pending tasks of each [`Kind`](super::Kind).
     pub pending: [u64; 3],
-    /// Dead letters.
+    /// The number of dead letters.
     pub dead: u64,
     /// The number of pending tasks that will run each command.
     pub calls: BTreeMap<Call, u64>,
@@ -69,7 +69,8 @@ impl std::iter::Sum for Census {
 pub(super) struct Tally(Arc<Mutex<BTreeMap<Arc<Call>, u64>>>);
 
 impl Tally {
-    /// Counts a task, and returns the copy of its call that all such tasks share.
+    /// Counts a task that will run `call`. Returns an interned `Call`, shared by all tasks that run
+    /// the same command.
     pub(super) fn add(&self, call: Call) -> Arc<Call> {
         let mut counts = self.0.lock();
         let known = counts

@@ -1,8 +1,9 @@
-//! Holds back the messages of a range while a backup reads their senders and receivers.
+//! Pauses the delivery of a range's messages while a backup reads their senders and receivers. Such
+//! a pause is called a *hold*.
 //!
-//! The holds are stored in a row of the range, so they survive a change of its leader. An expired
-//! hold is removed in the commit that dispatches the next messages. A backup that still finds its
-//! hold therefore knows that no message was dispatched, regardless of clocks.
+//! Holds are stored in a row of the range, so they survive a change of the node that dispatches its
+//! tasks. An expired hold is removed in the same commit that dispatches the next messages. A backup
+//! that still finds its hold therefore knows that no message was dispatched, regardless of clocks.
 
 use bincode::{Decode, Encode};
 use vnode_ring::PartitionId;
@@ -13,27 +14,29 @@ use super::values;
 use crate::{Replica, ReplicaError};
 
 const KEY: &[u8] = b"\xffhost:hold";
-/// How long a hold lasts unless it is renewed.
+/// How long a backup's pause of message delivery lasts unless it is renewed.
 const LEASE_MS: u64 = 30_000;
-/// Backups that can hold one range at a time.
+/// The maximum number of backups that can pause a range's messages at one time.
 const HOLDS_MAX: usize = 8;
 
 pub(crate) fn is_hold(key: &[u8]) -> bool {
     key == KEY
 }
 
-/// A backup's operation on its hold. Variant order is wire format.
+/// A backup's request to begin, renew or end its pause of message delivery. The variant order is
+/// part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum HoldStep {
     /// Stops dispatching messages.
     Begin,
-    /// Extends the hold. From the first renewal on, delivered messages also stay in their outboxes.
+    /// Extends the pause of message delivery. After the first renewal, messages that were delivered
+    /// meanwhile are also not deleted from the sender's rows.
     Renew,
-    /// Releases the hold.
+    /// Ends the pause of message delivery.
     End,
 }
 
-/// One backup's hold on a range. Field order is stored format.
+/// One backup's pause of a range's message delivery. The field order is part of the stored format.
 #[derive(Clone, Copy, Encode, Decode)]
 struct Hold {
     id: u64,
@@ -48,8 +51,8 @@ impl Hold {
 }
 
 impl Replica {
-    /// Stages a step of the hold with this id. Returns false if a hold to renew is gone, or if
-    /// there is no room for a new one.
+    /// Stages the start, renewal or end of a backup's pause of message delivery. Returns false if
+    /// the pause to renew no longer exists, or if the range has too many pauses to start another.
     pub fn stage_hold(
         &mut self,
         range: PartitionId,
@@ -72,7 +75,8 @@ impl Replica {
         self.stage_holds(range, &holds, now_ms).map(|()| true)
     }
 
-    /// Whether the messages of a range must wait. Stages the removal of holds that have all lapsed.
+    /// Whether a backup has paused the delivery of this range's messages. If all pauses have
+    /// expired, also stages their removal.
     pub(super) fn is_held(
         &mut self,
         range: PartitionId,
@@ -86,7 +90,8 @@ impl Replica {
         Ok(is_held)
     }
 
-    /// Whether the delivered messages of the tag with this hash must stay.
+    /// Whether a backup in progress requires this tag's delivered messages to be kept instead of
+    /// deleted.
     pub(super) fn keeps_delivered(&mut self, hash: u64) -> Result<bool, ReplicaError> {
         let holds = self.holds(self.ring_size.range_of(hash))?;
         Ok(holds.iter().any(|hold| hold.keeps_delivered))

@@ -1,7 +1,8 @@
-//! How a strong receiver applies each message once.
+//! Deduplicates messages, so that a strong service applies each message once.
 //!
-//! A sender offers the messages of a queue one at a time, with rising numbers. So the receiver only
-//! has to remember the last attempt that it ran, which it stores in that command's own commit.
+//! A sender delivers the messages of a queue one at a time, with rising sequence numbers. The
+//! receiver therefore only has to remember the last attempt that it ran. It stores that attempt in
+//! the same commit as the message's command.
 
 use std::cmp::Ordering;
 
@@ -38,18 +39,20 @@ impl Ticket {
         [KEY_PREFIX, format!("{:x}", self.stream).as_bytes()].concat()
     }
 
-    /// The receipt for this attempt, or `None` if it has to run. A rejection also applies to
-    /// earlier attempts that arrive late, so a dead letter is never applied without its sender
-    /// knowing.
+    /// Given the `last` attempt that the receiver ran and its `receipt`, returns the result to send
+    /// for this attempt, or `None` if this attempt has to run. A rejection also applies to earlier
+    /// attempts that arrive late, so a message is never applied after its sender has given up on
+    /// it.
     fn after(&self, last: &Ticket, receipt: Receipt) -> Option<Receipt> {
         let is_same = self.nonce == last.nonce;
         match self.seq.cmp(&last.seq) {
-            // Already applied, even if it has a new `seq`, as a retried dead letter does.
+            // The message was already applied. It is matched by nonce, because a retried dead
+            // letter gets a new `seq`.
             _ if is_same && receipt.is_ok() => Some(receipt),
             Ordering::Greater => None,
             Ordering::Equal if is_same => (self.attempt <= last.attempt).then_some(receipt),
-            // Either a late duplicate whose sender is no longer waiting, or the sender has lost
-            // writes.
+            // The message is not newer than the last one that ran. Either it is a late duplicate,
+            // or the sender has lost writes.
             _ => Some(Err(
                 "the receiver already has a later message from this sender".into(),
             )),
@@ -58,7 +61,8 @@ impl Ticket {
 }
 
 impl Replica {
-    /// The receipt for a message to the tag with this hash, unless its command has to run.
+    /// Checks a message to the tag with this hash for duplicates. Returns the result to send
+    /// without running the message's command, or `None` if the command has to run.
     pub fn earlier_receipt(
         &mut self,
         hash: u64,
@@ -89,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_attempt_runs_only_after_an_earlier_message_or_an_earlier_rejection() {
+    fn delivery_runs_only_for_a_newer_message_or_a_retry_of_a_rejected_one() {
         let ticket = |seq, nonce, attempt| Ticket {
             stream: 1,
             seq,

@@ -16,14 +16,14 @@ use super::task::Row;
 use super::{Agenda, Call, Census, Kind, StoredTask, TaskId, read};
 use crate::{Replica, ReplicaError, cursor};
 
-/// The limits of one step of a scan.
+/// The row and byte limits for one step of the scan that builds the task index.
 const STEP_ROWS: usize = 2048;
 const STEP_BYTES: usize = 1024 * 1024;
-/// The limits of one [`Listing`].
+/// The maximum number of tasks and of bytes in one [`Listing`].
 const LISTED_MAX: usize = 64;
 const LISTED_BYTES_MAX: usize = 1024 * 1024;
 
-/// The polling interval for a range whose messages are held back.
+/// The polling interval for a range whose message delivery is paused by a backup.
 const HELD_POLL_MS: u64 = 250;
 
 /// A page of a range's tasks.
@@ -48,7 +48,8 @@ struct RangeIndex {
     reached: Vec<u8>,
     /// Until the scan is complete a queue may lack its first task, so no task may run.
     is_complete: bool,
-    /// A backup has held the range's messages back, and they have not all been delivered since.
+    /// A backup has paused the range's message delivery, and the resulting backlog has not been
+    /// delivered yet.
     is_behind: bool,
 }
 
@@ -102,7 +103,8 @@ impl Index {
 }
 
 impl Replica {
-    /// Reports the tasks of later writes to `agenda`.
+    /// Makes this replica report the tasks that it writes from now on to the timer schedule
+    /// `agenda`.
     pub fn report_tasks_to(&mut self, agenda: Arc<Agenda>) {
         self.tasks.agenda = agenda;
     }
@@ -126,8 +128,8 @@ impl Replica {
         index.is_some_and(|index| index.is_behind)
     }
 
-    /// The next tasks that may run at `now_ms`. Unless they change, they are not offered again
-    /// before `lease_ms` have passed.
+    /// Returns the next tasks that may run at `now_ms`. A returned task is not returned again for
+    /// `lease_ms`, unless its row changes.
     pub fn take_tasks(
         &mut self,
         (range, kind): (PartitionId, Kind),
@@ -164,7 +166,8 @@ impl Replica {
         self.list(range, now_ms, |queues| queues.next(kind), lease)
     }
 
-    /// Counts the tasks of a range, if one more step of its scan completes the index.
+    /// Advances the scan that indexes a range's tasks by one step. Returns the task counts, or
+    /// `None` if the index is still incomplete.
     #[doc(hidden)]
     pub fn census(&mut self, range: PartitionId) -> Result<Option<Census>, ReplicaError> {
         Ok(self.complete_index(range)?.map(|queues| queues.census()))
@@ -181,7 +184,8 @@ impl Replica {
         self.list(range, 0, next, |_, id| after.set(Some(id)))
     }
 
-    /// Reads the tasks that `next` yields, as long as they are due. `pass` advances past each one.
+    /// Reads the tasks that `next` yields, until one is not due yet. `pass` is called for each
+    /// task, and must make `next` move on to the following one.
     fn list(
         &mut self,
         range: PartitionId,
@@ -206,8 +210,8 @@ impl Replica {
             let (due_ms, since_ms) = (found.stored.task.due_ms, found.written_ms);
             let due = due_ms.map(|at_ms| Due { at_ms, since_ms });
             match due.filter(|due| due.at_ms > now_ms && due.corrected(now_ms).is_none()) {
-                // The due time was corrected by a clock that was behind, so the row's own time was
-                // right.
+                // The stored due time is still in the future. The index had moved it earlier while
+                // the local clock was behind, so restore the stored time.
                 Some(due) => {
                     let index = self.tasks.ranges.entry(range).or_default();
                     index.queues.reschedule(id, due);
@@ -221,7 +225,8 @@ impl Replica {
         Ok(Listing { tasks, more_at_ms })
     }
 
-    /// The index of a range, if one more step of its scan completes it.
+    /// Advances the scan that indexes a range's tasks by one step. Returns the index, or `None` if
+    /// it is still incomplete.
     fn complete_index(&mut self, range: PartitionId) -> Result<Option<&mut Queues>, ReplicaError> {
         let index = self.tasks.ranges.entry(range).or_default();
         if !index.is_complete {

@@ -26,7 +26,8 @@ pub(super) struct Due {
 impl Due {
     /// If the due time was set by a clock that was ahead, returns the same delay counted from now.
     pub(super) fn corrected(self, now_ms: u64) -> Option<Due> {
-        // A due time long before `since_ms` was not computed from that clock.
+        // A due time long before the time at which it was set (`since_ms`) was not computed as a
+        // delay, so it needs no correction.
         let is_delay = self.at_ms.saturating_add(SKEW_MAX_MS) >= self.since_ms;
         (is_delay && is_ahead(self.since_ms, now_ms)).then(|| Due {
             at_ms: now_ms.saturating_add(self.at_ms.saturating_sub(self.since_ms)),
@@ -42,9 +43,9 @@ fn is_ahead(time_ms: u64, now_ms: u64) -> bool {
 /// How many tasks a range has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Pending tasks, by [`Kind`].
+    /// The number of pending tasks of each [`Kind`].
     pub pending: [u64; 3],
-    /// Dead letters.
+    /// The number of dead letters.
     pub dead: u64,
 }
 
@@ -67,7 +68,7 @@ pub(super) struct Queues {
     dead: BTreeSet<TaskId>,
     counts: [u64; 3],
     pub(super) tally: Tally,
-    /// An upper bound on the `since_ms` of all pending tasks.
+    /// No pending task had its due time set later than this time.
     latest_ms: u64,
 }
 
@@ -107,8 +108,8 @@ impl Queues {
         is_ahead(since_ms, self.latest_ms)
     }
 
-    /// Corrects the due times that were set by a clock that was ahead. Returns whether there may
-    /// have been any.
+    /// Corrects the due times that were set by a clock that was ahead. Returns false if no due time
+    /// can have needed correction.
     pub(super) fn correct(&mut self, now_ms: u64) -> bool {
         if !is_ahead(self.latest_ms, now_ms) {
             return false;
@@ -122,7 +123,8 @@ impl Queues {
         true
     }
 
-    /// Changes the queue of `id`, and keeps its head up to date.
+    /// Applies `change` to the queue that contains `id`, and then updates that queue's entry in
+    /// `heads`.
     fn in_queue<T>(&mut self, id: TaskId, change: impl FnOnce(&mut Queues) -> T) -> T {
         if let Some(head) = self.head_of(id) {
             self.heads.remove(&head);
@@ -209,7 +211,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_next_task_is_the_earliest_that_heads_its_queue(
+        fn next_task_is_the_earliest_due_among_the_first_tasks_of_all_queues(
             changes in prop::collection::vec(change(), 0..80),
         ) {
             let (mut queues, mut model) = (Queues::default(), BTreeMap::new());

@@ -13,20 +13,23 @@ use vnode_store::RowKey;
 use crate::internal::PREFIX;
 
 const TASK_PREFIX: &[u8] = b"task:";
-/// The delay after the first failure. It doubles with each further one.
+/// The retry delay after a task's first failure. It doubles with each further failure.
 const BACKOFF_FIRST_MS: u64 = 100;
 const BACKOFF_MAX_MS: u64 = 60_000;
-/// The longest delay while the cluster, and not the task, is at fault.
+/// The maximum retry delay for a task that fails because of a cluster problem rather than its own
+/// error.
 const OUTAGE_BACKOFF_MAX_MS: u64 = 2_000;
-/// The assumed limit on clock skew between members. A time further ahead comes from a wrong clock.
+/// The assumed maximum clock skew between members. A timestamp further in the future is taken to
+/// come from a wrong clock.
 pub(super) const SKEW_MAX_MS: u64 = 5_000;
 
-/// The kinds of tasks. Each is dispatched on its own, so that a backlog of one delays no other.
+/// The kinds of tasks. Each kind is dispatched separately, so that a backlog of one kind does not
+/// delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub enum Kind {
-    /// A command of the same tag.
+    /// A timer, which later runs a command on the tag that set it.
     Timer,
-    /// A command of any tag or service.
+    /// A message, which runs a command on any tag of any service.
     Message,
     /// An HTTP request.
     Http,
@@ -73,8 +76,8 @@ impl TaskId {
         }
     }
 
-    /// The default identity of a message or request, which its row may override. A timer has none,
-    /// because later timers of the same name reuse its id.
+    /// The identity of a message or HTTP request whose row stores no explicit identity. Returns
+    /// `None` for a timer, because later timers of the same name reuse its id.
     pub(super) fn identity(self) -> Option<u64> {
         (self.kind != Kind::Timer).then_some(self.hash ^ self.nonce)
     }
@@ -126,7 +129,8 @@ impl fmt::Display for TaskId {
     }
 }
 
-/// 64 bits of a cryptographic hash, since clients control the input.
+/// Returns 64 bits of a cryptographic hash of the input. The hash must be cryptographic because
+/// clients control the input.
 pub fn digest(domain: &[u8], bytes: &[u8]) -> u64 {
     HashId::EtfSha1.hash(domain, bytes).prefix()
 }
@@ -175,7 +179,8 @@ pub enum Action {
     Http {
         /// The request.
         request: HttpRequest,
-        /// A command of the owning tag, which gets the status and the body.
+        /// The command to run on the owning tag when the response arrives. It receives the
+        /// response's status and body as arguments.
         on_response: Option<Invocation>,
     },
 }
@@ -204,15 +209,16 @@ impl Action {
 pub struct Task {
     /// When to try the task next; `None` for a dead letter.
     pub due_ms: Option<u64>,
-    /// When a command or an operator set the task.
+    /// When a command or an operator scheduled the task.
     pub set_ms: u64,
-    /// Failed attempts, whatever the cause.
+    /// The number of failed attempts, whatever the cause.
     pub attempts: u32,
-    /// Failed attempts in which the task itself was at fault.
+    /// The number of failed attempts in which the task itself was at fault.
     pub rejections: u32,
     /// Why the last attempt failed.
     pub error: String,
-    /// A strong service numbered the task, so no other message of its tag has the same `seq`.
+    /// Whether a strong service assigned the task's `seq`. If so, no other message of its tag has
+    /// the same `seq`.
     pub is_sequenced: bool,
     /// The work that the task performs.
     pub action: Action,
@@ -222,8 +228,8 @@ impl Task {
     pub(super) fn new(action: Action, set_ms: u64, is_sequenced: bool) -> Task {
         let due_ms = match action {
             Action::Timer { at_ms, .. } => at_ms,
-            // Use 0 rather than the current time, or a successor with a slower clock would delay
-            // the task.
+            // Due immediately. Use 0 rather than the current time, so that the task is not delayed
+            // if a node with a slower clock takes over the range.
             Action::Message { .. } | Action::Http { .. } => 0,
         };
         Task {
@@ -237,8 +243,8 @@ impl Task {
         }
     }
 
-    /// After a successful run, returns the next run of a repeating timer and how many periods later
-    /// it is. Missed runs are skipped.
+    /// For a repeating timer that has just succeeded, returns its next run and the number of
+    /// periods until that run. Missed runs are skipped.
     pub(super) fn succeeded(mut self, now_ms: u64) -> Option<(Task, u64)> {
         let Action::Timer {
             at_ms,
@@ -257,8 +263,9 @@ impl Task {
         Some((next, periods))
     }
 
-    /// The task after a failed attempt. With `rejections_max` the task was at fault, and becomes a
-    /// dead letter at that count. It waits for at least `delay_min_ms`.
+    /// Returns the task as updated after a failed attempt, to be retried after at least
+    /// `delay_min_ms`. `rejections_max` is set if the task itself was at fault; the task becomes a
+    /// dead letter after that many such failures.
     pub(super) fn failed(
         mut self,
         error: String,
@@ -282,9 +289,9 @@ impl Task {
 /// A task as its row holds it.
 pub(super) struct Row {
     pub(super) task: Task,
-    /// The identity of the task's next run; see [`Cause`](super::Cause). It is encoded after the
-    /// task, from feature level 3 on. Without it, the task's id or its row's version is the
-    /// identity.
+    /// The identity of the task's next run, from which idempotency keys are derived; see
+    /// [`Cause`](super::Cause). It is stored only from feature level 3 on, after the task. If it is
+    /// `None`, the identity is derived from the task's id or its row's version.
     pub(super) identity: Option<u64>,
 }
 
@@ -316,11 +323,11 @@ pub struct Publication {
 /// An action that a command requests in addition to its writes.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Deferred {
-    /// A new task, in this queue unless it is a timer.
+    /// Adds a task. The number identifies the task's queue, and is ignored for a timer.
     Add(u64, Action),
     /// The removal of the timer with this name.
     Cancel(Vec<u8>),
-    /// A publication.
+    /// Publishes a pub/sub message.
     Publish(Publication),
 }
 
@@ -332,7 +339,8 @@ impl fmt::Display for Invocation {
     }
 }
 
-/// Omits the headers and the body of a request, which may hold secrets.
+/// Formats the action. An HTTP request's headers and body are omitted, because they may contain
+/// secrets.
 impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

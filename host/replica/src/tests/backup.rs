@@ -1,4 +1,4 @@
-//! Watched reads for backups, and the loading of restored rows.
+//! Tests paged backup reads during concurrent writes, and the loading of restored rows.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn read(from: Vec<u8>, page: u64) -> Read {
 
 proptest! {
     #[test]
-    fn a_watched_read_yields_the_spans_state_at_its_last_page(
+    fn paged_backup_read_during_writes_yields_the_state_at_its_last_page(
         writes in prop::collection::vec(prop::collection::vec((0..ROWS, any::<bool>()), 0..8), 12),
     ) {
         let (mut source, mut copy) = (primary(), BTreeMap::new());
@@ -49,7 +49,7 @@ proptest! {
 }
 
 #[test]
-fn requesting_a_page_twice_drops_the_watch() {
+fn requesting_a_backup_page_twice_ends_change_tracking_for_that_reader() {
     let (mut source, from) = (primary(), cursor::encode(row(0).hash, b""));
     let mut has = |page| {
         source
@@ -64,7 +64,7 @@ fn requesting_a_page_twice_drops_the_watch() {
 }
 
 #[test]
-fn repeated_causal_restore_always_commits_and_keeps_the_later_state() {
+fn restoring_a_causal_row_again_commits_each_time_and_keeps_the_newer_value() {
     let (mut replica, [old, new]) = (
         replica(),
         [1, 2].map(|seq| foreign(9, seq, 1, Some(&seq.to_string()))),

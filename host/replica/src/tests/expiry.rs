@@ -1,4 +1,4 @@
-//! Freeing expired rows, in both modes.
+//! Tests the freeing of expired rows in causal and in strong mode.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(super) fn write_until(replica: &mut Replica, nth: u16, deadline_ms: u64) {
 }
 
 #[test]
-fn a_sweep_is_scheduled_for_each_deadline_until_none_is_left() {
+fn an_expiry_sweep_is_scheduled_for_each_deadline_until_none_is_left() {
     let (mut replica, schedule) = (replica(), Arc::<ExpirySchedule>::default());
     replica.schedule_expiry_in(Arc::clone(&schedule));
     write(&mut replica, row(0), Some("lasting"));
@@ -46,7 +46,7 @@ fn a_sweep_is_scheduled_for_each_deadline_until_none_is_left() {
 }
 
 #[test]
-fn an_emptied_row_supersedes_stale_copies_but_not_a_renewal() {
+fn freed_expired_row_wins_a_merge_with_stale_copies_but_not_with_a_newer_write() {
     let (mut swept, mut other) = (replica(), replica());
     write(&mut swept, row(1), Some("before"));
     let stale = object(&mut swept, row(1)).unwrap();
@@ -65,7 +65,7 @@ fn an_emptied_row_supersedes_stale_copies_but_not_a_renewal() {
 }
 
 #[test]
-fn the_tombstone_grace_of_an_emptied_row_starts_at_its_deadline() {
+fn tombstone_grace_period_of_an_expired_row_starts_at_its_deadline() {
     let (mut swept, mut lagging) = (replica(), replica());
     write_until(&mut swept, 1, DEADLINE_MS);
     let full = object(&mut swept, row(1)).unwrap();
@@ -81,7 +81,7 @@ fn the_tombstone_grace_of_an_emptied_row_starts_at_its_deadline() {
 }
 
 #[test]
-fn a_primary_replicates_a_removal_ahead_of_the_writes_that_rely_on_it() {
+fn primary_replicates_the_removal_of_an_expired_row_before_writes_that_saw_it_expired() {
     let (mut first, mut follower) = (primary(), primary());
     for nth in 1..=3 {
         write_until(&mut first, nth, DEADLINE_MS);
@@ -104,7 +104,7 @@ fn a_primary_replicates_a_removal_ahead_of_the_writes_that_rely_on_it() {
 }
 
 #[test]
-fn a_sweep_that_was_interrupted_still_schedules_the_next() {
+fn an_interrupted_expiry_sweep_still_schedules_the_next_sweep() {
     let (mut replica, schedule) = (replica(), Arc::<ExpirySchedule>::default());
     replica.schedule_expiry_in(Arc::clone(&schedule));
     write_until(&mut replica, 0, DEADLINE_MS);

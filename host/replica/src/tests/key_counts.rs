@@ -13,7 +13,7 @@ use crate::KeyCount;
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
     #[test]
-    fn a_count_is_exact_whatever_is_written_during_its_scan(
+    fn key_count_is_exact_despite_writes_during_its_scan(
         steps in prop::collection::vec((0..1000_u16, 0..3_u8, 1..1000_u64), 150),
     ) {
         let (mut replica, mut deadlines) = (replica(), BTreeMap::new());
@@ -47,7 +47,7 @@ proptest! {
 }
 
 #[test]
-fn a_swept_key_is_removed_from_the_count_and_the_mean_ttl() {
+fn freed_expired_key_is_removed_from_the_key_count_and_the_mean_ttl() {
     let mut replica = replica();
     let counter = replica.count_keys(range()).unwrap();
     write_until(&mut replica, 1, NOW_MS + 100);
@@ -60,7 +60,7 @@ fn a_swept_key_is_removed_from_the_count_and_the_mean_ttl() {
 }
 
 #[test]
-fn a_counter_lasts_only_while_it_is_read() {
+fn key_counter_is_dropped_when_it_is_no_longer_read() {
     let mut replica = replica();
     let counter = Arc::downgrade(&replica.count_keys(range()).unwrap());
     let mut write_many = || (0..40_000).for_each(|_| write(&mut replica, row(1), Some("v")));

@@ -45,7 +45,7 @@ fn a_follower_that_installs_the_log_has_the_same_rows_and_position() {
 }
 
 #[test]
-fn nothing_commits_without_a_term() -> Result<(), ReplicaError> {
+fn strong_replica_cannot_commit_without_a_term() -> Result<(), ReplicaError> {
     let mut replica = primary();
     replica.set_term(None);
     replica.stage(row(1), super::update(Some("late")))?;

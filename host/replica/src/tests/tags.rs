@@ -20,7 +20,7 @@ fn digest(replica: &mut Replica) -> u64 {
 }
 
 #[test]
-fn only_foreign_writes_to_the_tag_change_its_digest() {
+fn tag_digest_changes_only_when_another_actor_writes_to_the_tag() {
     let (mut replica, theirs) = (replica(), foreign(7, 1, FIRST_SCHEMA, Some("theirs")));
     write(&mut replica, in_tag(b"a"), Some("own"));
     merge(&mut replica, row(2), &theirs, Siblings);
@@ -40,7 +40,7 @@ fn only_foreign_writes_to_the_tag_change_its_digest() {
 
 proptest! {
     #[test]
-    fn a_cached_digest_follows_every_change(
+    fn cached_tag_digest_stays_correct_after_every_change(
         steps in prop::collection::vec((0..40_u8, 0..4_u64, 1..9_u64), 60..120),
     ) {
         let mut replica = replica();

@@ -65,7 +65,7 @@ fn args(tasks: &[StoredTask]) -> Vec<&[u8]> {
 }
 
 #[test]
-fn only_queue_heads_are_offered_and_again_when_their_lease_expires() {
+fn only_the_first_task_of_a_queue_is_dispatched_and_is_retried_when_its_lease_expires() {
     let mut replica = primary();
     defer(
         &mut replica,
@@ -86,7 +86,7 @@ fn only_queue_heads_are_offered_and_again_when_their_lease_expires() {
 }
 
 #[test]
-fn a_retry_is_not_held_back_by_a_clock_that_was_ahead() {
+fn retry_scheduled_while_the_clock_was_ahead_is_not_delayed() {
     let mut replica = primary();
     defer(&mut replica, &[message(1, "a")]);
     let first = take(&mut replica, Kind::Message, NOW_MS).remove(0);
@@ -102,7 +102,7 @@ fn a_retry_is_not_held_back_by_a_clock_that_was_ahead() {
 }
 
 #[test]
-fn a_timer_that_was_set_or_repeated_by_a_clock_that_was_ahead_keeps_its_delay() {
+fn timer_scheduled_while_the_clock_was_ahead_fires_after_its_original_delay() {
     let mut replica = primary();
     defer(&mut replica, &[timer(NOW_MS, Some(100))]);
     let mut now_ms = NOW_MS;
@@ -154,7 +154,7 @@ fn a_failed_task_waits_for_the_delay_that_its_endpoint_requested() {
     assert_eq!(take(&mut replica, Kind::Message, NOW_MS + 600_000).len(), 1);
 }
 
-/// A replica with a timer, and another one that has restored its rows.
+/// Creates a replica with a timer, and a second replica that is restored from the first one's rows.
 fn original_and_restored(timer: Deferred) -> [Replica; 2] {
     let (mut original, mut restored) = (primary(), primary());
     defer(&mut original, &[timer]);
@@ -172,7 +172,7 @@ fn original_and_restored(timer: Deferred) -> [Replica; 2] {
     [original, restored]
 }
 
-/// Runs the timer that is due, and returns the nonces of the messages that its command leaves.
+/// Runs the timer that is due, and returns the nonces of the messages that its command sends.
 fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
     let due = take(replica, Kind::Timer, now_ms).remove(0);
     let of = (row(1).hash, Some(due.version));
@@ -202,7 +202,7 @@ fn messages_from_a_chain_of_restored_timers_keep_their_identities() {
 }
 
 #[test]
-fn each_run_of_a_repeating_timer_has_its_own_identity_whichever_were_skipped() {
+fn each_repeating_timer_run_has_a_distinct_identity_unaffected_by_skipped_runs() {
     let [mut original, mut restored] = original_and_restored(timer(NOW_MS, Some(100)));
     let send = [message(1, "a")];
     let all = [0, 100, 200, 300].map(|ms| fire(&mut original, &send, NOW_MS + ms));
@@ -212,7 +212,7 @@ fn each_run_of_a_repeating_timer_has_its_own_identity_whichever_were_skipped() {
 }
 
 #[test]
-fn a_timer_stores_its_identity_after_the_released_form_and_only_if_allowed() {
+fn timer_identity_is_appended_to_the_stored_task_only_if_the_feature_is_enabled() {
     for allowed in [false, true] {
         let mut replica = primary();
         replica.tasks.agenda.allow_identities(allowed);
@@ -227,7 +227,7 @@ fn a_timer_stores_its_identity_after_the_released_form_and_only_if_allowed() {
 }
 
 #[test]
-fn nothing_is_offered_before_the_whole_range_is_indexed() {
+fn no_task_is_dispatched_before_the_whole_range_is_indexed() {
     let mut replica = primary();
     let many: Vec<_> = (0..3000).map(|nth| message(1, &nth.to_string())).collect();
     defer(&mut replica, &many);
@@ -239,7 +239,7 @@ fn nothing_is_offered_before_the_whole_range_is_indexed() {
 }
 
 #[test]
-fn a_repeating_timer_keeps_its_phase_through_retries_and_skips_what_it_missed() {
+fn repeating_timer_keeps_its_schedule_after_retries_and_skips_missed_runs() {
     let mut replica = primary();
     defer(&mut replica, &[timer(1000, Some(100))]);
     let first = take(&mut replica, Kind::Timer, 1000).remove(0);
@@ -257,7 +257,7 @@ fn a_repeating_timer_keeps_its_phase_through_retries_and_skips_what_it_missed() 
 }
 
 #[test]
-fn a_causal_timer_survives_the_concurrent_completion_of_the_one_that_it_replaced() {
+fn replacement_timer_survives_when_another_replica_concurrently_completes_the_old_one() {
     let (mut here, mut there) = (replica(), replica());
     there.writer.change_actor(there.store.as_mut()).unwrap();
     let copy = |from: &Replica, to: &mut Replica| {
@@ -292,7 +292,7 @@ fn a_causal_timer_survives_the_concurrent_completion_of_the_one_that_it_replaced
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-fn expiry_of_stored_replies_keeps_tasks_and_receipts() {
+fn expiring_stored_replies_does_not_remove_tasks_or_message_receipts() {
     let (mut replica, hash, start) = (primary(), row(1).hash, Instant::now());
     let ticket = Ticket {
         stream: 0xabc,
@@ -304,7 +304,8 @@ fn expiry_of_stored_replies_keeps_tasks_and_receipts() {
         .stage_receipt((hash, &ticket), &Ok(()), NOW_MS)
         .unwrap();
     defer(&mut replica, &[timer(1, None)]);
-    // Every dot is below this position.
+    // Use the highest term, so that the dots of the task and receipt rows would look expired if
+    // they were mistaken for log positions.
     replica.set_term(Some(u64::MAX));
     for nth in 0..32 {
         let now = start + MEMO_RETENTION * nth;
@@ -333,7 +334,7 @@ fn the_stored_form_of_a_task_does_not_change() {
 }
 
 #[test]
-fn a_hold_blocks_messages_and_cannot_be_renewed_after_a_dispatch() {
+fn backup_pause_blocks_messages_and_cannot_be_renewed_once_a_message_was_dispatched() {
     let mut replica = primary();
     let hold = |replica: &mut Replica, step, now_ms| {
         let is_done = replica.stage_hold(range(), (7, step), now_ms).unwrap();
@@ -351,7 +352,8 @@ fn a_hold_blocks_messages_and_cannot_be_renewed_after_a_dispatch() {
     assert!(take(&mut replica, Kind::Message, NOW_MS + LEASE_MS).is_empty());
     assert_eq!(take(&mut replica, Kind::Timer, NOW_MS).len(), 1);
 
-    // The hold has expired, but can be renewed because no message was dispatched.
+    // The backup's pause has expired, but it can be renewed because no message was dispatched
+    // meanwhile.
     assert!(hold(&mut replica, HoldStep::Renew, NOW_MS + 60_000));
     assert_eq!(
         args(&take(&mut replica, Kind::Message, NOW_MS + 120_000)),

@@ -5,12 +5,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The most services, key prefixes or channel prefixes of one grant.
+/// The maximum length of each list in a grant: services, key prefixes and channel prefixes.
 const ENTRIES_MAX: usize = 32;
 /// The longest service name or prefix in a grant, in bytes.
 const ENTRY_BYTES_MAX: usize = 128;
 
-/// A role includes the ones before it. Variant order is wire format.
+/// A user's role. Each role has all permissions of the roles listed before it. The variant order is
+/// part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     /// Runs commands that do not write, subscribes, and sees the state of the cluster.
@@ -24,7 +25,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// From the weakest to the strongest.
+    /// All roles, from the weakest to the strongest.
     pub const ALL: [Role; 4] = [Role::Read, Role::Write, Role::Deploy, Role::Admin];
 
     /// The role's name in the API and the CLI.
@@ -45,7 +46,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// A role and its limits.
+/// A user's permissions: a role, optionally restricted to some services, keys and channels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// The role.
@@ -54,8 +55,9 @@ pub struct Grant {
     pub services: BTreeSet<String>,
     /// The key prefixes that the grant applies to; all keys if empty.
     pub prefixes: BTreeSet<String>,
-    /// The channel prefixes that the grant applies to. If empty, the key prefixes are used.
-    /// Channels belong to no service, so only a grant without any limit then covers all channels.
+    /// The pub/sub channel prefixes that the grant applies to. If this set is empty, `prefixes`
+    /// also restricts channel names. If both are empty, a grant that is restricted to some services
+    /// allows no channel, because channels do not belong to a service.
     pub channels: BTreeSet<String>,
 }
 
@@ -86,7 +88,7 @@ pub enum Denied {
     Role {
         /// The role of the grant.
         has: Role,
-        /// The role of the action.
+        /// The role that the action requires.
         needs: Role,
     },
     /// The service is outside the grant.
@@ -101,7 +103,7 @@ pub enum Denied {
 }
 
 impl Grant {
-    /// A role without limits.
+    /// Creates a grant with this role for all services, keys and channels.
     #[must_use]
     pub fn unlimited(role: Role) -> Grant {
         Grant {
@@ -112,7 +114,8 @@ impl Grant {
         }
     }
 
-    /// Refuses limits that are too large, or that the role could get around.
+    /// Validates the grant. Fails if a list is too large, or if the role could bypass the grant's
+    /// restrictions (an admin, for example, could edit its own grant).
     pub(super) fn check(&self) -> Result<(), String> {
         let is_too_large = |entries: &BTreeSet<String>| {
             entries.len() > ENTRIES_MAX || entries.iter().any(|one| one.len() > ENTRY_BYTES_MAX)
@@ -151,7 +154,8 @@ impl Grant {
             let (has, needs) = (self.role, role);
             return Err(Denied::Role { has, needs });
         }
-        // An empty service name or key passes only if the grant allows all services or all keys.
+        // An empty name stands for all services or all keys, so only a grant without that
+        // restriction allows it.
         let (service, key): (&str, &[u8]) = match resource {
             Resource::Cluster => return Ok(()),
             Resource::AllServices => ("", b""),
@@ -220,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn each_limit_narrows_the_resources_of_a_role() {
+    fn service_key_and_channel_restrictions_each_deny_other_resources() {
         let grants = [
             grant(Role::Read, [&[], &[], &[]]),
             grant(Role::Read, [&["kv"], &[], &[]]),
@@ -243,7 +247,8 @@ mod tests {
             (Channel(b"b*1"), "y.y.y"),
             (Pattern(b"a:*"), "y.y.y"),
             (Pattern(b"a*"), "y...y"),
-            // As a pattern, the `*` of the prefix would match more than itself.
+            // One grant has the literal prefix `b*`. In a pattern `*` is a wildcard, so this
+            // pattern also matches channels outside that prefix.
             (Pattern(b"b*1"), "y...y"),
         ];
         for (resource, expected) in cases {
@@ -254,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_that_a_role_could_get_around_are_refused() {
+    fn grant_is_invalid_if_its_role_could_bypass_its_restrictions() {
         assert!(grant(Role::Admin, [&["kv"], &[], &[]]).check().is_err());
         assert!(grant(Role::Deploy, [&[], &["a"], &[]]).check().is_err());
         assert!(grant(Role::Write, [&[], &[""], &[]]).check().is_err());

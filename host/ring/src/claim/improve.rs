@@ -19,11 +19,12 @@ impl Budget {
     }
 }
 
-/// The cost that a search minimizes: bad lists, moves above the allowance, bad lists after a loss,
-/// and total moves.
+/// The cost of a ring, compared field by field: preference lists with too few distinct nodes or
+/// locations, partition moves above the allowance, lists that would be unsafe after one failure,
+/// and all partition moves.
 pub(super) type Rating = ((i64, i64), usize, i64, usize);
 
-/// Rates rings by their bad preference lists and by how many partitions they move.
+/// Rates a candidate ring by its number of unsafe preference lists and of moved partitions.
 #[derive(Debug)]
 pub(super) struct Judge<'r> {
     pub(super) members: &'r Members,
@@ -49,8 +50,8 @@ impl Judge<'_> {
         usize::from(ring.owner(partition) != self.before.owner(partition))
     }
 
-    /// Counts the bad lists around a partition and its swap partner, and how many of the two have
-    /// moved.
+    /// Returns the number of unsafe preference lists around the partitions that `step` changes, and
+    /// how many of those partitions already have a new owner.
     fn around(&self, ring: &Assignment, partition: usize, step: Step) -> (Badness, usize) {
         let badness = self.spacing.badness_at(ring, partition);
         let moved = self.moved(ring, partition);
@@ -113,8 +114,9 @@ pub(super) fn improve(ring: &mut Assignment, judge: &Judge<'_>, budget: &mut Bud
     }
 }
 
-/// The nodes that may take one partition from `owner`: those with equal weight and one partition
-/// less. If any nodes share a location they must also be in `owner`'s, since locations have quotas.
+/// The nodes that may take over one partition from `owner`. Such a node has the same weight as
+/// `owner` and one partition less. If any two nodes share a location, it must also be in `owner`'s
+/// location, so that each location keeps its quota.
 fn recipients(members: &Members, owned: &[usize], owner: usize) -> Vec<usize> {
     let owns = |node: usize| owned.get(node).copied().unwrap_or(0);
     let nodes = (0..members.len()).filter(|&node| {
@@ -125,7 +127,8 @@ fn recipients(members: &Members, owned: &[usize], owner: usize) -> Vec<usize> {
     nodes.collect()
 }
 
-/// Returns the step that most improves a partition, if any, and the resulting number of moves.
+/// Finds the best change to the owner of `partition`. Returns that change and the total number of
+/// moved partitions after it, or `None` if no change improves the ring.
 fn best_step(
     ring: &mut Assignment,
     judge: &Judge<'_>,

@@ -95,7 +95,8 @@ impl Needs {
     }
 }
 
-/// The change in bad lists if `partition` were given to `node`.
+/// How the number of unsafe preference lists would change if `node` became the owner of
+/// `partition`.
 fn change(ring: &mut Assignment, spacing: &Spacing<'_>, partition: usize, node: usize) -> Badness {
     let owner = ring.owner(partition);
     let before = spacing.badness_at(ring, partition);
@@ -105,7 +106,8 @@ fn change(ring: &mut Assignment, spacing: &Spacing<'_>, partition: usize, node: 
     after.minus(before)
 }
 
-/// Picks the node for an unowned partition: by fewest added bad lists, then by largest deficit.
+/// Picks an owner for an unowned partition: the node that adds the fewest unsafe preference lists.
+/// Ties go to the node that is furthest below its quota.
 fn neediest(
     ring: &mut Assignment,
     spacing: &Spacing<'_>,
@@ -123,9 +125,12 @@ fn neediest(
     nodes().min_by_key(|&node| (change(ring, spacing, partition, node), preference(node)))
 }
 
-/// Picks the partition to give to `node`, among those whose owner is above its quota: by fewest
-/// added bad lists, then by how close its distance from `node`'s partitions is to `gap`, then by
-/// the owner's surplus.
+/// Picks a partition for `node` to take from an owner that is above its quota. The criteria, in
+/// order:
+///
+/// 1. it adds the fewest unsafe preference lists;
+/// 2. its distance from `node`'s nearest partition is closest to `gap`;
+/// 3. its owner is furthest above its quota.
 fn best_place(
     ring: &mut Assignment,
     spacing: &Spacing<'_>,

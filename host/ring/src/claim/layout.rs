@@ -10,15 +10,18 @@ use std::cmp::Reverse;
 
 use super::spacing::Assignment;
 
-/// How groups are distributed over the positions of a ring.
+/// How the partitions of node groups (nodes that may fail together) are distributed around the
+/// ring.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pattern {
-    /// As many blocks as the largest group has partitions, all of about equal length.
+    /// Cuts the ring into blocks of about equal length, one block for each partition of the largest
+    /// group.
     Blocks,
-    /// Blocks as long as there are groups, the last one shorter: the plain diagonal, best if there
-    /// are only as many groups as replicas.
+    /// Assigns partitions to the groups round-robin; the last round may be incomplete. This works
+    /// best if the number of groups equals the replica count.
     Diagonal,
-    /// Every group at even distances, best if there are fewer groups than replicas.
+    /// Spaces each group's partitions evenly. This works best if there are fewer groups than
+    /// replicas.
     Even,
 }
 
@@ -42,8 +45,8 @@ pub(super) fn layout(
             .collect();
         let total = counts.iter().sum();
         let mut turns = arrange(&counts, Pattern::Blocks, total);
-        // A group's nodes are closest where its own cycle wraps; keep that away from where the ring
-        // wraps.
+        // A node's partitions are closest together where the group's sequence of nodes wraps
+        // around. Rotate the sequence so that this does not happen where the ring wraps too.
         turns.rotate_left(total / 2);
         totals.push(total);
         queues.push(
@@ -77,8 +80,9 @@ fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
         Pattern::Blocks => even_blocks(places, largest),
         Pattern::Diagonal => diagonal_blocks(places, counts.len()),
     };
-    // The largest groups go first and fill whole rows. Smaller ones may spill into the next row;
-    // they are absent from at least one block, which separates the two parts.
+    // Place the largest groups first, so that they fill whole rows (one position in every block). A
+    // smaller group may spill into the next row. That is safe: the group is absent from at least
+    // one block, which keeps its two parts apart.
     let mut groups: Vec<(usize, usize)> = counts.iter().copied().enumerate().collect();
     groups.sort_by_key(|&(_, count)| Reverse(count));
     let takers = groups
@@ -94,7 +98,8 @@ fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
     arranged
 }
 
-/// Lengths of `count` blocks, the longer ones first.
+/// Divides `places` positions into `count` blocks of nearly equal length. Returns the lengths,
+/// longest first.
 fn even_blocks(places: usize, count: usize) -> Vec<usize> {
     let longer = places.checked_rem(count).unwrap_or(0);
     (0..count)
@@ -102,7 +107,8 @@ fn even_blocks(places: usize, count: usize) -> Vec<usize> {
         .collect()
 }
 
-/// Lengths of blocks of `length`, the last one shorter if it must be.
+/// Divides `places` positions into blocks of `length`, and returns the lengths. The last block may
+/// be shorter.
 fn diagonal_blocks(places: usize, length: usize) -> Vec<usize> {
     (0..places)
         .step_by(length)
@@ -110,10 +116,10 @@ fn diagonal_blocks(places: usize, length: usize) -> Vec<usize> {
         .collect()
 }
 
-/// Lists all positions row by row: the first row of every block, then the second, and so on.
+/// Lists all ring positions row by row, where a row consists of one position from each block.
 ///
-/// A row's offset differs from block to block. Neighbouring rows are shuffled as far as possible
-/// while positions of the same or adjacent rows in consecutive blocks stay at least `apart` apart.
+/// A row's offset within a block varies from block to block. The shuffling is limited, so that
+/// positions of the same or adjacent rows in consecutive blocks stay at least `apart` apart.
 fn by_rows(blocks: &[usize], apart: usize) -> Vec<usize> {
     let shortest = blocks.iter().copied().min().unwrap_or(0);
     let longest = blocks.iter().copied().max().unwrap_or(0);
@@ -147,7 +153,8 @@ fn scramble(block: usize, row: usize) -> usize {
 fn evenly(counts: &[usize]) -> Vec<usize> {
     let mut order = Vec::new();
     for (group, &count) in counts.iter().enumerate() {
-        // The middle of each of `count` equal arcs, on a scale fine enough for any ring.
+        // Divide the circle into `count` equal arcs and put one entry in the middle of each. The
+        // 32-bit fixed-point scale is precise enough for any ring.
         order.extend((0..count).map(|turn| (((2 * turn + 1) << 32) / count, group)));
     }
     order.sort_unstable();

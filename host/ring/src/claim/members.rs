@@ -1,4 +1,4 @@
-//! The nodes that may own partitions, by number.
+//! Numbers the nodes that may own partitions, so that the ring claim can work with indices.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::spacing::{Assignment, NOBODY};
 use super::{ClaimError, Claimer};
 use crate::ring::NodeName;
 
-/// Claimers with a weight above 0, numbered in the order of their names.
+/// The nodes with a weight above 0, numbered in the order of their names.
 #[derive(Clone, Debug)]
 pub(super) struct Members {
     nodes: Vec<Member>,

@@ -9,8 +9,8 @@ use std::cmp::{Ordering, Reverse};
 
 use super::members::Members;
 
-/// To balance locations, a node owns at most this multiple of its share. Otherwise the first node
-/// of a new location would hold a replica of everything.
+/// When partitions are balanced across locations, a node gets at most this multiple of its weighted
+/// share. Otherwise the only node in a new location would store a replica of every key.
 const LOCATION_LOAD_MAX: u64 = 2;
 
 /// Returns how many partitions each node should own, by node number.
@@ -69,8 +69,8 @@ pub(super) fn quotas(
     quotas
 }
 
-/// Quotas that ignore locations, except that ties rotate through them, so that the nodes with an
-/// extra partition are not all in one location.
+/// Computes each node's partition quota without balancing locations. Rounding ties alternate
+/// between locations, so that the nodes with an extra partition are not all in one location.
 fn flat_quotas(members: &Members, partitions: usize, n: usize, owned: &[usize]) -> Vec<usize> {
     let (least, most) = node_bounds(partitions, n, members.len());
     let mut met = vec![0; members.location_count()];
@@ -97,13 +97,13 @@ fn flat_quotas(members: &Members, partitions: usize, n: usize, owned: &[usize]) 
     quotas.into_iter().map(|(_, quota)| quota).collect()
 }
 
-/// The most partitions that each location may own, by location number.
+/// The maximum number of partitions that each location may own, indexed by location number.
 pub(super) fn location_limits(members: &Members, partitions: usize, n: usize) -> Vec<usize> {
     let flat = flat_quotas(members, partitions, n, &vec![0; members.len()]);
     sums(members, &load_limits(members, partitions, n, &flat))
 }
 
-/// The most partitions that each node may own when balancing locations.
+/// The maximum number of partitions that each node may own when locations are balanced.
 fn load_limits(members: &Members, partitions: usize, n: usize, flat: &[usize]) -> Vec<usize> {
     let (_, most) = node_bounds(partitions, n, members.len());
     let weights: u64 = members.weights().sum();
@@ -129,7 +129,8 @@ fn node_bounds(partitions: usize, n: usize, nodes: usize) -> (usize, usize) {
     (least(partitions, n, nodes), most)
 }
 
-/// Like `node_bounds`, for locations, each of which is capped by its entry in `limits`.
+/// The minimum and maximum number of partitions that a location may own, so that preference lists
+/// span as many locations as possible. `limits` has each location's capacity.
 fn location_bounds(partitions: usize, n: usize, limits: &[usize]) -> (usize, usize) {
     let room = |most: usize| limits.iter().map(|&limit| limit.min(most)).sum::<usize>();
     let first = if limits.len() < n {
@@ -144,8 +145,8 @@ fn location_bounds(partitions: usize, n: usize, limits: &[usize]) -> (usize, usi
     )
 }
 
-/// The fewest partitions that a group may own. With at most `n` groups, every list needs every
-/// group.
+/// The minimum number of partitions that a group (a node or a location) must own. With at most `n`
+/// groups, each group has to appear in every preference list.
 fn least(partitions: usize, n: usize, groups: usize) -> usize {
     match groups.cmp(&n) {
         Ordering::Less => partitions.div_ceil(n).min(partitions / groups),

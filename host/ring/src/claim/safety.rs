@@ -1,5 +1,5 @@
-//! The safety report of an assignment: bad preference lists, how many are unavoidable, and
-//! remedies.
+//! Reports how safe a ring's owners are: which preference lists span too few nodes or locations
+//! (*bad lists*), how many of those are unavoidable, and which changes would avoid them.
 
 use std::collections::BTreeSet;
 
@@ -14,41 +14,45 @@ use crate::ring::NodeName;
 pub struct Safety {
     /// How replicas are spread over nodes.
     pub nodes: Spread,
-    /// How replicas are spread over locations. A node without a location counts as its own.
+    /// How replicas are spread over locations. A node without a location counts as a separate
+    /// location.
     pub locations: Spread,
-    /// Changes that would each let a claim avoid all bad lists; empty if none are unavoidable.
+    /// Alternative changes to the cluster, each of which would make it possible for every
+    /// preference list to be safe. Empty if that is possible already.
     pub cures: Vec<Cure>,
 }
 
 /// How replicas are spread over nodes or over locations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spread {
-    /// How many distinct nodes or locations each list should span: `n`, but no more locations than
-    /// exist.
+    /// The number of distinct nodes or locations that each preference list should span. This is
+    /// `n`, or the number of locations if that is smaller.
     pub wanted: usize,
-    /// The lists that span fewer than `wanted`, each given by its first partition, in ring order.
+    /// The preference lists that span fewer than `wanted` nodes or locations. Each is identified by
+    /// its first partition, in ring order.
     pub bad: Vec<u16>,
-    /// A lower bound on the bad lists of any ring of these claimers, given that no node owns more
-    /// than twice its share to balance locations.
+    /// A lower bound on the number of unsafe preference lists in any ring of these nodes. It
+    /// assumes that no node owns more than twice its share in order to balance locations.
     pub unavoidable: usize,
-    /// How many lists would span fewer than `wanted` (or than remain) after the worst-case loss of
-    /// one node or location, with the next partition's owner as the fallback.
+    /// The number of preference lists that would be unsafe after the worst-case loss of one node or
+    /// location, with the next partition's owner as the fallback. A list is unsafe if it spans
+    /// fewer than `wanted` nodes or locations although more remain.
     pub after_loss: usize,
 }
 
-/// A change that would let a claim avoid all lists that are bad now.
+/// A change to the cluster that would let the ring claim make every preference list safe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cure {
-    /// More nodes of average weight.
+    /// Add nodes of average weight.
     AddNodes {
         /// The number of nodes to add.
         count: usize,
         /// The location of the new nodes; `None` if each needs a location of its own.
         location: Option<String>,
     },
-    /// Fewer replicas of each key.
+    /// Store fewer replicas of each key.
     SmallerN {
-        /// The largest `n` without unavoidable bad lists.
+        /// The largest replica count for which every preference list can be safe.
         n: usize,
     },
 }
@@ -88,7 +92,8 @@ pub fn safety(owners: &[NodeName], claimers: &[Claimer], n: u16) -> Result<Safet
     })
 }
 
-/// All claimers, including those with weight 0, plus the owners that are not claimers.
+/// Returns all `claimers`, including those with weight 0, plus an entry for each owner that is not
+/// among them.
 fn with_unlisted_owners(claimers: &[Claimer], owners: &[NodeName]) -> Vec<Claimer> {
     let known: BTreeSet<&NodeName> = claimers.iter().map(|claimer| &claimer.node).collect();
     let unlisted: BTreeSet<&NodeName> =
@@ -105,7 +110,8 @@ fn with_unlisted_owners(claimers: &[Claimer], owners: &[NodeName]) -> Vec<Claime
     claimers.chain(unlisted).collect()
 }
 
-/// The windows of `width` partitions with fewer than `wanted` groups among their owners.
+/// Finds each run of `width` consecutive partitions whose owners belong to fewer than `wanted`
+/// groups (nodes or locations). Returns the first partition of each run.
 fn lists_on_fewer(
     ring: &Assignment,
     width: usize,
@@ -135,21 +141,23 @@ fn unavoidable_by_location(members: &Members, partitions: usize, n: usize) -> us
     )
 }
 
-/// A lower bound on the lists of `n` that span fewer groups than possible, when no group can exceed
-/// its limit. The bound is tight if no limit is below `partitions / n`.
+/// A lower bound on the number of preference lists that must span too few groups (nodes or
+/// locations). `limits` has the maximum number of partitions of each group. The bound is exact if
+/// no limit is below `partitions / n`.
 fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     let groups = limits.len();
     if groups <= n {
-        // Every list needs every group, and a partition is in n lists.
+        // Every group should appear in every preference list, but each of its partitions appears in
+        // only n lists.
         let missing = limits
             .iter()
             .map(|limit| partitions.saturating_sub(n * limit))
             .max()
             .unwrap_or(0);
-        // With exactly n groups, each good list is a permutation and the next list is its rotation
-        // by one. Unless n divides the ring size, the sequence is out of phase where the ring
-        // wraps. Fixing the phase takes rearrangements that together cover all n positions, and one
-        // over k positions makes k - 1 lists bad.
+        // With exactly n groups, preference lists are safe only while the owners repeat with period
+        // n. Unless n divides the ring size, that pattern breaks where the ring wraps. The
+        // reorderings that repair it must together cover all n positions, and reordering k
+        // positions makes k - 1 lists unsafe.
         let shift = if groups == n && !partitions.is_multiple_of(n) {
             n - 1
         } else {
@@ -161,8 +169,9 @@ fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     if limits.iter().map(|&limit| even.min(limit)).sum::<usize>() >= partitions {
         return 0;
     }
-    // Partitions that the capped groups cannot take push the others above one partition in n, and
-    // one bad list absorbs at most n - 1 surplus replicas.
+    // Groups with a low limit leave extra partitions to the other groups, which then own more than
+    // 1/n of the ring and so appear twice in some preference lists. One list can contain at most
+    // n - 1 such duplicates.
     let (narrow, wide): (Vec<usize>, Vec<usize>) =
         limits.iter().partition(|&&limit| n * limit < partitions);
     let left = partitions.saturating_sub(narrow.iter().sum());

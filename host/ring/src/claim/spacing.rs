@@ -19,7 +19,7 @@ impl Assignment {
         self.0.len()
     }
 
-    /// The owner of a partition; `partition` may be up to one turn beyond the end of the ring.
+    /// The owner of a partition. An index past the end of the ring wraps around, but only once.
     pub(super) fn owner(&self, partition: usize) -> usize {
         let wrapped = partition.checked_sub(self.len()).unwrap_or(partition);
         self.0.get(wrapped).copied().unwrap_or(NOBODY)
@@ -42,20 +42,22 @@ impl Assignment {
     }
 }
 
-/// Counts of bad lists by kind, most important first, or a difference of such counts.
+/// The numbers of unsafe preference lists by kind, most important kind first. Also used for the
+/// difference between two such counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Badness {
-    /// Lists on too few nodes.
+    /// The number of preference lists that span too few nodes.
     pub(super) nodes: i64,
-    /// Lists in too few locations.
+    /// The number of preference lists that span too few locations.
     pub(super) locations: i64,
-    /// Lists that span too few nodes or locations when extended by the next partition (their
-    /// fallback), and so would be bad after a loss.
+    /// The number of preference lists that would span too few nodes or locations after one failure,
+    /// with the next partition's owner as the fallback.
     pub(super) after_loss: i64,
 }
 
 impl Badness {
-    /// The bad lists while all nodes are up.
+    /// The numbers of preference lists that span too few nodes and too few locations while all
+    /// nodes are up.
     pub(super) fn now(self) -> (i64, i64) {
         (self.nodes, self.locations)
     }
@@ -77,13 +79,13 @@ impl Badness {
     }
 }
 
-/// Evaluates preference lists against the spread that the members allow.
+/// Checks whether preference lists span as many nodes and locations as the cluster allows.
 #[derive(Clone, Debug)]
 pub(super) struct Spacing<'m> {
     members: &'m Members,
-    /// The width of a list.
+    /// The number of partitions in a preference list.
     pub(super) list: usize,
-    /// The width of a list with the next partition.
+    /// The number of partitions in a preference list plus its first fallback partition.
     pub(super) extended: usize,
 }
 
@@ -96,8 +98,8 @@ impl<'m> Spacing<'m> {
         }
     }
 
-    /// Whether the window starting at `first` spans fewer than `width` nodes, capped at the member
-    /// count.
+    /// Whether the `width` partitions from `first` on have fewer distinct owners than they could
+    /// have.
     pub(super) fn few_nodes(&self, ring: &Assignment, first: usize, width: usize) -> bool {
         let wanted = width.min(self.members.len());
         distinct(width, |step| ring.owner(first + step)) < wanted
@@ -126,12 +128,12 @@ impl<'m> Spacing<'m> {
         i64::from(nodes) + i64::from(locations)
     }
 
-    /// All bad lists.
+    /// Counts the unsafe preference lists of the whole ring.
     pub(super) fn badness(&self, ring: &Assignment) -> Badness {
         self.sum(ring, 0..ring.len(), 0..ring.len())
     }
 
-    /// The bad lists among those that contain a partition.
+    /// Counts the unsafe preference lists that contain `partition`.
     pub(super) fn badness_at(&self, ring: &Assignment, partition: usize) -> Badness {
         let first = |width| partition + ring.len() + 1 - width;
         let last = partition + ring.len();

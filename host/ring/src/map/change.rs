@@ -35,8 +35,9 @@ pub enum Change {
     Location(Option<String>),
     /// Sets the node's weight, its relative share of the ring.
     Weight(u16),
-    /// Doubles or halves the number of partitions; the member only stages this. During a resize,
-    /// the current size aborts the resize.
+    /// Doubles or halves the number of partitions. The change applies to the whole cluster, not to
+    /// the member for which it is staged. During a resize, requesting the current size aborts the
+    /// resize.
     Resize {
         /// The new number of partitions.
         partitions: u16,
@@ -55,7 +56,7 @@ enum Kind {
 }
 
 impl Change {
-    /// The node that replaces another, if one does.
+    /// The replacement node, if this change replaces a member.
     #[must_use]
     pub fn by(&self) -> Option<&NodeName> {
         match self {
@@ -89,7 +90,8 @@ pub(super) fn stage(map: &mut ClusterMap, staged: &Staged) -> Result<(), MapErro
     let status = map.member(node)?.status;
     let refuse = |wanted: &str| Err(map.illegal(node, status, wanted));
     match change {
-        // Only the node itself can stage a join, because a join needs its card.
+        // Only the node itself can stage its join, because the join must include the node's
+        // self-description.
         Change::Join => return refuse("added again"),
         // A joining node has nothing to hand off, so just cancel its join.
         Change::Leave if status == MemberStatus::Joining => {

@@ -1,7 +1,8 @@
-//! The members that have been down for so long that other nodes take their places.
+//! Dead members: members that have been down for so long that substitute nodes copy their data.
 //!
-//! A *dead* member keeps its partitions and its status, and may return at any time. The record only
-//! decides where substitute copies go, so a wrong one costs copying and never a write.
+//! A dead member keeps its partitions and its status, and may return at any time. Marking a member
+//! as dead only decides where substitute copies go. A mistake therefore causes needless copying,
+//! but never loses a write.
 
 use super::ClusterMap;
 use crate::ring::NodeName;
@@ -16,7 +17,7 @@ impl ClusterMap {
         &self.extended.dead
     }
 
-    /// The position of a node among the [dead](Self::dead), if it is one.
+    /// The node's index in the list of [dead members](Self::dead); `None` if it is not dead.
     #[doc(hidden)]
     #[must_use]
     pub fn death_rank(&self, node: &NodeName) -> Option<usize> {
@@ -24,7 +25,7 @@ impl ClusterMap {
         self.dead().iter().position(|id| *id == number)
     }
 
-    /// Whether a node is among the [dead](Self::dead).
+    /// Whether a node is one of the [dead members](Self::dead).
     #[doc(hidden)]
     #[must_use]
     pub fn is_dead(&self, node: &NodeName) -> bool {

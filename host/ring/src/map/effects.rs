@@ -1,4 +1,5 @@
-//! Which services have their effects paused: they run no timer, and send no message or request.
+//! Tracks the services whose effects are paused. Such a service runs no timers and sends no
+//! messages or HTTP requests.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::{ClusterMap, MapError};
 use crate::service::ServiceError;
 
-/// The id that each paused service has, by its name. A later service of that name is not paused.
+/// Maps the name of each service with paused effects to its service id. The id ensures that a later
+/// service with the same name is not paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PausedEffects(BTreeMap<String, u64>);
 

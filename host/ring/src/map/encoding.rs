@@ -33,8 +33,9 @@ pub(super) struct Parts {
     tail: Tail,
 }
 
-/// Release 0.1.0 ended a map with an `Option<Resize>`. The first two variants have the same bytes,
-/// so it can read every map without services and users.
+/// The last field of a serialized map. Release 0.1.0 stored an `Option<Resize>` here. The first two
+/// variants encode to the same bytes as that option, so 0.1.0 can decode any map that has no
+/// services or users.
 #[derive(Serialize, Deserialize)]
 enum Tail {
     Empty,
@@ -49,7 +50,7 @@ enum Tail {
     Extended(Box<Level3>),
 }
 
-/// The tail of a map that uses feature level 3.
+/// The last fields of a serialized map that uses feature level 3.
 #[derive(Serialize, Deserialize)]
 struct Level3 {
     resize: Option<Resize>,

@@ -16,7 +16,7 @@ use crate::service::ServiceError;
 /// Why the cluster map rejects an event. The messages are shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MapError {
-    /// The founding event was repeated, or another event came before it.
+    /// The event that creates the cluster was repeated, or another event came before it.
     #[error("the founding event must be the first event of the cluster map, and occur only once")]
     NotTheBeginning,
     /// The node is not a member of the cluster.

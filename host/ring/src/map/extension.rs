@@ -1,8 +1,8 @@
 //! Events and state that feature level 3 adds to the cluster map.
 //!
-//! [`MapEvent`] is released and cannot gain variants, so an [`Extension`] is carried in a released
-//! one, under a name that no service can have. Propose one only at feature level 3: an older host
-//! would not apply it.
+//! [`MapEvent`] is part of a released API and cannot gain variants. An [`Extension`] is therefore
+//! encoded into the service name of an existing event, using a name that no real service can have.
+//! Propose extensions only at feature level 3, because older hosts would not apply them.
 
 use std::fmt::Write;
 
@@ -14,7 +14,7 @@ use super::{ClusterMap, MapError, MapEvent};
 use crate::service::{ServiceError, ServiceEvent};
 use crate::strong::MemberId;
 
-/// Prefix of the service name that carries an extension. The event's bytes follow in hexadecimal.
+/// Marks a service name as an encoded [`Extension`]. The extension's bytes follow in hexadecimal.
 const MARKER: char = '\0';
 const ENCODING: bincode::config::Configuration = bincode::config::standard();
 
@@ -22,7 +22,7 @@ const ENCODING: bincode::config::Configuration = bincode::config::standard();
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Extension {
-    /// A member has been down for so long that others take its place.
+    /// A member has been down for so long that substitute nodes copy its data.
     MemberDead(MemberId),
     /// A dead member has returned, or was removed.
     MemberAlive(MemberId),
@@ -32,8 +32,8 @@ pub enum Extension {
     EffectsPaused(String, bool),
 }
 
-/// The state that only [`Extension`]s change. While it is the default, older releases can decode
-/// the map.
+/// The part of the cluster map that only [`Extension`]s change. Older releases can decode the map
+/// as long as this part has its default value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Extended {
     /// See [`ClusterMap::dead`].
@@ -73,7 +73,7 @@ impl From<Extension> for MapEvent {
 }
 
 impl Extension {
-    /// The extension that a service event carries, if any.
+    /// Decodes the extension that is embedded in a service event, if there is one.
     pub(super) fn carried_by(event: &ServiceEvent) -> Option<Extension> {
         let ServiceEvent::UsesTasks(name) = event else {
             return None;

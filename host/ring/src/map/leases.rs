@@ -1,12 +1,12 @@
-//! Admin operations of several steps, and which operations on one service exclude each other.
+//! Leases, which keep multi-step admin operations on the same service from overlapping.
 //!
 //! A restore or an import holds a *lease* on its services. Until the lease ends, the map refuses
-//! every other change to them. The holder renews it, and a node that has seen no renewal for a
-//! while proposes its expiry, so no clock is shared.
+//! every other change to those services. The holder renews the lease. A node that has seen no
+//! renewal for a while proposes that the lease expire, so the nodes need no shared clock.
 //!
-//! A restore loads [staged services](crate::service::serving_name). A [`Switch`] puts all of them
-//! in place at once. Any other end of its lease deletes them, and leaves the old services as they
-//! are.
+//! A restore loads its rows into [staged services](crate::service::serving_name). A [`Switch`]
+//! makes all of them live at once. If the lease ends in any other way, the staged services are
+//! deleted and the old services stay unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::service::{Mode, Restoration, ServiceError, ServiceEvent, serving_name
 /// The leases of a cluster, by the ids that their holders have chosen.
 pub type Leases = BTreeMap<u64, Lease>;
 
-/// The right of one operation to change some services.
+/// The exclusive right of one restore or import to change some services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Lease {
@@ -28,7 +28,7 @@ pub struct Lease {
     pub purpose: Purpose,
     /// The names of the services.
     pub services: BTreeSet<String>,
-    /// How often the lease has been renewed.
+    /// The number of times that the lease has been renewed.
     pub renewals: u64,
 }
 
@@ -44,8 +44,8 @@ pub enum Purpose {
     Import,
 }
 
-/// A change to the leases. Repeating one changes nothing, except for a renewal. Variant order is
-/// wire format.
+/// A change to the leases. All events except `Renew` are idempotent. The variant order is part of
+/// the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LeaseEvent {
@@ -60,28 +60,32 @@ pub enum LeaseEvent {
     },
     /// An import takes a lease on a service.
     Import(u64, String),
-    /// The holder is alive. Ignored if the lease has ended.
+    /// The holder renews the lease with this id. Ignored if the lease has ended.
     Renew(u64),
     /// The holder gives the lease up.
     End(u64),
-    /// The lease ends if it still has this number of renewals.
+    /// Expires a lease, given its id and the renewal count that the proposer saw. Ignored if the
+    /// lease has been renewed since.
     Expire(u64, u64),
     /// A restore has loaded all its rows.
     Switch(Switch),
-    /// A service event of an earlier release, which is also refused if a conversion and a rollout
-    /// would overlap.
+    /// Applies a `ServiceEvent` with one extra check that earlier releases lack: a service must not
+    /// have a rollout and a conversion to strong at the same time.
     Exclusive(Box<ServiceEvent>),
 }
 
-/// Replaces services by the staged ones of a restore, and ends its lease.
+/// The final step of a restore: replaces the services with their restored copies, and ends the
+/// restore's lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Switch {
     /// The lease.
     pub id: u64,
-    /// All services of the lease. Each gets its short names, or stays removed if it has `None`.
+    /// Every service of the lease, with the commands that clients may call without a service
+    /// prefix. `None` leaves the service in the removed state.
     pub services: BTreeMap<String, Option<BTreeSet<String>>>,
-    /// Pauses the effects of the services that have any. A paused service stays paused either way.
+    /// Whether to pause the timers, messages and HTTP requests of the restored services that use
+    /// them. A service that was already paused stays paused either way.
     pub pauses_effects: bool,
 }
 
@@ -92,7 +96,7 @@ impl From<LeaseEvent> for MapEvent {
 }
 
 impl Switch {
-    /// The switch of the restore with this id.
+    /// Creates the event that completes the restore with this id.
     #[must_use]
     pub fn new(id: u64, services: BTreeMap<String, Option<BTreeSet<String>>>) -> Switch {
         Switch {
@@ -104,7 +108,7 @@ impl Switch {
 }
 
 impl Lease {
-    /// Why another operation on one of its services is refused.
+    /// The error for another operation that tries to change `service` while this lease is held.
     #[must_use]
     pub fn refusal(&self, service: &str) -> ServiceError {
         match self.purpose {
@@ -139,8 +143,8 @@ impl ClusterMap {
         lease.map_or(Ok(()), |(_, lease)| Err(lease.refusal(service)))
     }
 
-    /// Refuses a resize during a restore, whose switch deletes rows. An import writes like any
-    /// client and does not conflict.
+    /// Fails if a restore is in progress. A resize must not overlap a restore, because completing
+    /// the restore deletes rows. An import writes like any client and does not conflict.
     pub(super) fn check_no_restore(&self) -> Result<(), ServiceError> {
         let leases = self.leases().values();
         let mut restores = leases.filter(|lease| lease.purpose != Purpose::Import);
@@ -225,15 +229,16 @@ impl ClusterMap {
             let members = self.member_numbers();
             self.services.stage(service, members, &mut self.versions)?;
         }
-        // Dry-run the switch, so that a conflict is found before any row is loaded.
+        // Simulate the restore's final step on a copy of the map, so that conflicts are found
+        // before any row is loaded.
         let switch = Switch::new(id, names.map(|name| (name, None)).collect());
         self.clone().switch(&switch)
     }
 
     fn switch(&mut self, switch: &Switch) -> Result<(), MapError> {
         let Switch { id, services, .. } = switch;
-        // Without a lease, `finish_restore` distinguishes a repeated switch from an abandoned
-        // restore.
+        // If the lease is gone, this event is either a duplicate or belongs to an abandoned
+        // restore. `finish_restore` tells the two cases apart.
         if let Some(lease) = self.extended.leases.remove(id) {
             let listed = services.keys().cloned().collect();
             if let Some(name) = lease.services.symmetric_difference(&listed).next() {
@@ -253,7 +258,7 @@ impl ClusterMap {
     }
 
     fn promote(&mut self, name: &str, purpose: Purpose) -> Result<(), ServiceError> {
-        // The remains of an interrupted restore by an earlier release may always be replaced.
+        // A service left behind by an earlier release's interrupted restore may always be replaced.
         let old = self.services.get(name);
         if purpose != Purpose::Replace
             && old.is_some_and(|old| old.is_hosted() && old.restore.is_none())

@@ -2,17 +2,17 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Transfer limits. A `None` field falls through to the next source: first the override for the
-/// node, then the override for the cluster, then the node's settings.
+/// Limits on background transfers. Each limit comes from the first source that sets it: the node's
+/// override, then the cluster's override, then the node's own settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferLimits {
-    /// The most transfers that a node sends concurrently.
+    /// The maximum number of transfers that a node sends concurrently.
     #[serde(rename = "out")]
     pub out_max: Option<u16>,
-    /// The most transfers that a node receives concurrently.
+    /// The maximum number of transfers that a node receives concurrently.
     #[serde(rename = "in")]
     pub in_max: Option<u16>,
-    /// The most bytes that a node sends per second; 0 means unlimited.
+    /// The maximum number of bytes that a node sends per second; 0 means unlimited.
     pub bytes_per_second: Option<u64>,
     /// Whether transfers are paused.
     pub paused: bool,

@@ -118,7 +118,7 @@ pub(super) fn plan(map: &ClusterMap) -> Result<Plan, MapError> {
     leading_to(map, &owners)
 }
 
-/// Computes the plan that ends with these owners, in ring order.
+/// Computes the plan for the staged changes, with `owners` as the final owners in ring order.
 pub(super) fn leading_to(map: &ClusterMap, owners: &[NodeName]) -> Result<Plan, MapError> {
     let changes = staged(map)?;
     let mut after = map.clone();
@@ -176,7 +176,7 @@ fn members_after(
                     member.weight = *weight;
                 }
             }
-            // A resize is committed alone, and is planned separately.
+            // A resize cannot be combined with other changes, and is planned separately.
             Change::Resize { .. } => {}
         }
     }
@@ -191,7 +191,8 @@ fn owners_after(
     claimers: &[Claimer],
 ) -> Result<Vec<NodeName>, MapError> {
     let mut owners = map.future_owners();
-    // A node that was already leaving has no partitions left for its replacement to take.
+    // A node that was already leaving has no partitions for its replacement to take. In that case
+    // the ring claim must run, to give the replacement a share.
     let owned = |node: &NodeName| owners.contains(node);
     let something_to_take = changes
         .iter()
@@ -214,7 +215,8 @@ fn owners_after(
     if only_replaced && something_to_take {
         return Ok(owners);
     }
-    // A map has no duplicate claimers and n is never 0, so a claim can only fail for lack of nodes.
+    // The map never lists a node twice and n is never 0, so the ring claim fails only if no node
+    // may own partitions.
     claim(&owners, claimers, map.n).map_err(|_| MapError::NobodyLeft)
 }
 
@@ -317,7 +319,7 @@ mod tests {
 
     /// A Raft log written by a build with a different claim algorithm must replay to the same map.
     #[test]
-    fn a_commit_leads_to_the_owners_it_names_whatever_the_claim_would_choose() {
+    fn commit_uses_the_owners_in_its_event_instead_of_rerunning_the_ring_claim() {
         let map = joining();
         let mut owners = map.plan().unwrap().owners;
         owners.reverse();

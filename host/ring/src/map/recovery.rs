@@ -1,13 +1,15 @@
-//! Checks whether a node can adopt a recovered map, which may lack changes that the node saw
-//! committed.
+//! Checks whether a node can safely adopt the cluster map of a forced recovery. That map may lack
+//! changes that the node has already applied.
 
 use super::ClusterMap;
 use crate::service::{Entry, Mode, is_staged, serving_name, storage_name};
 
 impl ClusterMap {
-    /// Describes, for operators, an operation that changed rows under this map but is missing from
-    /// `recovered`. Such rows would be lost or unreadable under that map. Different owners are
-    /// harmless, because rows reach their owner by hinted handoff.
+    /// Checks whether adopting the `recovered` map would undo an operation that has changed stored
+    /// rows, such as a resize. The rows would then be lost or unreadable. Returns a description of
+    /// that operation for operators.
+    ///
+    /// Different partition owners are harmless, because hinted handoff moves rows to their owner.
     #[must_use]
     pub fn undone_by(&self, recovered: &ClusterMap) -> Option<String> {
         let (size, theirs) = (self.ring.size(), recovered.resize());
@@ -18,7 +20,8 @@ impl ClusterMap {
         if !finds_rows || !knows_copies {
             return Some("a resize of the ring".into());
         }
-        // The recovered map would delete these rows, or give their storage name to others.
+        // Look for a restore that the recovered map does not know to be complete. That map would
+        // delete the restored rows, or reuse their storage name for other rows.
         let is_unknown_restore = |(name, entry): &(&str, &Entry)| {
             let stored = storage_name(name, entry.generation);
             let is_known = recovered.services.stored_as(&stored).is_some()
@@ -48,7 +51,8 @@ impl ClusterMap {
         let (service, _) = self.versions.iter().find(|(service, ours)| {
             match recovered.versions.get(*service) {
                 Some(theirs) => theirs.ceiling() < ours.ceiling(),
-                // A service that the recovered map lacks is adopted again.
+                // If the recovered map lacks the service entirely, the nodes will add it again from
+                // their own configuration, which undoes any rollout.
                 None => ours.rollout().is_some() && recovered.services.get(service).is_none(),
             }
         })?;

@@ -1,12 +1,17 @@
-//! Ring resize: from its commit until no node has rows of the other ring.
+//! Ring resize: the state and events from the commit of a resize to the end of its cleanup.
 //!
 //! The ring doubles or halves as described in `split.rs`, so each node only splits or merges its
-//! own rows. In the *filling* stage, partitions move until that is possible (needed only when
-//! halving), and every node copies its rows to their new partitions. Then the ring *flips*: one
-//! event replaces the old ring with the new one. Before serving a partition, each node copies the
-//! writes made since its first copy. In the *cleaning* stage, each node reports when it has no rows
-//! under the old partition ids. A node that was down does all of this when it returns. A resize
-//! that is aborted before the flip is cleaned up in the same way.
+//! own rows. A resize has three steps:
+//!
+//! 1. *Filling.* When the ring halves, partitions that will merge first move to the same node.
+//!    Every node then copies its rows to their new partitions.
+//! 2. *Flip.* One event replaces the old ring with the new one. Before serving a partition, each
+//!    node copies the writes made since its first copy.
+//! 3. *Cleaning.* Each node deletes the rows under the old partition ids, and reports when it is
+//!    done.
+//!
+//! A node that was down does all of this when it returns. A resize that is aborted before the flip
+//! is cleaned up in the same way.
 //!
 //! As in riak, other membership changes wait until the resize is done.
 
@@ -50,9 +55,10 @@ pub enum ResizeStage {
         /// The members that have copied their rows.
         filled: BTreeSet<NodeName>,
     },
-    /// The ring has flipped, or the resize was aborted. Members are removing the other ring's rows.
+    /// The new ring has taken over, or the resize was aborted. Members are deleting the rows of the
+    /// ring that is not in use.
     Cleaning {
-        /// The members that may still have rows of the other ring.
+        /// The members that may still have rows of the ring that is not in use.
         left: BTreeSet<NodeName>,
     },
 }
@@ -83,7 +89,7 @@ pub enum ResizeEvent {
         /// The resize.
         id: u64,
     },
-    /// A member has removed all its rows of the other ring.
+    /// A member has deleted all its rows of the ring that is not in use.
     Cleaned {
         /// The resize.
         id: u64,
@@ -152,7 +158,7 @@ pub enum ResizeError {
         /// The service.
         service: String,
     },
-    /// Every member must be valid for a resize.
+    /// A ring can only be resized while every member has the status `Valid`.
     #[error("{node} is {status}; a ring can only be resized when every member is valid")]
     Member {
         /// The member.
@@ -189,7 +195,7 @@ pub enum ResizeError {
         /// The member.
         node: NodeName,
     },
-    /// A range of a strong service is still serving.
+    /// A range of a strong service has not yet stopped serving for the resize.
     #[error("not every range of the strong services has stopped for the resize yet")]
     NotSealed,
 }
@@ -211,8 +217,9 @@ pub(super) fn check_allows(map: &ClusterMap, change: &Change) -> Result<(), Resi
 }
 
 impl Resize {
-    /// Allows only a force-remove during cleaning: a lost node cannot clean up, and is not needed
-    /// for it.
+    /// Whether a membership change is allowed during this resize. The only such change is a
+    /// force-remove in the cleaning stage, because a lost node would otherwise block the cleanup
+    /// forever.
     fn allows(&self, change: &Change) -> bool {
         !self.is_filling() && *change == Change::ForceRemove
     }
@@ -237,13 +244,13 @@ impl Resize {
         Split::new(self.from, self.to, self.n)
     }
 
-    /// Whether the resize is in the filling stage, before the flip.
+    /// Whether nodes are still copying rows to the new ring, which is not in use yet.
     #[must_use]
     pub fn is_filling(&self) -> bool {
         matches!(self.stage, ResizeStage::Filling { .. })
     }
 
-    /// The owners at the start of the resize; `None` after the filling stage.
+    /// The partition owners at the start of the resize; `None` once the resize is cleaning up.
     fn before(&self) -> Option<&[NodeName]> {
         match &self.stage {
             ResizeStage::Filling { before, .. } => Some(before),
@@ -303,7 +310,7 @@ pub(super) enum Step {
     Abort,
 }
 
-/// The step that is staged, if there is one.
+/// Returns the staged start or abort of a resize, if there is one.
 pub(super) fn staged(map: &ClusterMap, changes: &[Staged]) -> Result<Option<Step>, ResizeError> {
     let resizes = |staged: &Staged| match staged.change {
         Change::Resize { partitions, n } => Some((partitions, n)),
@@ -322,7 +329,7 @@ pub(super) fn staged(map: &ClusterMap, changes: &[Staged]) -> Result<Option<Step
     Ok(Some(to.map_or(Step::Abort, |to| Step::Begin(to, n))))
 }
 
-/// The owner of each partition once the step is complete.
+/// The owner of each partition once the resize, or its abort, is complete.
 pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName>, MapError> {
     let owners = map.ring.owners();
     let (to, n) = match (step, &map.resize) {
@@ -334,7 +341,8 @@ pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName
     let initial_owners = match split.doubles() {
         // Doubling always yields an owner for every partition.
         true => split.owners_after(owners).unwrap_or_default(),
-        // Of the two partitions that merge, one stays on its node.
+        // When two partitions merge, start from the owner of one of them, so that only the other
+        // has to move.
         false => to
             .partitions()
             .filter_map(|target| split.sources(target).pop())
@@ -344,8 +352,8 @@ pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName
     claim(&initial_owners, &map.claimers(), map.n).map_err(|_| MapError::NobodyLeft)
 }
 
-/// Applies the step that leads to these owners. Returns the moves that precede the flip, or that
-/// undo an aborted resize.
+/// Starts or aborts a resize in the map `after`, with `owners` as the final owners. Returns the
+/// partition moves that are needed before the new ring takes over, or that undo an aborted resize.
 pub(super) fn take(
     after: &mut ClusterMap,
     step: &Step,
@@ -451,8 +459,8 @@ fn flip(map: &mut ClusterMap) -> Result<(), MapError> {
     Ok(())
 }
 
-/// The members that must still report their copy before the flip. Down members catch up when they
-/// return.
+/// The members that must report their rows as copied before the new ring can take over. Members
+/// that are down are not waited for; they catch up when they return.
 fn waits_for(map: &ClusterMap) -> impl Iterator<Item = &NodeName> {
     let resize = map.resize.as_ref();
     let members = map.members.iter();
@@ -463,7 +471,7 @@ fn waits_for(map: &ClusterMap) -> impl Iterator<Item = &NodeName> {
 }
 
 impl ClusterMap {
-    /// The resize in progress, if it is ready to flip.
+    /// The resize in progress, if the new ring is ready to replace the old one.
     #[must_use]
     pub fn flips(&self) -> Option<&Resize> {
         self.resize.as_ref().filter(|_| self.is_sealed())
@@ -477,8 +485,8 @@ impl ClusterMap {
     }
 }
 
-/// Ends the resize once no member has rows of the other ring. Then starts the transfers to the
-/// owners that the ring claim chose for the new size.
+/// Ends the resize once every member has deleted the rows of the unused ring. Then starts the
+/// transfers to the owners that the ring claim chose for the new size.
 pub(super) fn finish(map: &mut ClusterMap) {
     let Some(resize) = &mut map.resize else {
         return;

@@ -57,7 +57,8 @@ impl ClusterMap {
                 for service in services {
                     let mut service = service.clone();
                     let Deployment { name, settings, .. } = &mut service.deployment;
-                    // Other members that run the service may have causal rows.
+                    // If several members already run the service, they may have written rows in
+                    // causal mode, which must be converted first.
                     let running = self.members.values().filter(|one| self.runs(one, name));
                     if settings.mode != Mode::Causal {
                         settings.mode = if running.count() > 1 {
@@ -94,7 +95,8 @@ impl ClusterMap {
                         placement,
                         ..settings.clone()
                     };
-                    // A mistyped flag on one node must not delete copies of strong ranges.
+                    // Never lower a strong service's `n` because of command-line flags. A typo on
+                    // one node would otherwise delete replicas.
                     if mode != Mode::Causal {
                         entry.settings.n = n.max(settings.n);
                     }
@@ -151,7 +153,8 @@ impl ClusterMap {
 
     pub(super) fn check_addition(&self, name: &str) -> Result<(), MapError> {
         resize::check_none(self)?;
-        // A member that runs this service is about to have it adopted, and may already have rows.
+        // If a member already runs a service of this name, the service is about to be added to the
+        // map and may already have rows.
         let mut members = self.members.values();
         if self.services.get(name).is_none() && members.any(|one| self.runs(one, name)) {
             return Err(ServiceError::Exists(name.to_owned()).into());
@@ -197,7 +200,7 @@ impl ClusterMap {
     }
 }
 
-/// The service that an operator changes with this event.
+/// The name of the service that this event changes, if the event is an operator's action.
 fn operated_on(event: &ServiceEvent) -> Option<&str> {
     match event {
         ServiceEvent::Deployed(deployment) => Some(&deployment.name),

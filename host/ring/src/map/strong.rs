@@ -36,9 +36,9 @@ impl ClusterMap {
         self.ring.owners().iter().filter_map(number).collect()
     }
 
-    /// For each range in ring order, the nodes that should hold a strong service with `n` replicas:
-    /// the first `n` distinct owners from that partition on, once all transfers are done. Dead
-    /// members are skipped as long as there are others.
+    /// Returns, for each range in ring order, the nodes that should store it for a strong service
+    /// with `n` replicas. They are the first `n` distinct owners from the range's partition on, as
+    /// of the end of all transfers. Dead members are used only if there are too few others.
     #[must_use]
     pub fn placement(&self, n: u16) -> Vec<Vec<MemberId>> {
         let owners = self.future_owners();
@@ -71,8 +71,9 @@ impl ClusterMap {
         (0..owners.len()).map(wanted).collect()
     }
 
-    /// Whether strong ranges should stop serving for a resize. Each first needs a majority of its
-    /// nodes in sync, so that two ranges that merge have a member in common.
+    /// Whether the ranges of strong services should stop serving so that a resize can proceed. This
+    /// requires a majority of each range's nodes to be in sync, so that two ranges that merge have
+    /// an in-sync member in common.
     #[must_use]
     pub fn is_sealing(&self) -> bool {
         let has_majorities = |(name, groups): (&String, &Arc<Groups>)| {
@@ -105,7 +106,8 @@ impl ClusterMap {
         id.is_some_and(|id| all.any(|group| group.members.contains(&id)))
     }
 
-    /// The number of distinct nodes that `n` replicas can be on.
+    /// The number of copies that a strong range can have: `n`, or the number of owning nodes if
+    /// that is smaller.
     fn copies(&self, n: u16) -> usize {
         let owners: BTreeSet<_> = self.future_owners().into_iter().collect();
         owners.len().min(n.into())
@@ -123,7 +125,8 @@ impl ClusterMap {
         }
     }
 
-    /// Gives a converted service its groups: the owner of each range has gathered its rows.
+    /// Creates the in-sync sets of a service that was just converted from causal to strong. Each
+    /// set starts with only the range's owner, which has collected the range's rows.
     pub(super) fn add_converted(&mut self, name: &str, n: u16) {
         let groups = Groups::held_by(
             self.owner_ids().into_iter(),
@@ -133,7 +136,7 @@ impl ClusterMap {
         self.groups.insert(name.to_owned(), Arc::new(groups));
     }
 
-    /// Moves the groups to the ring that has just replaced `from`.
+    /// Maps the in-sync sets from the old ring size `from` to the ring that has just replaced it.
     pub(super) fn resize_groups(&mut self, from: RingSize) {
         let (to, term) = (self.ring.size(), self.epoch() + 1);
         if let Some(split) = Split::of_ranges(from, to) {
@@ -151,7 +154,8 @@ impl ClusterMap {
             .for_each(|groups| Arc::make_mut(groups).renew(term));
     }
 
-    /// Updates the groups to match the services and members. `term` is the epoch of this change.
+    /// Updates the in-sync sets after the services or the members have changed. `term` is the epoch
+    /// of that change.
     pub(super) fn fit_groups(&mut self, term: u64) {
         let is_strong = |entry: &Entry| entry.is_hosted() && entry.settings.mode == Mode::Strong;
         let services = &self.services;

@@ -22,7 +22,8 @@ const U32_FOLLOWS: u8 = 252;
 const U64_FOLLOWS: u8 = 253;
 /// An option's tag when there is a value.
 const VALUE_FOLLOWS: u8 = 1;
-/// Replaces the option tag when a schema number precedes the value. Not used for `FIRST_SCHEMA`.
+/// The tag of a value that is preceded by its schema number. Values in `FIRST_SCHEMA` use
+/// `VALUE_FOLLOWS` and omit the number.
 const SCHEMA_FOLLOWS: u8 = 2;
 
 /// A cursor over encoded bytes.
@@ -94,8 +95,8 @@ impl<'a> Reader<'a> {
         Ok(number)
     }
 
-    /// Always inlined: otherwise the two fields are stored separately and loaded together, which
-    /// stalls the CPU.
+    /// Reads a dot. This is always inlined, because a call would write the two fields separately
+    /// and then load them together, which causes a store-forwarding stall.
     #[inline(always)]
     pub(super) fn dot(&mut self, what: &'static str) -> Result<Dot, ObjectError> {
         Ok(Dot {

@@ -11,7 +11,8 @@ use sha1::{Digest, Sha1};
 use super::ObjectError;
 use super::codec::{self, Reader};
 
-/// The most actors a context may name when it comes from a client or is about to be written.
+/// The maximum number of actors in a causal context that comes from a client or is about to be
+/// written.
 pub const CONTEXT_ACTORS_MAX: usize = 1024;
 
 /// Token format that holds only a context.
@@ -95,7 +96,7 @@ impl Context {
         }
     }
 
-    /// Whether everything in `other` has been seen here too.
+    /// Whether this context covers every write that `other` covers.
     #[must_use]
     pub fn descends(&self, other: &Context) -> bool {
         let mut dots = other.dots();
@@ -142,8 +143,9 @@ impl Context {
 pub struct ClientContext {
     /// The context that the client has read.
     pub context: Context,
-    /// The client's own last write, if it has siblings that the client has not seen. The context
-    /// cannot cover that write without covering them too.
+    /// The dot of the client's own last write. It is set only if that write has siblings that the
+    /// client has not seen, because adding the dot to `context` would then cover those siblings
+    /// too.
     pub own: Option<Dot>,
 }
 

@@ -138,12 +138,12 @@ impl<'a> ObjectRef<'a> {
     }
 }
 
-/// Appends the object after a write that has seen all of `old` and superseded it: its context plus
-/// `dot`, one version.
+/// Encodes into `out` the object that results when `version` overwrites all versions of `old`. The
+/// result has one version, and the context of `old` plus the new dot.
 ///
-/// Equal to putting on `old` with its full context and encoding, without building an [`Object`].
+/// This is equivalent to [`Object::put`] with the full context of `old`, but builds no [`Object`].
 /// `old` is `None` for a key without an object; the value is `None` for a deletion. The version's
-/// dot must be fresh, as for [`Object::put`].
+/// dot must be new, as for [`Object::put`].
 pub fn encode_successor(old: Option<&ObjectRef<'_>>, version: VersionRef<'_>, out: &mut Vec<u8>) {
     let (dot, value) = (version.dot, version.value);
     let context = old.map_or(Entries::EMPTY, |object| object.context);
@@ -171,8 +171,8 @@ pub fn encode_successor(old: Option<&ObjectRef<'_>>, version: VersionRef<'_>, ou
     codec::put_version(out, version);
 }
 
-/// Capacity for a one-version object, excluding its old context and its value: ten integers and
-/// tags of at most 9 bytes each.
+/// The buffer space that a one-version object needs besides its old context and its value: ten
+/// integers and tags of at most 9 bytes each.
 const FRAME_BYTES: usize = 90;
 
 pub(super) fn encode(object: &Object, out: &mut Vec<u8>) {
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn single_returns_a_version_only_without_siblings() {
+    fn single_returns_the_version_only_if_the_object_has_no_siblings() {
         let single = |bytes: &[u8]| {
             let object = ObjectRef::parse(bytes).unwrap();
             let single = object.single();

@@ -15,7 +15,8 @@ use std::borrow::Cow;
 
 use super::{FIRST_SCHEMA, Object, ObjectRef, VersionRef};
 
-/// An arbitrary number, far from any that a guest would choose.
+/// The reserved schema number that marks a value with a deadline. It is arbitrary, and far from any
+/// schema that a guest would choose.
 const EXPIRING: u32 = 0xE791_7ED5;
 const FULL: u8 = 0;
 const EMPTIED: u8 = 1;
@@ -25,7 +26,7 @@ const EMPTIED: u8 = 1;
 pub struct Content<'a> {
     /// The schema of the value, as the guest numbers it.
     pub schema: u32,
-    /// `None` for a tombstone and for an emptied version.
+    /// The value; `None` for a tombstone, or if the value has expired and its bytes were freed.
     pub value: Option<&'a [u8]>,
     /// The expiry time, in milliseconds since the Unix epoch.
     pub deadline_ms: Option<u64>,
@@ -38,12 +39,13 @@ pub enum Life {
     Absent,
     /// The key has no value because its deadline has passed.
     Expired,
-    /// The key has a value, until this deadline if there is one.
+    /// The key has a value. The field is its deadline, if it has one.
     Until(Option<u64>),
 }
 
 impl<'a> Content<'a> {
-    /// Whether the deadline has passed. An emptied version counts as expired at any `now_ms`.
+    /// Whether the deadline has passed. A version whose expired value was already freed counts as
+    /// expired at any `now_ms`.
     #[inline]
     #[must_use]
     pub fn has_expired(&self, now_ms: u64) -> bool {
@@ -51,7 +53,7 @@ impl<'a> Content<'a> {
             .is_some_and(|deadline| deadline <= now_ms || self.value.is_none())
     }
 
-    /// The schema and value of a version with this content.
+    /// Encodes this content as the schema number and value bytes that a version stores.
     #[inline]
     #[must_use]
     pub fn encode(&self) -> (u32, Option<Cow<'a, [u8]>>) {
@@ -98,8 +100,9 @@ impl<'a> VersionRef<'a> {
 }
 
 impl ObjectRef<'_> {
-    /// The key's state at `now_ms`. If the reader `merges` siblings, the key lives as long as any
-    /// of them. Otherwise the latest sibling decides, so that an older one does not reappear.
+    /// Whether the key has a value at `now_ms`. If `merges` is true, the reader merges siblings, so
+    /// the key exists until its last sibling expires. Otherwise only the latest sibling counts, so
+    /// that an older value does not reappear when the latest one expires.
     #[must_use]
     pub fn life(&self, now_ms: u64, merges: bool) -> Life {
         let written = self.versions().filter(|version| version.value.is_some());
@@ -121,14 +124,15 @@ impl ObjectRef<'_> {
         }
     }
 
-    /// The deadlines of the values that have not been emptied.
+    /// The deadlines of the values whose bytes have not been freed yet.
     #[inline]
     pub fn deadlines(&self) -> impl Iterator<Item = u64> {
         let contents = self.versions().map(|version| version.content());
         contents.filter_map(|content| content.value.and(content.deadline_ms))
     }
 
-    /// Since when the object has had no value, or `None` if it still stores one.
+    /// The time at which the object's last value was deleted or expired, or `None` if it still
+    /// stores a value.
     #[must_use]
     pub fn dead_since_ms(&self) -> Option<u64> {
         let deadlines = self.versions().filter_map(|one| one.content().deadline_ms);
@@ -160,7 +164,7 @@ mod tests {
     use super::super::{Actor, Context, Dot, Hlc};
     use super::*;
 
-    /// Concurrent values with these deadlines, oldest first.
+    /// Builds an object with one concurrent value for each deadline, oldest first.
     fn siblings(deadlines: &[Option<u64>]) -> Object {
         let mut object = Object::default();
         for (nth, deadline_ms) in (1..).zip(deadlines.iter().copied()) {
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_forms_are_frozen() {
+    fn encoding_of_expiring_values_matches_fixed_bytes() {
         let mut object = siblings(&[Some(0x0102)]);
         let stored = |object: &Object| {
             let version = &object.versions()[0];
@@ -209,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_migration_keeps_the_deadline_and_wins_a_merge() {
+    fn a_migrated_value_keeps_its_deadline_and_wins_a_merge_with_the_original() {
         let mut object = siblings(&[Some(10)]);
         let migrated = object.clone().map_values(|schema, value| {
             assert_eq!((schema, &value[..]), (7, &b"v"[..]));
@@ -222,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn emptying_changes_no_digest_and_no_later_read_and_survives_merges(
+        fn freeing_expired_values_keeps_digests_and_later_reads_and_survives_merges(
             deadlines in prop::collection::vec(prop::option::of(0..9_u64), 0..4),
             swept_ms in 0..9_u64,
             later_ms in 0..9_u64,

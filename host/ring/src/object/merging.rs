@@ -21,11 +21,11 @@ pub enum Merged {
     Both,
 }
 
-/// Merges two copies of a key's object without building either.
+/// Merges two encoded copies of a key's object without decoding them into `Object`s.
 ///
-/// Equal to [`Object::merge`](super::Object::merge) followed by
-/// [`Object::encode`](super::Object::encode). Only for [`Merged::Both`] bytes are appended to
-/// `out`; otherwise the caller has them already.
+/// The result equals [`Object::merge`](super::Object::merge) followed by
+/// [`Object::encode`](super::Object::encode). It is appended to `out` only for [`Merged::Both`];
+/// otherwise it equals one of the inputs.
 pub fn merge_encoded(ours: &ObjectRef<'_>, theirs: &ObjectRef<'_>, out: &mut Vec<u8>) -> Merged {
     if ours.has_bytes_of(theirs) || ours.supersedes(theirs) {
         return Merged::Ours;
@@ -49,15 +49,16 @@ pub fn merge_encoded(ours: &ObjectRef<'_>, theirs: &ObjectRef<'_>, out: &mut Vec
 impl ObjectRef<'_> {
     /// Whether merging `other` into this object would change nothing.
     ///
-    /// With it a replica can keep or replace stored bytes without decoding either side, and a
-    /// reader can tell a stale replica.
+    /// A replica uses this to keep or replace stored bytes without decoding them, and a read uses
+    /// it to detect stale replicas.
     #[must_use]
     pub fn supersedes(&self, other: &ObjectRef<'_>) -> bool {
         let mut ours = Seen::new(self.context);
         if !other.context.into_iter().all(|entry| ours.covers(entry)) {
             return false;
         }
-        // We have seen all their versions. A merge still changes us if they superseded one of ours.
+        // Our context covers all versions of `other`. A merge would still change this object if
+        // `other` has superseded one of our versions.
         let mut seen_there = Seen::new(other.context);
         let mut theirs = other.versions.peekable();
         self.versions.into_iter().all(|our| {
@@ -77,8 +78,8 @@ impl ObjectRef<'_> {
     /// digests, so the function is frozen and platform-independent.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        // Chained XXH3 of each entry and version. It hashes the input length, so an entry cannot be
-        // confused with a version.
+        // Hash each context entry and each version with XXH3, seeded with the previous hash. XXH3
+        // includes the input length, so an entry cannot be confused with a version.
         let of_context = self.context.fold(0, |before, entry| {
             let words = [entry.actor.0, entry.seq].map(u64::to_le_bytes);
             xxh3_64_with_seed(words.as_flattened(), before)
@@ -111,7 +112,8 @@ fn joined<'a>(ours: Entries<'a>, theirs: Entries<'a>) -> impl Iterator<Item = Do
     })
 }
 
-/// The versions that both have, and those of either that the other has not seen, ascending by dot.
+/// The versions that survive a merge, ascending by dot: those in both copies, and those in one copy
+/// that the other copy has not seen.
 fn kept<'a>(
     ours: &ObjectRef<'a>,
     theirs: &ObjectRef<'a>,
@@ -182,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_copy_is_taken_as_it_is() {
+    fn merge_with_a_newer_copy_selects_that_copy_unchanged() {
         let old = object(&[(1, 4), (2, 2)], &[(1, 5, Some("old"))]);
         let new = object(&[(1, 5), (2, 2)], &[(2, 3, Some("new"))]);
         assert_eq!(merge(&old, &new), (Merged::Theirs, Vec::new()));
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_write_in_two_schemas_is_the_same_object() {
+    fn copies_of_one_write_in_two_schemas_have_equal_digests() {
         let write = |schema| {
             let version = VersionRef {
                 dot: Dot {
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_are_frozen() {
+    fn object_digests_match_fixed_test_vectors() {
         // Nodes of different builds compare digests. The expected values were computed
         // independently.
         let table = [

@@ -121,7 +121,7 @@ fn last_write_merge_keeps_a_value_if_the_key_was_never_deleted() {
     };
     let first = alone((A, 1), &Context::default(), 100, "first");
     let apart = alone((B, 1), &Context::default(), 80, "apart");
-    // This actor's clock is behind, and its writer has seen `first`.
+    // A third actor overwrites `first`, but with an earlier timestamp because its clock is behind.
     let next = alone((Actor(3), 1), first.context(), 70, "next");
     let here = latest(&latest(&first, &apart), &next);
     let there = latest(&apart, &next);
@@ -140,8 +140,8 @@ fn a_vnode_that_lost_its_store_needs_a_new_actor() {
     let seen = here.context().clone();
     write(&mut here, &seen, (A, 2), "two");
     let replica = here;
-    // The store is lost. Counting from 1 again as A would reuse a dot that the replica has already
-    // superseded.
+    // The vnode loses its store. If it restarted its counter under actor A, it would reuse a dot
+    // that the other replica has already superseded.
     let mut amnesiac = Object::default();
     write(&mut amnesiac, &Context::default(), (A, 1), "three");
     assert_eq!(
@@ -235,8 +235,8 @@ fn a_client_cannot_grow_a_context_without_bound() {
         Err(ObjectError::TooManyActors { count: 1025 })
     ));
     assert_eq!(object, full, "a rejected write changes nothing");
-    // A new incarnation of a vnode must still be able to write, and a client to replace what it has
-    // read.
+    // Even with a full context, a vnode with a new actor must be able to write, and a client must
+    // be able to overwrite what it has read.
     let token = ClientContext::from(object.context().clone()).to_token(b"k");
     let seen = ClientContext::from_token(&token, b"k").unwrap().context;
     write(&mut object, &seen, (Actor(3000), 1), "w");

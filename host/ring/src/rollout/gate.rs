@@ -19,11 +19,11 @@ pub const DURATION_BUCKETS_US: [u64; 14] = [
 /// The cumulative counters and current memory use of a group of vnodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
-    /// Completed commands, successful or not.
+    /// The number of completed commands, successful or not.
     pub commands: u64,
-    /// Commands that the guest rejected, or that failed otherwise.
+    /// The number of commands that the guest rejected, or that failed otherwise.
     pub errors: u64,
-    /// Commands in which the guest trapped, timed out or violated its contract.
+    /// The number of commands in which the guest trapped, timed out or violated its contract.
     pub traps: u64,
     /// Whether any trap has occurred, including before the sampled period.
     #[serde(skip)]
@@ -62,7 +62,7 @@ impl Sample {
         self
     }
 
-    /// The same counts without the durations, which are not comparable across different periods.
+    /// Returns the sample without its durations, which are not comparable across different periods.
     #[must_use]
     pub fn without_durations(self) -> Sample {
         Sample {
@@ -96,7 +96,7 @@ impl Sample {
         bucket.filter(|_| counted > 0)
     }
 
-    /// `count` per thousand commands.
+    /// Expresses `count` as a rate per thousand commands.
     fn per_mille(&self, count: u64) -> u64 {
         match self.commands {
             0 => 0,
@@ -110,9 +110,10 @@ impl Sample {
 pub struct Baseline(BTreeMap<NodeName, [Sample; 2]>);
 
 impl Baseline {
-    /// The activity of all nodes since the baseline, summed for the new and the old version. A node
-    /// that reports for the first time, or has restarted, counts as zero. If the old version ran no
-    /// commands, its all-time counts are returned instead, without durations.
+    /// Returns the activity of all nodes since the baseline, as one sum for the new version and one
+    /// for the old. A node that reports for the first time, or has restarted, contributes zero. If
+    /// the old version has run no commands since the baseline, its all-time counts are returned
+    /// instead, without durations.
     pub fn since(&mut self, now: &BTreeMap<NodeName, [Sample; 2]>) -> [Sample; 2] {
         let mut all = [Sample::default(); 2];
         for (node, samples) in now {
@@ -140,19 +141,23 @@ impl Baseline {
 /// The limits that a new version must stay within. Each is a setting of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
-    /// The commands that the new version must have run before it can pass.
+    /// The minimum number of commands that the new version must run before the rollout can advance.
     pub commands_min: u64,
-    /// Allowed traps per thousand commands above the old version's rate. If the old version has
-    /// ever trapped, a breach also needs ten more than twice its expected count.
+    /// The number of traps per thousand commands by which the new version may exceed the old one.
+    /// If the old version has ever trapped, a rollback also requires the new version's trap count
+    /// to exceed, by more than ten, twice the count expected at the old version's rate.
     pub traps_per_mille: u64,
-    /// Allowed errors per thousand commands. A breach also needs ten more than twice the old
-    /// version's expected count.
+    /// The number of errors allowed per thousand commands. A rollback also requires the new
+    /// version's error count to exceed, by more than ten, twice the count expected at the old
+    /// version's rate.
     pub errors_per_mille: u64,
-    /// Allowed p99 duration, in percent of the old version's. A breach needs the lower bound of the
-    /// p99 bucket to reach it. A p99 of up to a millisecond always passes.
+    /// The allowed p99 duration, in percent of the old version's p99. The limit is compared with
+    /// the lower bound of the histogram bucket that contains the new version's p99. A p99 of up to
+    /// a millisecond is always allowed.
     pub p99_percent: u64,
-    /// Allowed linear memory of an instance, in percent of its limit, unless an instance of the old
-    /// version uses as much. Not checked if the old version has no instance.
+    /// The linear memory that an instance of the new version may use, in percent of the memory
+    /// limit. If an instance of the old version uses more, that amount is allowed instead. Not
+    /// checked if the old version has no instance.
     pub memory_percent: u64,
 }
 
@@ -172,20 +177,23 @@ pub enum Verdict {
     Breach(String),
 }
 
-/// The commands that each version must have run before errors and durations are compared,
-/// regardless of the thresholds.
+/// The minimum number of commands that each version must run before errors and durations are
+/// compared, regardless of the thresholds.
 const JUDGED_MIN: u64 = 20;
-/// Errors or traps, beyond twice the usual count, that are put down to noise. A stage is judged
-/// hundreds of times, and a single breach rolls it back.
+/// The new version may have this many errors or traps, on top of twice the old version's rate,
+/// without causing a rollback. The margin absorbs random noise: each stage is checked hundreds of
+/// times, and one failed check rolls the rollout back.
 const NOISE_MARGIN: u64 = 10;
-/// A p99 below this many microseconds always passes: lower buckets are too narrow for small
-/// samples.
+/// A p99 below this many microseconds never causes a rollback, because the lower histogram buckets
+/// are too narrow for small samples.
 const FAST_US: u64 = 1_000;
 
-/// Judges the new version by comparing both groups over the same period.
+/// Decides whether the new version is healthy, by comparing its sample with the old version's
+/// sample of the same period.
 #[must_use]
 pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
-    // One trap is a breach, unless the old version has also trapped, in this stage or earlier.
+    // A single trap can cause a rollback, unless the old version has also trapped, in this stage or
+    // earlier.
     let (traps, usual) = (new.per_mille(new.traps), old.per_mille(old.traps));
     let more = !(old.has_trapped || old.traps > 0) || has_more(new, old, |sample| sample.traps);
     if more && traps > usual + thresholds.traps_per_mille {
@@ -230,8 +238,8 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     Verdict::Good
 }
 
-/// Whether the new version's count exceeds twice the old version's rate by more than
-/// `NOISE_MARGIN`.
+/// Whether the new version's count exceeds, by more than `NOISE_MARGIN`, twice the count expected
+/// at the old version's rate.
 fn has_more(new: &Sample, old: &Sample, of: fn(&Sample) -> u64) -> bool {
     let certain = u128::from(of(new).saturating_sub(NOISE_MARGIN));
     certain * u128::from(old.commands) > 2 * u128::from(of(old)) * u128::from(new.commands)

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use super::shadow::{Compared, Tally, describe};
 
-/// Runs of the old version that test for nondeterministic ordering. Two entries keep their order in
-/// all of them with probability 2^-24.
+/// The number of times that the old version reruns a command to detect nondeterministic ordering.
+/// The chance that two hash map entries keep their order in every run is 2^-24.
 const ORDER_PROBES: u64 = 24;
-/// Runs of the old version that test for any other nondeterminism.
+/// The number of times that the old version reruns a command to detect nondeterminism other than
+/// ordering.
 const OTHER_PROBES: u64 = 2;
 
 /// How much two results of one command differ.
@@ -25,14 +26,14 @@ pub enum Distance {
     Different,
 }
 
-/// One more run of a command, on a new instance and the same input.
+/// A diagnostic rerun of a command, on a new guest instance with the same input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// Whether the new version runs the command.
     pub new: bool,
-    /// Selects the order of the instance's hash maps.
+    /// The seed that determines the iteration order of the instance's hash maps.
     pub hash_seed: u64,
-    /// Whether the instance runs the command twice, and the second result counts.
+    /// Whether to run the command twice on the instance and use the second result.
     pub warm: bool,
 }
 
@@ -45,7 +46,8 @@ pub enum Cause {
     Nondeterminism(Distance),
 }
 
-/// Finds out why the `old` and the `new` result of a command differ. `None` if a probe gave none.
+/// Reruns a command to find out why the `old` and the `new` version gave different results. Returns
+/// `None` if a rerun gives no result.
 pub fn diagnose<T>(
     (old, new): (&T, &T),
     distance: impl Fn(&T, &T) -> Distance,
@@ -71,7 +73,8 @@ pub fn diagnose<T>(
     if distance(&reference, &run(Probe { new: true, ..base })?) >= observed {
         return Some(Cause::Versions);
     }
-    // Fresh instances agree, so one of the results depended on state kept in its instance.
+    // New instances of both versions agree, so one of the original results depended on state left
+    // in its instance by earlier commands.
     let warm = run(Probe { warm: true, ..base })?;
     let noise = distance(&reference, &warm).max(distance(&reference, old));
     Some(match noise >= observed {
@@ -80,25 +83,28 @@ pub fn diagnose<T>(
     })
 }
 
-/// The observations of a rollout's guard, on one node or summed over all.
+/// The results of comparing both guest versions during a guarded rollout, on one node or summed
+/// over all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Findings {
-    /// Counts by command. Traps and overruns are those of the new version only.
+    /// The comparison counts for each command name. Traps and timeouts are counted only for the new
+    /// version.
     pub commands: BTreeMap<String, Compared>,
     /// Commands whose results are not compared, because the old version is nondeterministic for
     /// them.
     pub nondeterministic: BTreeSet<String>,
-    /// The first trap or overrun of the new version.
+    /// A description of the new version's first trap or timeout.
     pub failure: Option<String>,
 }
 
 /// The failure rates that a guarded rollout tolerates.
 #[derive(Clone, Copy, Debug)]
 pub struct Tolerance {
-    /// Traps in a thousand commands.
+    /// The number of traps allowed per thousand commands.
     pub traps_per_mille: u64,
-    /// Differences per thousand commands. The default of 1 tolerates none: a sampled difference may
-    /// be noise, but one that the guard has diagnosed is certain.
+    /// The limit on differing results per thousand commands. The default of 1 allows no difference
+    /// at all, because the guard reruns a differing command to rule out noise before it counts the
+    /// difference.
     pub divergence_per_mille: u64,
 }
 
@@ -145,9 +151,9 @@ impl Findings {
         found.map(|(command, seen)| describe(command, seen))
     }
 
-    /// Describes the comparisons still needed before the guard may be lifted. If any comparable
-    /// commands are `writes`, they must make up half of `commands_min`, because reads do not test
-    /// stored values.
+    /// Describes how many more commands must be compared before the rollout may stop running both
+    /// versions; `None` if there are enough. Reads do not test the stored values, so if the service
+    /// has comparable `writes`, those must make up half of `commands_min`.
     #[must_use]
     pub fn shortfall(&self, commands_min: u64, writes: &BTreeSet<String>) -> Option<String> {
         let compared = self.total().compared;

@@ -11,7 +11,7 @@ use crate::ring::Ring;
 /// The order in which a rollout moves partitions to the new version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Every partition once.
+    /// All partitions, in the order in which they switch to the new version.
     pub partitions: Vec<PartitionId>,
     /// How many of the leading partitions are canaries.
     pub canaries: u16,
@@ -21,15 +21,17 @@ pub struct Order {
 }
 
 impl Order {
-    /// Computes the order for this ring's owners. A preference list is `n` consecutive partitions,
-    /// `w` of which stay on the old version as long as possible. If `w` is `n`, one may still move.
+    /// Computes the order in which the partitions of `ring` switch to the new version. In each
+    /// preference list of `n` partitions, `w` stay on the old version as long as possible. If `w`
+    /// equals `n`, one partition per list may still switch early.
     #[must_use]
     pub fn new(ring: &Ring, n: u16, w: u16, canaries_max: u16) -> Order {
         let owners = ring.owners();
         let size = owners.len();
         let n = usize::from(n).clamp(1, size.max(1));
         let movable = n.saturating_sub(usize::from(w)).max(1);
-        // The number of moved partitions in the list that starts at each partition.
+        // For the preference list that starts at each partition, the number of its partitions
+        // chosen so far.
         let mut moved_of = vec![0_usize; size];
         let mut chosen = vec![false; size];
         let mut partitions = Vec::with_capacity(size);
@@ -73,7 +75,7 @@ impl Order {
         }
     }
 
-    /// How many partitions have moved in a stage.
+    /// The number of partitions that run the new version in a stage.
     pub(super) fn moved(&self, stage: Stage) -> u16 {
         let all = u16::try_from(self.partitions.len()).unwrap_or(u16::MAX);
         match stage {

@@ -10,39 +10,42 @@ use serde::{Deserialize, Serialize};
 
 use super::times::Times;
 
-/// The fewest differences of one command that can be a breach, whatever their rate; fewer may be
-/// noise.
+/// A command must give at least this many differing results before it can cause a rollback,
+/// whatever their rate. Fewer may be noise.
 const DIFFERENCES_MIN: u64 = 3;
-/// The percentiles at which two versions are compared, each with the extra time that always passes.
-/// Cold caches and a busy machine add a few microseconds even to the fastest calls, and more to the
-/// median. A client does not notice that beside its round trip.
+/// The percentiles at which the call durations of two versions are compared, each with a slowdown
+/// that is always tolerated. Cold caches and a busy machine add a few microseconds even to the
+/// fastest calls, and more to the median. Such delays are negligible next to a client's round trip.
 const COMPARED_AT: [(u64, Duration); 2] = [
     (5, Duration::from_micros(20)),
     (50, Duration::from_micros(100)),
 ];
-/// The fewest calls of a command before its durations are compared.
+/// The minimum number of calls of a command before its durations are compared.
 const TIMED_MIN: u64 = 500;
-/// The number of failures after which a shadow is disabled.
+/// The number of failures after which shadow runs of a guest version are disabled.
 const FAILURES_MAX: u8 = 3;
-/// The number of successful commands that cancel one failure.
+/// Each time a shadow version completes this many commands, one of its earlier failures is
+/// forgiven.
 const SUCCESSES_PER_FAILURE: u32 = 1000;
 
 /// Cumulative outcome counts for one command that both versions ran.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// Commands that both versions finished.
+    /// The number of commands that both versions finished.
     pub compared: u64,
-    /// Commands whose reply, effects or both differed.
+    /// The number of commands whose reply, writes or both differed between the versions.
     pub differ: u64,
-    /// Commands whose replies differed.
+    /// The number of commands whose replies differed between the versions.
     pub replies: u64,
-    /// Commands whose effects differed.
+    /// The number of commands whose effects differed between the versions.
     pub effects: u64,
-    /// Commands that the shadow rejected.
+    /// The number of commands that the shadow version rejected.
     pub errors: u64,
-    /// Calls in which the shadow trapped or violated its contract. These are not compared.
+    /// The number of calls in which the shadow version trapped or violated its contract. These
+    /// calls are not compared.
     pub traps: u64,
-    /// Calls in which the shadow exceeded its time budget. These are not compared.
+    /// The number of calls in which the shadow version exceeded its time budget. These calls are
+    /// not compared.
     pub overruns: u64,
 }
 
@@ -94,7 +97,7 @@ pub struct Compared {
     pub tally: Tally,
     /// Durations in the running version, for calls that both versions finished.
     pub running: Times,
-    /// Durations of the same calls in the shadow.
+    /// Durations in the shadow version, for calls that both versions finished.
     pub shadow: Times,
     /// The first call whose results differed.
     pub example: Option<Difference>,
@@ -139,9 +142,9 @@ impl Expected {
     }
 }
 
-/// Returns the reason to roll back, if any: some command differs between the new version and its
-/// shadow, the old version, more than `differ_per_mille` allows. Commands are judged separately, so
-/// that frequent ones cannot mask a rare one.
+/// Returns a reason to roll back if, for some command, the new and the old version disagree more
+/// often than `differ_per_mille` allows. Each command is checked separately, so that frequent
+/// commands cannot hide a rare one.
 #[must_use]
 pub fn breach(
     compared: &BTreeMap<String, Compared>,
@@ -181,8 +184,9 @@ pub(super) fn describe(command: &str, found: &Compared) -> String {
     )
 }
 
-/// Returns the reason if the new version is too slow: some command's 5th or 50th percentile time in
-/// the guest exceeds `percent` of the old version's, by a margin that a client would notice.
+/// Returns a reason to roll back if the new version is too slow. That is the case if a command's
+/// 5th or 50th percentile duration exceeds `percent` percent of the old version's, and the
+/// difference is large enough for a client to notice.
 #[must_use]
 pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<String> {
     let timed = compared
@@ -205,15 +209,15 @@ pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<Str
     ))
 }
 
-/// A shadow's remaining failure budget. Each failure costs a call that a client waits for, and a
-/// new instance.
+/// How many more failures a shadow version may have before it is disabled. Failures are limited
+/// because each one delays a client's command and requires a new guest instance.
 #[derive(Clone, Copy, Debug)]
 pub struct FailureBudget {
     left: u8,
     good: u32,
 }
 
-/// The released name of [`FailureBudget`].
+/// Deprecated alias of [`FailureBudget`], kept for API compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `FailureBudget`")]
 pub type Patience = FailureBudget;
 
@@ -242,7 +246,7 @@ impl FailureBudget {
         }
     }
 
-    /// Whether the failure budget is exhausted. That is permanent.
+    /// Whether the failure budget is exhausted. An exhausted budget never recovers.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.left == 0
@@ -258,7 +262,7 @@ pub struct Throttle {
     left: u32,
 }
 
-/// The released name of [`Throttle`].
+/// Deprecated alias of [`Throttle`], kept for API compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `Throttle`")]
 pub type Pace = Throttle;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The bits of a duration that are kept below its leading bit.
+/// The histogram's precision: the number of bits of a duration that are kept after its highest set
+/// bit.
 const DIGITS: u32 = 4;
 
 /// A cumulative histogram of call durations, with at most a thousand buckets.

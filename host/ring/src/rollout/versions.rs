@@ -8,7 +8,7 @@ use super::{Release, Rollout, RolloutError, RolloutEvent, Stage};
 use crate::index::PartitionId;
 use crate::ring::{NodeName, Ring};
 
-/// The most replaced versions that are remembered.
+/// The maximum number of previous guest versions that are remembered.
 const PAST_MAX: usize = 3;
 
 /// Which versions of one service the cluster runs.
@@ -62,8 +62,8 @@ impl Versions {
         std::iter::once(&self.current).chain(next).collect()
     }
 
-    /// The newest schema in which anything may be stored now: until a rollout is final, one that
-    /// both versions read.
+    /// The newest schema in which values may be stored now. Until a rollout is finalized, it must
+    /// be a schema that both the old and the new version can read.
     #[must_use]
     pub fn ceiling(&self) -> u32 {
         let current = self.current.schema_writes;
@@ -87,7 +87,7 @@ pub(crate) struct ClusterState<'a> {
     pub(crate) epoch: u64,
     /// The current partition owners.
     pub(crate) ring: &'a Ring,
-    /// The guest digest served by each member that a rollout waits for.
+    /// For each member that a rollout waits for, the digest of the guest that the member serves.
     pub(crate) serving: BTreeMap<&'a NodeName, &'a str>,
     /// The number of transfers in progress.
     pub(crate) transfers: usize,

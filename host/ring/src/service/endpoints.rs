@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// The limits on a service's endpoints. Every map carries them.
+/// Limits on a service's allowed HTTP endpoints. They are needed because every copy of the cluster
+/// map contains the endpoints.
 const ENDPOINTS_MAX: usize = 32;
 const PREFIX_BYTES_MAX: usize = 512;
 
-/// URL prefixes, without a final slash. A service starts with none.
+/// The URL prefixes that a service may call, each without a trailing slash. A new service has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Endpoints(BTreeSet<String>);
 
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_at_a_whole_host_or_segment() {
+    fn endpoint_prefix_matches_only_whole_hosts_and_path_segments() {
         let mut endpoints = Endpoints::default();
         assert!(!endpoints.allows("http://a.test/"));
         endpoints.set("http://a.test/", true).unwrap();

@@ -16,22 +16,23 @@ pub enum ServiceError {
     /// The cluster has no service of this name.
     #[error("the cluster has no service named {0}; `host service list` shows those it has")]
     Unknown(String),
-    /// The full name of a new command would hide a short one.
+    /// A prefixed command name of the new service would shadow another service's unprefixed
+    /// command.
     #[error(
         "{command} is a command of {owner}, which a service of this name could hide; deploy under \
          another name with --as"
     )]
     Hides {
-        /// The short name.
+        /// The unprefixed command name.
         command: String,
-        /// The service that owns the short name.
+        /// The service that owns the unprefixed command name.
         owner: String,
     },
     /// The new guest cannot read the rows that a removed service left.
     #[error(
-        "the kept rows of {service} have schemas {oldest} to {newest}, which this version does not \
-         all read; deploy the version that wrote them and upgrade it, or delete the rows with \
-         `host service remove {service} --purge --yes`"
+        "the kept rows of {service} have schemas {oldest} to {newest}, and this version cannot \
+         read all of them; deploy the version that wrote them and upgrade it, or delete the rows \
+         with `host service remove {service} --purge --yes`"
     )]
     Unreadable {
         /// The service.
@@ -61,7 +62,7 @@ pub enum ServiceError {
          it was interrupted"
     )]
     Restoring(String),
-    /// The service is not part of the restore that names it.
+    /// The event names a service that is no longer part of this restore.
     #[error("{0} is no longer part of this restore; it was replaced or is finished")]
     OtherRestore(String),
 }

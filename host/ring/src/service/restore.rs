@@ -30,9 +30,9 @@ pub(super) struct Restored {
 }
 
 impl Entry {
-    /// Distinguishes this service's messages from those of other services that had its name, in any
-    /// cluster; a backup can contain receipts for those. A restored service keeps its old number,
-    /// so that receivers still recognise messages that they have already received.
+    /// A number that identifies this service as a sender of messages. It distinguishes the service
+    /// from others of the same name in any cluster, whose delivery receipts a backup may contain. A
+    /// restored service keeps its old number, so that receivers still detect duplicate messages.
     #[must_use]
     pub fn sender_generation(&self, cluster: ClusterId) -> u32 {
         let own = cluster.sender_generation(self.generation);
@@ -42,7 +42,8 @@ impl Entry {
 }
 
 impl ClusterId {
-    /// See [`Entry::sender_generation`]. Each cluster counts from a random number.
+    /// Computes an [`Entry::sender_generation`] by adding `generation` to a random base that is
+    /// derived from the cluster id.
     #[must_use]
     pub fn sender_generation(self, generation: u32) -> u32 {
         let [a, b, c, d, ..] = self.0;
@@ -72,8 +73,8 @@ impl Services {
         Ok(())
     }
 
-    /// Ends a restore. Each service gets its short names, or stays removed if it has `None`.
-    /// Ending it again changes nothing.
+    /// Completes a restore; repeating the call changes nothing. Each service comes with its
+    /// unprefixed command names, or with `None` to leave it in the removed state.
     pub(crate) fn finish_restore(
         &mut self,
         id: u64,

@@ -7,34 +7,35 @@ use serde::{Deserialize, Serialize};
 use super::Endpoints;
 use crate::HashId;
 
-/// The most replicas of a key.
+/// The maximum number of replicas of a key.
 pub const N_MAX: u16 = 8;
 
-/// The limit on a service's configuration, keys and values together. Every map carries it.
+/// The maximum total size of a service's configuration keys and values, in bytes. Every copy of the
+/// cluster map contains the configuration.
 pub const CONFIG_BYTES_MAX: usize = 16 * 1024;
-/// The limit on one key of the configuration.
+/// The maximum length of a configuration key, in bytes.
 const CONFIG_KEY_BYTES_MAX: usize = 128;
 
 /// Replication, limits and configuration of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Replicas of each key.
+    /// The number of replicas of each key.
     pub n: u32,
-    /// Replicas that a read waits for.
+    /// The number of replicas that a read waits for.
     pub r: u32,
-    /// Replicas that a write waits for.
+    /// The number of replicas that a write waits for.
     pub w: u32,
     /// How many replicas of a read must be owners rather than fallbacks.
     pub pr: u32,
     /// How many replicas of a write must be owners rather than fallbacks.
     pub pw: u32,
-    /// Replicas that must have a write on disk.
+    /// The number of replicas that must have a write on disk before it is acknowledged.
     pub dw: u32,
-    /// Distinct nodes among the replicas.
+    /// The number of distinct nodes that the responding replicas must be on.
     pub node_confirms: u32,
     /// Keeps only the latest of concurrent writes, whatever the guest declares.
     pub last_write_wins: bool,
-    /// Limits below those of the nodes.
+    /// Per-service limits, which can only lower the limits that each node sets.
     pub limits: Limits,
     /// The values that the guest reads through `wasi:config`.
     pub config: BTreeMap<String, String>,
@@ -70,27 +71,30 @@ impl Placement {
 /// How a service is replicated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// Quorums of replicas, whose concurrent versions are merged.
+    /// Eventually consistent: requests wait for a quorum of replicas, and concurrent versions are
+    /// merged.
     #[default]
     Causal,
-    /// Causal rows that are being gathered to become strong. Commands wait meanwhile.
+    /// The service is being converted from causal to strong. Commands wait while each range's rows
+    /// are collected.
     Converting,
     /// One primary for each range; see [`strong`](crate::strong).
     Strong,
 }
 
-/// Limits of one service. Where one is `None`, or above a node's own, the node's applies.
+/// The limits of one service. A node uses its own limit if the service's limit is `None` or higher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Time for a command's reply.
+    /// The time limit for replying to a command.
     pub request_timeout_ms: Option<u64>,
-    /// Time for one command inside the guest.
+    /// The time limit for running one command inside the guest.
     pub command_budget_ms: Option<u64>,
-    /// Memory of one instance.
+    /// The memory limit of one guest instance.
     pub memory_bytes: Option<u64>,
     /// How long deleted and expired keys leave a tombstone.
     pub tombstone_grace_ms: Option<u64>,
-    /// How often a timer, message or HTTP request may fail before it becomes a dead letter.
+    /// The number of times that a timer, message or HTTP request may fail before it becomes a dead
+    /// letter.
     pub delivery_attempts: Option<u64>,
 }
 
@@ -110,14 +114,14 @@ pub struct Change {
     /// `None` removes a key.
     pub config: BTreeMap<String, Option<String>>,
     pub mode: Option<Mode>,
-    /// Whether each prefix is to be allowed.
+    /// URL prefixes to allow (`true`) or disallow (`false`).
     pub endpoints: BTreeMap<String, bool>,
     pub placement: Option<Placement>,
 }
 
 impl Settings {
-    /// These settings after a change. When only `n` changes, a quorum that was a majority stays
-    /// one.
+    /// Returns these settings with `change` applied. If only `n` changes, a quorum that was a
+    /// majority of the old `n` becomes a majority of the new one.
     ///
     /// # Errors
     /// Names the setting that is out of range.

@@ -12,14 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Entry, Restoration, ServiceError, Services, split_storage_name, storage_name};
 use crate::rollout::Versions;
 
-/// The name that a service has once it serves: `kv` for `kv#4`, and for `kv`.
+/// The name under which clients will call a service once it is restored: `kv` for both `kv#4` and
+/// `kv`.
 #[doc(hidden)]
 #[must_use]
 pub fn serving_name(name: &str) -> &str {
     split_storage_name(name).0
 }
 
-/// Whether this is the name of a staged service.
+/// Whether `name` belongs to a staged service, into which a restore loads its rows.
 #[doc(hidden)]
 #[must_use]
 pub fn is_staged(name: &str) -> bool {
@@ -27,7 +28,8 @@ pub fn is_staged(name: &str) -> bool {
 }
 
 impl Services {
-    /// The staged entry of a service, in any state, with its own name.
+    /// The staged service that a restore created for `name`, in any state, together with its staged
+    /// name.
     #[doc(hidden)]
     #[must_use]
     pub fn staged(&self, name: &str) -> Option<(&str, &Entry)> {
@@ -71,14 +73,15 @@ impl Services {
         Some(key)
     }
 
-    /// Replaces the service `name` by its staged service, which stays removed. `members` must
-    /// delete the old rows. Returns the staged name.
+    /// Replaces the service `name` with its restored (staged) copy, which clients cannot call yet.
+    /// `members` must delete the old rows. Returns the name that the copy had while staged.
     pub(crate) fn promote(
         &mut self,
         name: &str,
         members: BTreeSet<u64>,
     ) -> Result<String, ServiceError> {
-        // Only a service that a joining node has brought along can have a later generation.
+        // The staged service must have a later generation than the service that it replaces. That
+        // fails only if a joining node has added the service during the restore.
         let replaced = self.get(name).map_or(0, |entry| entry.generation);
         let staged = self.staged(name);
         let staged = staged.filter(|(_, one)| one.is_hosted() && one.generation > replaced);

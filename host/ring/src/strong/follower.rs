@@ -1,4 +1,5 @@
-//! The primary's state for one other copy, and the next request to send to it.
+//! What a primary tracks about each follower, and how it chooses the next request for that
+//! follower.
 
 use super::window::Window;
 use super::{Answer, Body, Position, Report, Rows, Rule, Span, applies};
@@ -10,16 +11,17 @@ pub(super) struct Follower {
     /// The sequence number of the last request to this follower.
     seq: u64,
     in_flight: Option<InFlight>,
-    /// The follower's last report in this term.
+    /// The state that the follower last reported in this term.
     pub(super) report: Option<Report>,
-    /// The follower has confirmed all replies up to this ticket.
+    /// The highest ticket (the sequence number of a pending client reply) that the follower has
+    /// acknowledged.
     pub(super) confirmed: u64,
-    /// The follower is not in the in-sync set, but replies wait for it because it may be added
-    /// (rule 7).
+    /// The follower is not in the in-sync set yet, but may be added at any time, so client replies
+    /// already wait for it (rule 7).
     pub(super) is_newcomer: bool,
-    /// Ticks for which the follower has kept the primary waiting.
+    /// The number of ticks for which the primary has been waiting for this follower.
     waited: u16,
-    /// The last request failed, and the next one waits for a tick.
+    /// The last request failed, so the next request is delayed until the next tick.
     is_paused: bool,
 }
 
@@ -29,12 +31,13 @@ enum Stage {
     Unknown,
     Reported,
     Comparing,
-    /// Outside of `spans`, the follower has the rows of position `at`.
+    /// The primary is overwriting the follower's rows in `spans`. All other rows already match log
+    /// position `at`.
     Overwriting {
         at: Position,
         spans: Vec<Span>,
     },
-    /// The follower is at `at`, and receives the log entries from there on.
+    /// The follower is at log position `at`, and receives the log entries after it.
     Streaming {
         at: Position,
         in_sync: bool,
@@ -43,7 +46,8 @@ enum Stage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct InFlight {
-    /// The primary's last ticket and its position when it sent the request.
+    /// The sequence number of the primary's latest pending reply when the request was sent.
+    /// `position` is the primary's log position at that time.
     ticket: u64,
     position: Option<Position>,
 }
@@ -58,8 +62,8 @@ pub(super) struct Source<'a> {
 }
 
 impl Follower {
-    /// Creates the nth follower of a term. Its sequence numbers exceed those of any earlier
-    /// follower for the same node.
+    /// Creates the state for the `nth` follower added in this term. Its request numbers start above
+    /// those of all earlier followers, in case the same node was a follower before.
     pub(super) fn new(nth: u32) -> Follower {
         Follower {
             seq: u64::from(nth) << 40,
@@ -81,7 +85,7 @@ impl Follower {
         self.waited >= patience
     }
 
-    /// The position after which the follower needs the window's log entries.
+    /// The follower's log position, if known. The primary must keep the log entries after it.
     pub(super) fn at(&self) -> Option<Position> {
         match self.stage {
             Stage::Overwriting { at, .. } | Stage::Streaming { at, .. } => Some(at),
@@ -96,7 +100,7 @@ impl Follower {
         }
     }
 
-    /// The next request with its number, if one is due.
+    /// The next request for this follower and its sequence number, if a request is due.
     pub(super) fn next(
         &mut self,
         source: &Source<'_>,

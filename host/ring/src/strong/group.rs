@@ -4,32 +4,35 @@ use serde::{Deserialize, Serialize};
 
 use super::{Position, Rule, applies};
 
-/// A [member's number](crate::Card::number), which changes when it loses its data directory.
+/// A [member's number](crate::Card::number). A node that loses its data directory gets a new
+/// number.
 pub type MemberId = u64;
 
-/// The fewest copies with which a range serves, if the cluster has room for them.
+/// The minimum number of in-sync copies that a range needs to serve commands, unless the cluster
+/// has fewer nodes or `n` is lower.
 const MIN_IN_SYNC: usize = 2;
 
 /// A range's term, primary and in-sync set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Group {
-    /// The epoch of the last change; 0 before the first.
+    /// The map epoch at which this group last changed; 0 if it never has.
     pub term: u64,
     /// The in-sync set, primary first. Each member has every acknowledged write.
     pub members: Vec<MemberId>,
-    /// With fewer members the range does not serve.
+    /// The minimum size of the in-sync set. With fewer members, the range serves no commands.
     pub min: usize,
-    /// The final position of a range that has stopped for a resize.
+    /// The final log position of the range, set once it has stopped serving for a resize.
     pub sealed: Option<Position>,
-    /// The range was converted and has never had enough members to serve, so its causal replicas
-    /// are still current.
+    /// The range was converted from causal to strong, but has never had enough members to serve.
+    /// Its causal replicas are therefore still up to date.
     pub is_provisional: bool,
 }
 
 /// A node's proposal for the next term.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Reconfiguration {
-    /// The term that the proposal ends. It is ignored in any other term.
+    /// The term in which the proposal was made. The proposal is ignored if the range has moved to
+    /// another term.
     pub term: u64,
     /// See [`Group::members`].
     pub members: Vec<MemberId>,
@@ -44,7 +47,7 @@ impl Group {
         self.members.first().copied()
     }
 
-    /// Whether that many members may serve (rule 2).
+    /// Whether an in-sync set of this size is large enough to serve commands (rule 2).
     #[must_use]
     pub fn is_enough(&self, members: usize) -> bool {
         members
@@ -61,7 +64,8 @@ impl Group {
         wanted.iter().all(|id| self.members.contains(id))
     }
 
-    /// Whether the only copy of a converted range is lost, and must be gathered again.
+    /// Whether the range lost its only strong copy right after a conversion from causal. Its rows
+    /// must then be collected again from the causal replicas.
     #[must_use]
     pub fn awaits_rows(&self) -> bool {
         self.is_provisional && self.members.is_empty()
@@ -93,8 +97,9 @@ impl Group {
         }
     }
 
-    /// The target [`min`](Self::min) when the cluster has room for `copies` of the range. It rises
-    /// only once the copies exist, so that a cluster of one keeps serving while it grows.
+    /// The value that [`min`](Self::min) should have when the cluster can hold `copies` copies of
+    /// the range. The minimum rises only after the new copies are in sync, so a single-node cluster
+    /// keeps serving while it grows.
     pub(super) fn due_min(&self, copies: usize) -> usize {
         self.min
             .max(self.members.len())
@@ -102,7 +107,8 @@ impl Group {
             .min(copies)
     }
 
-    /// A group that starts with these members, and serves once it has enough of its `copies`.
+    /// Creates a group with these members. `copies` is the number of copies that the cluster can
+    /// hold, which caps the minimum size of the in-sync set.
     pub(super) fn new(term: u64, members: Vec<MemberId>, copies: usize) -> Group {
         Group {
             term,

@@ -8,12 +8,13 @@ use super::{Group, MemberId, Position, Reconfiguration};
 use crate::index::{PartitionId, RingSize};
 use crate::split::Split;
 
-/// One group for each range of the ring.
+/// The replication groups of one strong service: one for each range of the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Groups {
-    /// In ring order.
+    /// The group of each range, in ring order.
     ranges: Vec<Group>,
-    /// While nodes clean up after a resize: its epoch, and where each old range was sealed.
+    /// Set while nodes clean up after a resize: the epoch at which the new ring took over, and the
+    /// final log position of each old range.
     resized: Option<(u64, Vec<Option<Position>>)>,
 }
 
@@ -27,7 +28,8 @@ pub struct Proposal {
 }
 
 impl Groups {
-    /// The groups of a service without rows. The first node to propose itself leads a range.
+    /// Creates the groups of a new service without rows. The first node to propose itself for a
+    /// range becomes its primary.
     pub(crate) fn empty(size: RingSize, copies: usize) -> Groups {
         let ranges = vec![Group::new(0, Vec::new(), copies); size.get().into()];
         Groups {
@@ -36,7 +38,8 @@ impl Groups {
         }
     }
 
-    /// The groups of a converted service, whose rows are on these members, in ring order.
+    /// Creates the groups of a service that was converted from causal to strong. The given members,
+    /// one per range in ring order, have the rows.
     pub(crate) fn held_by(
         holders: impl Iterator<Item = MemberId>,
         term: u64,
@@ -64,8 +67,9 @@ impl Groups {
         self.ranges.get(usize::from(range.number()))
     }
 
-    /// The position of a new range, given the positions of its source ranges on one node before the
-    /// last resize. `None` unless each source is at the position where it was sealed.
+    /// The initial log position of a node's copy of a range that the last resize created. `sources`
+    /// has the node's positions in the old ranges that the rows come from. Returns `None` unless
+    /// each of those is the old range's final position.
     #[must_use]
     pub fn inherited(&self, sources: &[(PartitionId, Option<Position>)]) -> Option<Position> {
         let (term, sealed) = self.resized.as_ref()?;
@@ -85,7 +89,8 @@ impl Groups {
         }
     }
 
-    /// Removes former members and adjusts the minimum size for `copies`. `None` if nothing changes.
+    /// Returns the groups without the nodes that have left the cluster, and with their minimum
+    /// sizes adjusted for `copies` possible copies. Returns `None` if nothing changes.
     pub(crate) fn fitted(
         &self,
         members: &BTreeSet<MemberId>,
@@ -109,14 +114,15 @@ impl Groups {
         Some(fitted)
     }
 
-    /// Starts a new term in every range that has had one.
+    /// Starts a new term in every range, except those that are still in term 0.
     pub(crate) fn renew(&mut self, term: u64) {
         for group in self.ranges.iter_mut().filter(|group| group.term > 0) {
             group.term = term;
         }
     }
 
-    /// The groups on the ring `to`. A new range has the members that had all of its rows.
+    /// Returns the groups for the resized ring `to`. A new range's in-sync set has the nodes that
+    /// were in sync for all of its source ranges.
     pub(crate) fn resized(&self, split: &Split, to: RingSize, term: u64) -> Groups {
         let successor = |range| {
             let sources = split.sources(range);

@@ -10,27 +10,29 @@ use super::{
     Request, Rows, Rule, applies,
 };
 
-/// A node's knowledge about a range. Safety depends only on `me`, `group` and `started`.
+/// What a node knows about one strong range and the cluster. The protocol's safety depends only on
+/// `me`, `group` and `started`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Context {
     /// This node.
     pub me: MemberId,
     /// The range's entry in the newest map that the node has.
     pub group: Group,
-    /// An epoch that the map had after the node started. The node takes part only in later terms,
-    /// so it cannot break a promise of an earlier run, even if its disk has forgotten it.
+    /// An epoch that the cluster map had at some time after this node started. The node takes part
+    /// only in later terms. It therefore cannot contradict what it acknowledged before a restart,
+    /// even if its disk has lost that data.
     pub started: u64,
     /// The nodes that should hold the range, the preferred primary first.
     pub wanted: Vec<MemberId>,
-    /// The members and wanted nodes that seem to be down.
+    /// The nodes in `group.members` or `wanted` that appear to be down.
     pub down: Vec<MemberId>,
     /// Raft appears to have a leader, so proposals can be committed.
     pub can_reconfigure: bool,
-    /// The node should leave the set: it is stopping, or its disk is failing.
+    /// This node should leave the in-sync set, because it is shutting down or its disk is failing.
     pub is_resigning: bool,
     /// The range should stop, because the ring is about to be resized.
     pub is_sealing: bool,
-    /// The number of ticks after which a member is too slow.
+    /// The number of ticks without a response after which a member counts as too slow.
     pub patience: u16,
 }
 
@@ -39,7 +41,7 @@ impl Context {
         self.group.term > self.started || !applies(Rule::NewTermAfterRestart)
     }
 
-    /// Whether this node, which is not in the set, should catch up.
+    /// Whether this node, which is not in the in-sync set, should catch up in order to join it.
     pub(super) fn may_join(&self) -> bool {
         let is_needed = !self.group.is_enough(self.group.members.len());
         self.wanted.contains(&self.me) && (!self.is_resigning || is_needed)
@@ -53,7 +55,8 @@ impl Context {
 /// The decision on how to handle a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Run the command, write in this term, and [hold](Machine::hold) its reply.
+    /// Run the command and write its log entry in the given term. Then pass its reply to
+    /// [`Machine::hold`], which delays the reply until it is replicated.
     Run(u64),
     /// Queue the command: this node is the primary, but is not serving now.
     Wait,
@@ -61,14 +64,17 @@ pub enum Admission {
     Redirect,
 }
 
-/// I/O that the node must perform for the machine. Each results in one [`Machine::on_answer`] call.
+/// I/O that the node must perform for the state machine. The node reports each result with one call
+/// of [`Machine::on_answer`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
     /// Send a request to another node.
     Send(MemberId, Request),
-    /// Sync the rows to disk, then answer [`Answer::Installed`] as this node.
+    /// Sync the local rows to disk. Then report [`Answer::Installed`] to the state machine, with
+    /// this node as the sender.
     Sync {
-        /// The term to pass with the answer, whose sequence number is ignored.
+        /// The term to pass to `on_answer` after the sync. The sequence number passed with it is
+        /// ignored.
         term: u64,
     },
 }
@@ -86,28 +92,31 @@ pub struct Machine<R> {
     is_restored: bool,
     primary: Option<Primary>,
     session: Session,
-    /// Replies by rising ticket. A request confirms all tickets that were issued before it was
-    /// sent.
+    /// Client replies that wait for replication, each with its ticket (a rising sequence number). A
+    /// follower's response to a request confirms all tickets issued before that request was sent.
     held: VecDeque<(u64, R)>,
-    /// The last ticket issued, and the last whose reply was released.
+    /// The sequence number of the last client reply that was queued. `released` is that of the last
+    /// reply that was released.
     issued: u64,
     released: u64,
     proposal: Option<Reconfiguration>,
-    /// The primary runs no commands, so that the running ones finish.
+    /// The primary accepts no new commands, so that the commands in progress can finish.
     is_draining: bool,
 }
 
-/// A follower's side of one term.
+/// The state that a follower keeps about its primary during one term.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Session {
     seq: u64,
-    /// The rows have changed only through the primary since it got a report.
+    /// This follower has reported its state to the primary, and since then only the primary has
+    /// changed its rows.
     is_probed: bool,
     in_sync: bool,
 }
 
 impl<R> Machine<R> {
-    /// The machine of a copy that is stored at `position`, on a node that has just started.
+    /// Creates the state machine for a copy whose stored log position is `position`, on a node that
+    /// has just started.
     #[must_use]
     pub fn new(context: Context, position: Option<Position>) -> Machine<R> {
         Machine {
@@ -137,8 +146,8 @@ impl<R> Machine<R> {
         &self.context
     }
 
-    /// Adopts a newer context. Returns the held replies if another node is now the primary: their
-    /// commands may or may not take effect (rule 9).
+    /// Switches to a newer context. If another node is now the primary, returns the client replies
+    /// that were still waiting for replication. Their commands may or may not take effect (rule 9).
     #[must_use]
     pub fn configure(&mut self, context: Context) -> VecDeque<(u64, R)> {
         if context.group.term != self.context.group.term {
@@ -160,8 +169,8 @@ impl<R> Machine<R> {
         let Context {
             me, group, down, ..
         } = &self.context;
-        // A command that has not run can be rejected cleanly, whereas one that has run could only
-        // time out.
+        // Do not run commands while an in-sync member is down. A command that has not run can still
+        // be rejected cleanly, whereas one that has run could only time out.
         let is_cut_off = down.iter().any(|id| group.members.contains(id));
         let is_blocked = is_cut_off || self.is_draining || self.window.is_full();
         match &self.primary {
@@ -178,8 +187,9 @@ impl<R> Machine<R> {
         self.window.push(batch);
     }
 
-    /// Holds the reply of an admitted command until every member has what it wrote or saw, and has
-    /// confirmed the term since (rules 4 and 5).
+    /// Delays the reply of a command that has run. The reply is released once every in-sync member
+    /// has the log entries that the command wrote or read, and has confirmed the current term
+    /// (rules 4 and 5).
     pub fn hold(&mut self, reply: R) {
         self.issued += 1;
         self.held.push_back((self.issued, reply));
@@ -197,8 +207,8 @@ impl<R> Machine<R> {
         Some(reply)
     }
 
-    /// Removes the held replies for which `is_late` is true. Their log entries are still replicated
-    /// (rule 9).
+    /// Removes and returns the waiting client replies for which `is_late` is true. The log entries
+    /// of their commands are still replicated (rule 9).
     pub fn expire(&mut self, is_late: impl Fn(&R) -> bool) -> VecDeque<(u64, R)> {
         let held = std::mem::take(&mut self.held).into_iter();
         let late;
@@ -274,7 +284,7 @@ impl<R> Machine<R> {
         Answer::Installed
     }
 
-    /// Handles the answer to an [`Effect`].
+    /// Handles the result of an [`Effect`]: a follower's response, or the end of a local sync.
     pub fn on_answer(
         &mut self,
         from: MemberId,
@@ -313,7 +323,8 @@ impl<R> Machine<R> {
         });
         let mut is_complete = primary.is_complete(context, own);
         if is_complete && own.position.is_none() {
-            // No member has a position, so the history of the range begins with these rows.
+            // No member has a log position yet, so start the range's log from this node's current
+            // rows.
             let first = Some(Position {
                 term: group.term,
                 number: 0,
@@ -350,7 +361,8 @@ impl<R> Machine<R> {
                 _ => (None, false),
             };
         if primary.is_handing_over && context.can_reconfigure {
-            // A command that ran now would be left without a reply if that proposal is committed.
+            // The primary has proposed a successor. If that proposal is committed, a command that
+            // ran now would never get its reply, so accept no more commands in this term.
             let next_term = || group.with_members(group.members.clone());
             self.proposal.get_or_insert_with(next_term);
             self.is_draining = true;
@@ -383,14 +395,18 @@ impl<R> Machine<R> {
             && self.primary.as_ref().is_none_or(is_idle)
     }
 
-    /// Whether this copy is in the set and has been in sync since the node started.
+    /// Whether this copy is in the in-sync set, and has caught up at least once since the node
+    /// started.
     #[must_use]
     pub fn is_in_sync(&self) -> bool {
         self.context.is_member() && self.trusted && self.window.position().is_some()
     }
 
-    /// Whether the node should delete its copy, because all wanted nodes have one. If so, the
-    /// machine forgets the position, and the caller must clear the stored one with the first rows.
+    /// Whether this node should delete its copy of the range, because the range now belongs on
+    /// other nodes and all of them are in sync.
+    ///
+    /// If so, the state machine forgets its log position. The caller must clear the stored position
+    /// no later than when it deletes the first rows.
     pub fn discard(&mut self) -> bool {
         let Context {
             me, group, wanted, ..

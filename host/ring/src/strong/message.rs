@@ -10,7 +10,8 @@ use bincode::{Decode, Encode};
 
 use super::Position;
 
-/// Decoding limit, far above any real message, so that a damaged length cannot allocate more.
+/// The decoder's allocation limit, in bytes. It is far above the size of any real message, and
+/// keeps a corrupt length field from allocating unbounded memory.
 const BYTES_MAX: usize = 1 << 30;
 /// The decoding limit for messages of up to [`SHORT_BYTES`]. bincode's limit has to be a constant.
 const SHORT_BYTES_MAX: usize = 16 << 20;
@@ -46,16 +47,16 @@ pub struct Batch {
     pub rows: Arc<[u8]>,
 }
 
-/// Consecutive rows, between two cursors.
+/// An interval of rows in scan order, bounded by two cursors.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Span {
-    /// The first possible row.
+    /// The inclusive lower bound of the span.
     pub from: Vec<u8>,
-    /// The first row after the span; `None` at the end of the ring.
+    /// The exclusive upper bound of the span; `None` if the span reaches the end of the ring.
     pub until: Option<Vec<u8>>,
 }
 
-/// Rows that replace everything in some spans.
+/// A page of the primary's rows, which replace all of a follower's rows in `spans`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Page {
     /// The spans.
@@ -78,17 +79,17 @@ pub struct Request {
 /// The operation that a primary requests from a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum Body {
-    /// Answer with a [`Report`].
+    /// Asks the follower for a [`Report`] of its state.
     Probe,
-    /// Answer with [`Rows::summarize`](super::Rows::summarize).
+    /// Asks the follower for its hash tree; see [`Rows::summarize`](super::Rows::summarize).
     Summarize,
-    /// Install log entries. Without any, this only confirms the term.
+    /// Asks the follower to apply log entries. A request without entries only confirms the term.
     Append {
         /// The position that the follower must be at.
         from: Position,
         /// All log entries after `from`.
         batches: Vec<Batch>,
-        /// Every member has the log entries up to this number.
+        /// Every in-sync member has the log entries up to this number.
         settled: u64,
     },
     /// Replace rows that may differ (rule 8).
@@ -97,17 +98,18 @@ pub enum Body {
         batches: Vec<Batch>,
         /// The next page.
         page: Page,
-        /// With the last page: the position that the follower is then at.
+        /// Set only with the last page: the follower's log position once that page is applied.
         position: Option<Position>,
     },
 }
 
-/// The state of a copy.
+/// The state that a copy of a range reports to its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Report {
-    /// `None` if the copy is new or partly overwritten.
+    /// The copy's log position; `None` if the copy is new or partly overwritten.
     pub position: Option<Position>,
-    /// The copy has been in sync since its node started, so its disk was not rolled back.
+    /// The copy has been in sync at some time since its node started. Its rows therefore cannot
+    /// come from an outdated disk image.
     pub trusted: bool,
 }
 
@@ -120,7 +122,8 @@ pub enum Answer {
     Report(Report),
     /// The response to [`Body::Summarize`].
     Summary(Vec<u8>),
-    /// The follower has made progress, and needs another [`Body::Summarize`].
+    /// The follower's hash tree is not complete yet. The primary must send [`Body::Summarize`]
+    /// again.
     Again,
     /// The rows are installed.
     Installed,
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn the_densest_messages_on_both_sides_of_the_limit_are_read() {
+    fn messages_with_the_most_items_per_byte_decode_below_and_above_the_short_limit() {
         let empty = Span {
             from: Vec::new(),
             until: None,

@@ -17,7 +17,7 @@ use super::{
 const NODES: [MemberId; 3] = [0, 1, 2];
 const LINEARIZABLE: &str = "replies are linearizable";
 const DURABLE: &str = "the serving primary has every acknowledged write";
-const FAILS_OVER: &str = "another primary answers with an earlier write";
+const FAILS_OVER: &str = "after a failover, the new primary's reply includes an earlier write";
 
 thread_local! {
     static REMOVED: Cell<Option<Rule>> = const { Cell::new(None) };
@@ -29,7 +29,7 @@ pub(super) fn applies(rule: Rule) -> bool {
 
 /// A set of writes, one bit each.
 type Writes = u8;
-/// A write that never happened.
+/// A marker for a write that no client made. A reply that contains it is a violation.
 const PHANTOM: Writes = 0x80;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -41,7 +41,8 @@ struct Store {
 impl Rows for Store {
     fn install(&mut self, batches: &[Batch], page: &Page, position: Option<Position>) -> Installed {
         for batch in batches {
-            // A write also removes the rows of later writes, so that order matters.
+            // Applying a write also removes all later writes, so that applying log entries out of
+            // order gives a detectably wrong result.
             self.rows = self.rows & ((batch.rows[0] - 1) | PHANTOM) | batch.rows[0];
         }
         for span in &page.spans {
@@ -90,7 +91,7 @@ struct Node {
     machine: Machine<Reply>,
     store: Store,
     disk: Store,
-    /// The effects that the machine has requested and that are still unanswered.
+    /// The I/O operations that the state machine has requested and that have not completed yet.
     effects: Vec<Effect>,
 }
 
@@ -98,7 +99,8 @@ struct Node {
 struct State {
     group: Group,
     nodes: Vec<Node>,
-    /// The group and store before the first fault, to which a restored node reverts.
+    /// The group and the store as they were before the first fault. A node whose disk is restored
+    /// reverts to this state.
     first: (Group, Store),
     /// Delayed messages that faults have left in the network.
     late_requests: Vec<(MemberId, Request)>,
@@ -120,7 +122,7 @@ struct State {
 enum Action {
     Write(MemberId),
     Read(MemberId),
-    /// The nth effect of a node takes place and is answered.
+    /// The node performs its nth pending I/O operation and receives the result.
     Perform(MemberId, usize),
     Learn(MemberId),
     Commit(MemberId),
@@ -132,17 +134,20 @@ enum Action {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
-    /// The request of the nth effect times out, is retried, and may still arrive.
+    /// The node's nth pending request times out and is retried. The original request may still
+    /// arrive later.
     TimeOut(usize),
     DelayAnswer(usize),
     DelayProposal,
-    /// A tick passes, so every copy that owes the node an answer counts as too slow.
+    /// One tick passes, after which every copy that has not responded to the node counts as too
+    /// slow.
     Tick,
     /// Toggles whether the node suspects another node of being down.
     Suspect(MemberId),
     Resign,
     Crash,
-    /// The node restarts with the disk that it had in the beginning, and may know that.
+    /// The node restarts with its disk rolled back to the initial state. `is_noticed` says whether
+    /// the node detects the rollback.
     Restore {
         is_noticed: bool,
     },
@@ -167,7 +172,8 @@ impl Fault {
 }
 
 impl State {
-    /// A range that serves from the first `members` nodes, and wants all three.
+    /// An initial state in which the first `members` nodes are in sync, and the range should be on
+    /// all three nodes.
     fn serving(members: usize, lagging: bool) -> State {
         let group = Group::new(1, NODES[..members].to_vec(), NODES.len());
         let store = Store {
@@ -217,7 +223,8 @@ impl State {
         state
     }
 
-    /// The map has just added the third node, and the primary does not know yet.
+    /// An initial state in which the map has just added the third node to the in-sync set, but the
+    /// primary has not seen that map yet.
     fn admitting() -> State {
         let mut state = State::serving(2, true);
         while state.nodes[0].machine.proposal().is_none() {
@@ -247,7 +254,8 @@ impl State {
             ..
         } = self.node(id);
         machine.advance(store, effects);
-        // Only a fault keeps a request of an earlier term in the network.
+        // Drop the pending requests of earlier terms. Such requests are delivered late only through
+        // an injected fault.
         effects.retain(|effect| match effect {
             Effect::Send(_, Request { term, .. }) | Effect::Sync { term, .. } => {
                 *term == machine.context().group.term
@@ -284,7 +292,8 @@ impl State {
     }
 
     fn serve(&mut self, id: MemberId, request: Request) -> Answer {
-        // As in the data plane, a request waits until its receiver knows the sender's map.
+        // As in the real server, a request waits until its receiver has seen the cluster map with
+        // the request's term.
         if self.node(id).machine.context().group.term < request.term {
             self.apply(Action::Learn(id));
         }
@@ -453,7 +462,8 @@ impl Model for Bounds {
     fn init_states(&self) -> Vec<State> {
         REMOVED.set(self.removed);
         match self.removed {
-            // Random walks from the usual states rarely get as far as this rule.
+            // Random walks from the usual initial states rarely reach a state where this rule
+            // matters, so start closer to one.
             Some(Rule::AwaitNewcomer) => vec![State::admitting()],
             _ => vec![State::serving(3, false), State::serving(2, true)],
         }
@@ -486,7 +496,8 @@ impl Model for Bounds {
             if state.forgetful == 0 {
                 faults.extend([Fault::Empty, Fault::Restore { is_noticed: false }]);
             }
-            // Any number of noticed restores is safe while one member keeps its rows.
+            // Any number of disk rollbacks is safe if each is detected and one in-sync member keeps
+            // its rows.
             let forgetful = state.forgetful | 1 << id;
             let members = &state.group.members;
             if state.forgetful == state.aware && members.iter().any(|id| forgetful & 1 << id == 0) {
@@ -597,7 +608,8 @@ impl Chooser<Bounds> for Swarm {
     }
 }
 
-/// Random walks, which reach far more faults and terms than a complete search.
+/// Checks the model with random walks, which reach far more faults and terms than an exhaustive
+/// search.
 fn walk(removed: Option<Rule>, states: usize) -> impl Checker<Bounds> {
     let bounds = Bounds {
         removed,
@@ -617,7 +629,7 @@ fn long_random_runs_are_linearizable() {
 }
 
 #[test]
-fn every_rule_is_needed() {
+fn disabling_any_protocol_rule_makes_the_model_check_fail() {
     use Rule::*;
     let rules = [
         CompareAndSet,
@@ -638,6 +650,6 @@ fn every_rule_is_needed() {
             .iter()
             .any(|one| checked.discovery(one).is_some());
         println!("{rule:?}: {} states", checked.state_count());
-        assert!(found, "nothing fails without {rule:?}");
+        assert!(found, "the model check found no violation with {rule:?} disabled");
     }
 }

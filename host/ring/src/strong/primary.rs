@@ -9,29 +9,33 @@ use super::{Answer, Context, Effect, MemberId, Position, Report, Request, Rows, 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Primary {
     pub(super) followers: BTreeMap<MemberId, Follower>,
-    /// All members have been in sync in this term (rule 6).
+    /// The primary may serve commands, because all members of the in-sync set have caught up in
+    /// this term (rule 6).
     pub(super) is_open: bool,
-    /// The primary has proposed to seal the range, and must not write again in this term.
+    /// The primary has proposed to stop the range for a resize, and must not write again in this
+    /// term.
     pub(super) is_sealing: bool,
-    /// The primary has proposed a successor; that proposal may be committed until the term ends.
+    /// The primary has proposed another node as primary. That proposal may be committed at any time
+    /// until the term ends.
     pub(super) is_handing_over: bool,
     /// The primary's rows are known to come from an older copy of the disk.
     pub(super) is_restored: bool,
-    /// Ticks since the term began, capped at `Context::patience`.
+    /// The number of ticks since the term began, capped at `Context::patience`.
     pub(super) age: u16,
     pub(super) disk: Disk,
-    /// The number of followers created in this term.
+    /// The number of `Follower` entries created in this term.
     followed: u32,
 }
 
-/// The primary's own copy, which replies wait for like any other.
+/// The sync state of the primary's own disk. Client replies wait for this disk as they do for a
+/// follower.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Disk {
     durable: Option<Position>,
     confirmed: u64,
-    /// The ticket and position of the sync in flight.
+    /// The disk sync in progress: the last pending reply and the log position that it covers.
     syncing: Option<(u64, Option<Position>)>,
-    /// The last sync failed, and the next one waits for a tick.
+    /// The last disk sync failed, so the next sync is delayed until the next tick.
     has_failed: bool,
     waited: u16,
 }
@@ -43,7 +47,8 @@ impl Disk {
 }
 
 impl Primary {
-    /// Keeps a follower for each other member and for each wanted node that is up.
+    /// Updates `followers` to have an entry for every other in-sync member, and for every live node
+    /// that should store the range.
     pub(super) fn follow(&mut self, context: &Context) {
         let Context {
             me,
@@ -78,7 +83,8 @@ impl Primary {
         member_followers.filter_map(|id| Some((*id, self.followers.get(id)?)))
     }
 
-    /// The followers that replies wait for (rules 4 and 7).
+    /// The followers that must acknowledge a write before the client gets its reply (rules 4 and
+    /// 7).
     fn awaited<'a>(&'a self, context: &'a Context) -> impl Iterator<Item = &'a Follower> {
         let is_awaited = |(id, one): &(&MemberId, &Follower)| {
             context.group.members.contains(id) || one.is_newcomer && applies(Rule::AwaitNewcomer)
@@ -86,7 +92,8 @@ impl Primary {
         self.followers.iter().filter(is_awaited).map(|(_, one)| one)
     }
 
-    /// The in-sync follower with the furthest position, if that is beyond `own` (rule 6).
+    /// The in-sync follower with the highest log position, if that is ahead of the primary's
+    /// position `own` (rule 6).
     pub(super) fn further(&self, context: &Context, own: Option<Position>) -> Option<MemberId> {
         let positions = self
             .member_followers(context)
@@ -97,9 +104,11 @@ impl Primary {
 
     /// Whether the primary's rows are known to include every acknowledged write.
     ///
-    /// Any member's rows should, but a restarted node may have been restored from an old copy.
-    /// While some members have not reported, the primary therefore needs a trusted copy, or two
-    /// restarted copies, provided that its own is not known to be restored.
+    /// Every in-sync member should have those writes, but a restarted node may have been restored
+    /// from an old disk image. Unless all members have reported, the primary therefore needs one
+    /// of:
+    /// - a copy that has been in sync since its node started;
+    /// - two restarted copies, provided that the primary's own disk is not known to be restored.
     pub(super) fn is_complete(&self, context: &Context, own: Report) -> bool {
         if self.is_open {
             return true;
@@ -117,7 +126,7 @@ impl Primary {
         has_evidence && self.further(context, own.position).is_none()
     }
 
-    /// The last ticket whose reply may be released.
+    /// The sequence number of the last client reply that is fully replicated and may be sent.
     pub(super) fn confirmed(&self, context: &Context) -> u64 {
         let awaited = self.awaited(context).map(|one| one.confirmed);
         let all = awaited.chain([self.disk.confirmed]);
@@ -169,7 +178,8 @@ impl Primary {
         }
     }
 
-    /// Emits the syncs and requests that are due. `ticket` is that of the last held reply.
+    /// Emits the disk syncs and follower requests that are due. `ticket` is the sequence number of
+    /// the latest client reply that waits for replication.
     pub(super) fn advance(
         &mut self,
         context: &Context,
@@ -221,7 +231,9 @@ impl Primary {
             .map(number)
             .min()
             .unwrap_or(0);
-        // A copy that is not in sync must not delay commands. It restarts its catch-up instead.
+        // Keep log entries for copies that are catching up, but only while the log window is less
+        // than half full. A full window would block commands, so a slow copy restarts its catch-up
+        // instead.
         let others = self.followers.values().filter_map(Follower::at);
         let others = others.filter(|_| !window.is_half_full());
         window.trim(others.fold(settled, |least, at| least.min(at.number)));

@@ -1,7 +1,7 @@
-//! Decides which change of its group a node proposes.
+//! Decides which change to a range's in-sync set or primary a node proposes.
 //!
-//! A proposal may be committed at any time until its term ends, so each must stay safe for that
-//! long, whatever its node does next.
+//! Raft may commit a proposal at any time until the current term ends. Each proposal must therefore
+//! stay safe for that long, whatever the proposing node does next.
 
 use super::primary::Primary;
 use super::{Context, MemberId, Reconfiguration, Report};
@@ -10,21 +10,23 @@ use super::{Context, MemberId, Reconfiguration, Report};
 pub(super) enum Intent {
     /// No change.
     Stay,
-    /// This change, at once.
+    /// Propose this reconfiguration immediately.
     Change(Reconfiguration),
-    /// These members with another primary, once the running commands are answered.
+    /// Propose this reconfiguration, which names another primary, once all running commands have
+    /// been replied to.
     HandOver(Reconfiguration),
-    /// Sealing the range, once every member has every log entry.
+    /// Propose to stop the range for a resize, once every member has every log entry.
     Seal,
 }
 
-/// `members` with `primary` in front.
+/// Returns `members` with `primary` moved to the front.
 fn led_by(primary: MemberId, members: &[MemberId]) -> Vec<MemberId> {
     let others = members.iter().copied().filter(|id| *id != primary);
     std::iter::once(primary).chain(others).collect()
 }
 
-/// Removes the members for which `should_remove` is true, except the primary, while enough remain.
+/// Removes the members for which `should_remove` is true. Never removes the primary, and never
+/// shrinks the in-sync set below its minimum size.
 fn shrink(
     context: &Context,
     members: &mut Vec<MemberId>,
@@ -40,7 +42,8 @@ fn shrink(
     }
 }
 
-/// The proposal of a node that is not acting as primary. `in_sync`: it has caught up in this term.
+/// The reconfiguration that a node proposes while it is not acting as primary, if any. `in_sync`
+/// says whether the node has caught up in this term.
 pub(super) fn of_follower(
     context: &Context,
     own: Report,
@@ -59,7 +62,8 @@ pub(super) fn of_follower(
         _ if group.sealed.is_some() && context.is_sealing => return None,
         None if !first_up(wanted) || context.is_resigning => return None,
         None if group.term == 0 => members.push(*me),
-        // The whole set is lost. The furthest of the remaining copies will lead.
+        // All members of the in-sync set are lost. Form a new set from the live nodes that should
+        // store the range; the one with the highest log position will become primary.
         None => members.extend(wanted.iter().filter(|id| !down.contains(id))),
         Some(primary) if primary != *me && first_up(&members) => {
             members = led_by(*me, &members);
@@ -79,7 +83,8 @@ pub(super) fn of_follower(
     Some(group.with_members(members))
 }
 
-/// The intent of a primary that has released the replies up to ticket `released`.
+/// Decides which reconfiguration a primary should propose. `released` is the sequence number of the
+/// last client reply that it has released.
 pub(super) fn of_primary(
     context: &Context,
     primary: &Primary,
@@ -108,7 +113,9 @@ pub(super) fn of_primary(
     if context.wanted.iter().all(|id| members.contains(id)) {
         shrink(context, &mut members, |id| !context.wanted.contains(&id));
     }
-    // Only a new term ends the wait for a newcomer, or the promise not to write.
+    // Two states last until the term ends: replies wait for a follower that may join the in-sync
+    // set, and a primary that proposed to stop for a resize must not write. Start a new term if
+    // that follower is failing, or if the range no longer needs to stop.
     let is_stuck =
         newcomers().any(|(id, _)| is_failing(*id)) || primary.is_sealing && !context.is_sealing;
     if members != group.members || is_stuck {
@@ -128,7 +135,8 @@ pub(super) fn of_primary(
     let resigns = context.is_resigning && group.is_enough(members.len() - 1);
     let mut candidates = context.wanted.iter().chain(&members).filter(is_fit);
     match candidates.find(|id| !resigns || **id != context.me) {
-        // The preferred primary may have just returned, and some members may not see it yet.
+        // Unless this primary is resigning, wait for a while before handing over. The preferred
+        // primary may have just returned, and some members may still see it as down.
         Some(&next) if next != context.me && (resigns || primary.age >= context.patience) => {
             let mut members = led_by(next, &members);
             members.retain(|id| !resigns || *id != context.me);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::{Batch, Position};
 
-/// A primary runs no command while its window is larger than this.
+/// The maximum size of the retained log entries. Above it, the primary accepts no new commands.
 const BYTES_MAX: usize = 4 << 20;
 /// Bytes charged per log entry in addition to its rows, which bounds the number of entries.
 const BATCH_OVERHEAD: usize = 256;
@@ -27,7 +27,7 @@ impl Window {
         }
     }
 
-    /// The position of the copy.
+    /// The copy's current log position.
     pub(super) fn position(&self) -> Option<Position> {
         self.batches.back().map(|last| last.position).or(self.base)
     }
@@ -37,7 +37,8 @@ impl Window {
         self.batches.push_back(batch);
     }
 
-    /// The log entries after `position`, if it is in this copy's history and they are still kept.
+    /// The log entries after `position`. `None` if that position is not in this copy's history, or
+    /// if the entries have been dropped.
     pub(super) fn since(&self, position: Position) -> Option<Vec<Batch>> {
         let seen = self
             .batches
@@ -68,7 +69,8 @@ impl Window {
         self.bytes > BYTES_MAX
     }
 
-    /// Whether to stop keeping log entries for copies that are not in sync.
+    /// Whether the retained log entries take up half of the size limit. Entries are then no longer
+    /// kept for copies that are not in sync.
     pub(super) fn is_half_full(&self) -> bool {
         self.bytes > BYTES_MAX / 2
     }

@@ -11,19 +11,19 @@ use crate::map::ClusterMap;
 use crate::preflist::stand_ins;
 use crate::ring::NodeName;
 
-/// The holders of every range, for one number of replicas.
+/// The preference lists of all ranges, for one replica count.
 #[derive(Clone, Debug)]
 pub(super) struct Lists {
     size: RingSize,
-    /// The holders of range 0, then those of range 1, and so on.
+    /// The preference lists of all ranges, concatenated in ring order.
     holders: Vec<Holder>,
     /// For each range, the end of its entries in `holders`.
     ends: Vec<usize>,
 }
 
 impl Lists {
-    /// Lists `n` holders for each range. `up` gives the position of a node that is up, and `None`
-    /// for the others.
+    /// Computes the preference list of `n` replicas for each range. `up` returns a node's index if
+    /// the node is up, and `None` otherwise.
     pub(super) fn new(map: &ClusterMap, up: &impl Fn(&NodeName) -> Option<u16>, n: usize) -> Lists {
         let ring = map.ring();
         let owners: Vec<Option<u16>> = ring.owners().iter().map(up).collect();
@@ -58,7 +58,8 @@ impl Lists {
         let mut absent: Vec<u16> = absent.map(|(steps, _)| steps).collect();
         let mut fallbacks = Vec::new();
         if !absent.is_empty() {
-            // The substitute of a dead member keeps its place when another owner goes down.
+            // Assign fallbacks to dead members first, so that their substitutes do not change when
+            // another owner goes down.
             absent.sort_by_key(|steps| {
                 let owner = map.ring().owner(size.after(range, *steps));
                 map.death_rank(owner).unwrap_or(usize::MAX)
@@ -80,7 +81,7 @@ impl Lists {
         self.ends.push(self.holders.len());
     }
 
-    /// The holders of one range; none for a partition of another ring.
+    /// The preference list of one range; empty if the range belongs to another ring.
     pub(super) fn of(&self, range: PartitionId) -> &[Holder] {
         if !self.size.contains(range) {
             return &[];

@@ -106,7 +106,7 @@ fn roll_out(name: &str) -> MapEvent {
     LeaseEvent::Exclusive(Box::new(begun)).into()
 }
 
-/// A map with the services `a` and `b`, after these events.
+/// Builds a map with the services `a` and `b`, and applies `events` to it.
 fn after(events: &[MapEvent]) -> ClusterMap {
     let card = Card {
         number: 1,
@@ -129,7 +129,7 @@ fn stored(map: &ClusterMap) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_switch_replaces_all_services_and_keeps_the_storage_of_the_staged_ones() {
+fn completing_a_restore_replaces_all_its_services_without_moving_restored_rows() {
     let names = ["a", "c"];
     let mut map = after(&[restore(1, &names, true)]);
     assert_eq!(map.services().get("a"), after(&[]).services().get("a"));
@@ -156,7 +156,7 @@ fn a_switch_replaces_all_services_and_keeps_the_storage_of_the_staged_ones() {
 }
 
 #[test]
-fn a_lease_expires_only_if_it_was_not_renewed_and_then_cannot_switch() {
+fn restore_lease_expires_only_without_renewal_and_an_expired_restore_cannot_complete() {
     let renewed = [restore(1, &["a"], true), LeaseEvent::Renew(1).into()];
     let mut map = after(&renewed);
     map.apply(&LeaseEvent::Expire(1, 0).into()).unwrap();
@@ -169,7 +169,7 @@ fn a_lease_expires_only_if_it_was_not_renewed_and_then_cannot_switch() {
 }
 
 #[test]
-fn a_restore_whose_switch_would_fail_is_rejected_up_front() {
+fn a_restore_that_could_not_complete_is_rejected_before_it_starts() {
     for refused in [
         restore(1, &["a"], false),
         restore(1, &["A"], true),
@@ -180,7 +180,7 @@ fn a_restore_whose_switch_would_fail_is_rejected_up_front() {
 }
 
 #[test]
-fn operations_on_one_service_exclude_each_other() {
+fn admin_operations_on_the_same_service_cannot_overlap() {
     let long = |id, name: &str| {
         let import = LeaseEvent::Import(id, name.into()).into();
         [
@@ -238,7 +238,7 @@ fn event() -> impl Strategy<Value = MapEvent> {
 
 proptest! {
     #[test]
-    fn rows_are_hosted_or_purged_and_never_come_back(events in prop::collection::vec(event(), 0..60)) {
+    fn storage_name_is_either_in_use_or_purged_and_is_never_reused(events in prop::collection::vec(event(), 0..60)) {
         let (mut map, mut gone) = (after(&[]), BTreeSet::new());
         for event in events {
             let before = stored(&map);
@@ -254,7 +254,7 @@ proptest! {
 }
 
 #[test]
-fn restore_keeps_or_sets_paused_effects_and_purge_clears_them() {
+fn effects_pause_survives_a_restore_can_be_set_by_one_and_is_cleared_by_a_purge() {
     let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);
