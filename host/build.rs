@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// The file lists that `cli/templates.rs` includes, each with its source folders and their
-/// destinations in a project.
+/// The lists of embedded files that `cli/templates.rs` includes. Each entry has the list's name,
+/// and pairs of a source folder and its destination in a new project.
 const LISTS: [(&str, &[(&str, &str)]); 5] = [
     ("sdk", &[("guest-sdk", "guest-sdk"), ("wit", "wit")]),
     ("python", &[("host/templates/python", "")]),
@@ -19,7 +19,8 @@ const LISTS: [(&str, &[(&str, &str)]); 5] = [
         &[("guest-sdk/typescript", "sdk"), ("wit", "sdk/wit")],
     ),
 ];
-/// Names to skip: the other SDKs inside the Rust SDK's folder, and build artifacts.
+/// File and folder names that are not embedded: build artifacts, and the Python and TypeScript SDKs
+/// that are nested in the Rust SDK's folder.
 const SKIPPED: [&str; 6] = [
     "python",
     "typescript",
@@ -33,8 +34,8 @@ fn main() -> Result<()> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("..");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let workspace = read(&root.join("Cargo.toml"))?;
-    // Cargo watches folders recursively, so folders with build artifacts are watched file by file
-    // instead.
+    // Watch only these folders as a whole. Cargo watches folders recursively, so in folders that
+    // may contain build artifacts, `read` registers each file separately.
     for folder in ["wit", "guest-sdk/src", "guest-sdk/tests", "host/templates"] {
         println!("cargo::rerun-if-changed={}", root.join(folder).display());
     }
@@ -60,14 +61,15 @@ fn read(file: &Path) -> Result<String> {
     Ok(fs::read_to_string(file)?)
 }
 
-/// Adds the text of each file under `from`, by its path under `to`.
+/// Reads every file under `from` into `files`, keyed by its destination path under `to`.
 fn collect(from: &Path, to: &Path, files: &mut BTreeMap<PathBuf, String>) -> Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let name = entry.file_name();
         let path = match &*name.to_string_lossy() {
             name if name.starts_with('.') || SKIPPED.contains(&name) => continue,
-            // Stored without the dot, so that it does not apply to this repository.
+            // A template's `.gitignore` is stored without the dot, so that Git does not apply it to
+            // this repository.
             "gitignore" => to.join(".gitignore"),
             name => to.join(name),
         };
@@ -81,7 +83,8 @@ fn collect(from: &Path, to: &Path, files: &mut BTreeMap<PathBuf, String>) -> Res
     Ok(())
 }
 
-/// Inlines a manifest's workspace-inherited values, as `cargo publish` does, and drops its lints.
+/// Makes a Cargo manifest independent of the workspace, as `cargo publish` does, by inlining
+/// inherited values. Also drops its lint settings.
 fn standalone_manifest(manifest: &str, workspace: &str) -> String {
     let taken = |line: &str| {
         let name = line.strip_suffix(".workspace = true")?;

@@ -1,7 +1,8 @@
-//! The paths of release 0.1.0, when the host was one crate. Nothing in the workspace uses them.
+//! Re-exports items under their module paths from release 0.1.0, when the host was one crate.
+//! Nothing in the workspace uses these paths.
 //!
-//! Methods of that release that were renamed or moved are in the `compat` module of the crate that
-//! defines their type. `tests/released_api.rs` names every released item.
+//! Methods that were renamed or moved after 0.1.0 are kept in the `compat` module of the crate that
+//! defines their type. `tests/released_api.rs` refers to every released item.
 
 #![allow(deprecated, missing_docs, reason = "re-exports under their old names")]
 

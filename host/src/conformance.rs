@@ -1,13 +1,14 @@
-//! The conformance checks behind `host check`, which test a guest against the contract.
+//! The conformance checks behind `host check`, which test that a guest follows the host's contract.
 //!
 //! The guest runs in this process on in-memory vnodes, one for each of eight partitions.
-//! - [`rig`] is that in-memory node, whose [`rows`] outlive the guest instances.
-//! - [`script`] generates calls for every command that the descriptor declares.
+//! - [`rig`] is the in-memory node. It keeps its data in [`rows`], which survives guest restarts.
+//! - [`script`] generates calls for every command that the guest's descriptor declares.
 //! - [`checks`] and [`merge`] run the calls and compare the results.
 //! - [`hazards`] warns about patterns that are allowed but unsafe in a cluster.
 //!
-//! The checks do not know what a command means, so each compares the guest with itself: through
-//! another interface, in another instance, on another node or in another order.
+//! The checks do not know the correct reply to a command. Instead, each check runs the same
+//! commands twice and compares the results. The second run uses another interface, instance, node
+//! or order.
 
 mod checks;
 mod hazards;
@@ -32,7 +33,7 @@ pub struct Finding {
     pub name: String,
     /// Whether the check passed, failed or was skipped.
     pub outcome: Outcome,
-    /// Statistics if the check passed, or else the reason.
+    /// Statistics of the check if it passed, or else the reason why it failed or was skipped.
     pub detail: String,
 }
 

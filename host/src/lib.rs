@@ -1,6 +1,6 @@
-//! The command line of a host for vnodes whose logic is a WebAssembly component.
+//! The command-line interface of `host`, a server that runs WebAssembly components as vnodes.
 //!
-//! The node itself is `vnode-server` and the crates below it; see ARCHITECTURE.md.
+//! The node itself is implemented in `vnode-server` and its dependencies; see ARCHITECTURE.md.
 
 pub mod cli;
 mod compat;

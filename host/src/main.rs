@@ -13,8 +13,8 @@ use vnode_host::text;
 use vnode_host::text::log::{JsonLog, TextFields};
 use vnode_server::node::LogLevel;
 
-/// Buffers are often freed on a different thread than allocated them, which is slow with the system
-/// allocator.
+/// Use mimalloc, because buffers are often allocated on one thread and freed on another, which is
+/// slow with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -25,7 +25,8 @@ pub(crate) fn main() -> ExitCode {
         used: false,
         reader_left: false,
     };
-    // From here on, an error that cannot be printed is ignored: the exit code still reports it.
+    // Failures to print an error message are ignored below, because the exit code still reports the
+    // error.
     let invocation = match cli::parse(words.iter().cloned()) {
         Ok(invocation) => invocation,
         Err(error) => {
@@ -47,10 +48,11 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-/// Prints an error as text to standard error, and under `--format json` also to standard output.
+/// Prints an error as text to standard error. With `--format json`, also prints it as JSON to
+/// standard output.
 ///
-/// If the command has printed a result already, standard output must stay one JSON document, so the
-/// JSON error goes to standard error in place of the text.
+/// If the command has already printed a JSON result, the JSON error goes to standard error instead
+/// and no text is printed. Standard output thus stays one JSON document.
 fn report(error: &anyhow::Error, json: bool, output: &mut Output) -> io::Result<()> {
     if json && output.used {
         return writeln!(io::stderr(), "{}", JsonError::from(error));
@@ -76,14 +78,15 @@ fn run(invocation: &Invocation, output: &mut Output) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Installs the global subscriber for a node. It is here and not in the library, because tests run
-/// many nodes in one process with their own subscriber.
+/// Installs the global `tracing` subscriber for a node. The library does not do this, because tests
+/// run many nodes in one process and install their own subscriber.
 fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<LogLevel> {
     let filter = log_filter(&config.log).context("log: invalid log filter")?;
     let (filter, handle) = reload::Layer::new(filter);
     // Logs go to stderr, because stdout carries the startup banner.
     let lines = tracing_subscriber::fmt::layer()
-        // Reporting a failed log write would use stderr too, and panic when the log's disk is full.
+        // Do not report failed log writes. The report would also go to stderr, and would panic if
+        // the disk that stores the log is full.
         .log_internal_errors(false);
     let json = match config.log_format {
         LogFormat::Json => true,
@@ -111,11 +114,12 @@ fn start_logging(config: &Config, invocation: &Invocation) -> anyhow::Result<Log
     }))
 }
 
-/// Builds the filter for a value of the `log` setting, which overrides the defaults before it.
+/// Builds the log filter from default directives followed by the `log` setting, which overrides
+/// them.
 ///
-/// The defaults keep warnings when the setting names only some modules, and keep the audit log at
-/// any level. They mute Raft, which warns about routine membership changes; other modules report
-/// unreachable peers.
+/// The defaults enable warnings from all modules, and enable the audit log whatever level is set.
+/// They silence Raft's warnings, which routine membership changes trigger. Unreachable peers are
+/// still reported by other modules.
 fn log_filter(setting: &str) -> Result<EnvFilter, ParseError> {
     EnvFilter::try_new(format!(
         "warn,audit=info,openraft=error,openraft::replication=off,openraft::core::raft_core=off,{}",
@@ -123,8 +127,9 @@ fn log_filter(setting: &str) -> Result<EnvFilter, ParseError> {
     ))
 }
 
-/// Stdout, recording whether its reader has closed the pipe, as in `host ring | head -1`. The error
-/// alone is ambiguous, because a node that closes a connection also causes `BrokenPipe`.
+/// A wrapper for stdout that records whether the reader has closed the pipe, as in
+/// `host ring | head -1`. A `BrokenPipe` error alone does not show this, because it also occurs
+/// when a node closes a connection.
 struct Output {
     out: Stdout,
     /// Whether anything has been written.

@@ -1,21 +1,22 @@
-//! Keeps text from users and guests from controlling a terminal or forging a line.
+//! Escapes untrusted text from users and guests, so that it cannot send terminal control sequences
+//! or fake a line of output.
 //!
-//! The CLI and the node's log pass everything that they print through here.
+//! The CLI and the node's log escape everything that they print with this module.
 
 pub mod log;
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Whether a terminal or a log viewer acts on a character: it is a control character, a line
-/// separator, or changes the direction of what follows.
+/// Whether a terminal or log viewer would interpret `character` instead of displaying it. This
+/// covers control characters, line separators and text direction controls.
 fn is_active(character: char) -> bool {
     character.is_control() && !matches!(character, '\n' | '\t')
         || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Escapes what a terminal would act on, apart from newlines and tabs. The escapes are those of
-/// JSON, so a JSON document keeps its meaning.
+/// Escapes the characters that a terminal would interpret, except newlines and tabs. It uses JSON's
+/// escape syntax, so an escaped JSON document still parses to the same value.
 pub fn escape(text: &str) -> Cow<'_, str> {
     if !text.contains(is_active) {
         return text.into();
@@ -34,13 +35,13 @@ pub fn escape(text: &str) -> Cow<'_, str> {
     escaped.into()
 }
 
-/// [`escape`] for text that has to stay on one line.
+/// Like [`escape`], but also keeps the text on one line.
 pub fn one_line(text: &str) -> String {
     escape(text).replace('\n', "\\n").replace('\t', "\\t")
 }
 
-/// [`escape`] for one entry of a list. Continuation lines are indented, so that they cannot pass
-/// for the next entry.
+/// Like [`escape`], for one entry of a list. Continuation lines are indented, so that they cannot
+/// be mistaken for the next entry.
 pub fn entry(text: &str) -> String {
     let mut entry = String::with_capacity(text.len());
     for (number, line) in escape(text).split('\n').enumerate() {
@@ -59,14 +60,14 @@ mod tests {
     const HOSTILE: &str = "é\x1b[2J\x07\u{9b}\u{202e}\rx\nINFO forged\n  next";
 
     #[test]
-    fn text_neither_controls_the_terminal_nor_starts_a_line() {
+    fn escaped_text_cannot_control_the_terminal_or_fake_a_new_line() {
         let start = r"é\u001b[2J\u0007\u009b\u202e\rx";
         assert_eq!(entry(HOSTILE), format!("{start}\n  INFO forged\n  next"));
         assert_eq!(one_line(HOSTILE), format!(r"{start}\nINFO forged\n  next"));
     }
 
     #[test]
-    fn json_keeps_its_meaning() {
+    fn escaped_json_parses_to_the_same_value() {
         let value = serde_json::json!({ HOSTILE: ["\\\u{7f}", HOSTILE] });
         let json = serde_json::to_string_pretty(&value).unwrap();
         let escaped = escape(&json);

@@ -1,4 +1,4 @@
-//! Blocking requests before a run: identifying the nodes and preloading the keys.
+//! Blocking requests that prepare a benchmark run: identifying the nodes and preloading the keys.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,10 +15,12 @@ use super::worker::Shared;
 
 /// Timeout for establishing a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum keys, and approximate value bytes, per preload pipeline.
+/// Maximum number of keys in one pipeline of preload writes. `BATCH_BYTES` limits the total size of
+/// their values.
 const BATCH: usize = 500;
 const BATCH_BYTES: usize = 1 << 20;
-/// Attempts to preload a key before the run fails, and the pause between attempts.
+/// Number of attempts to preload a key before the benchmark fails. `PAUSE` is the wait between
+/// attempts.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -35,7 +37,7 @@ pub(crate) struct NodeFacts {
     pub(crate) process_id: Option<u32>,
 }
 
-/// How connections to nodes are made.
+/// The TLS and login settings for connections to nodes.
 #[derive(Clone, Default)]
 pub struct Dialer {
     /// The TLS configuration; `None` disables TLS.
@@ -44,7 +46,7 @@ pub struct Dialer {
     pub login: Option<Vec<u8>>,
 }
 
-/// Omits the password.
+/// Formats the settings without the login command, which contains the password.
 impl std::fmt::Debug for Dialer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Dialer").finish_non_exhaustive()
@@ -188,7 +190,8 @@ impl BlockingConnection {
         })
     }
 
-    /// Writes the preload value of each key. Returns the refused keys and the last error.
+    /// Writes the initial value of each key. Returns the keys whose write was rejected, and the
+    /// last error.
     fn put(&mut self, shared: &Shared, keys: &[u64]) -> Result<(Vec<u64>, String), BenchError> {
         let mut requests = Vec::new();
         keys.iter().for_each(|key| shared.load(*key, &mut requests));
@@ -280,8 +283,8 @@ mod tests {
     use super::super::workload::Workload;
     use super::*;
 
-    /// Starts a fake node for one client. It refuses each SET whose zero-based index satisfies
-    /// `refused`.
+    /// Starts a fake node that accepts one client. It rejects the nth SET, counting from 0, if
+    /// `refused(n)` is true.
     fn node(refused: impl Fn(usize) -> bool + Send + 'static) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -322,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_key_is_retried_a_limited_number_of_times() {
+    fn rejected_preload_write_is_retried_a_limited_number_of_times() {
         assert_eq!(filled(node(|place| place == 2), false).unwrap(), [12]);
         let error = filled(node(|place| place >= 2), false).unwrap_err();
         assert!(error.to_string().contains("BUSY try again"), "{error}");
@@ -335,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn large_values_go_one_by_one_and_small_ones_in_batches() {
+    fn preload_sends_large_values_singly_and_small_values_in_batches() {
         assert_eq!([0, 100, 100 << 10, 64 << 20].map(batch), [500, 500, 10, 1]);
     }
 

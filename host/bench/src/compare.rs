@@ -9,9 +9,11 @@ use super::report::{Operation, Report};
 /// The comparison of two runs.
 #[derive(Debug, Serialize)]
 pub struct Comparison {
-    /// The settings and machine properties that differ, which can make the ratios misleading.
+    /// The settings and machine properties that differ between the two runs, and so may make the
+    /// comparison misleading.
     pub differences: Vec<Difference>,
-    /// The metrics of each operation in both reports, and of `all` operations together.
+    /// The metrics of both reports for each operation, plus an entry named `all` for all operations
+    /// combined.
     pub operations: Vec<Pair>,
     /// Operations that only the first report has.
     pub only_in_a: Vec<String>,
@@ -35,7 +37,7 @@ pub struct Difference {
 pub struct Pair {
     /// Name of the operation, or `all`.
     pub name: String,
-    /// Its rate, failure count and latencies.
+    /// The operation's throughput, failure count and latencies.
     pub figures: Vec<Figure>,
 }
 

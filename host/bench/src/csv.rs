@@ -1,8 +1,10 @@
-//! A report as CSV: one file per operation and one summary, each with a row per window.
+//! Formats a benchmark report as CSV: one file per operation and one summary file. Each file has
+//! one row per sampling window.
 
 use super::report::{Latency, Operation, Report, Row};
 
-/// Columns of an operation's file. The first two are seconds, the last seven microseconds.
+/// The header line of an operation's CSV file. The first two columns are in seconds, and the last
+/// seven in microseconds.
 const COLUMNS: &str = "elapsed,window,successful,failed,min,mean,median,p95,p99,p99.9,max";
 
 /// Formats the CSV file of one operation.
@@ -57,11 +59,11 @@ pub fn summary(report: &Report) -> String {
 /// Parses the CSV file of one operation.
 ///
 /// # Errors
-/// Names the first invalid line.
+/// Fails if a line is invalid. The error names the first such line.
 pub fn parse_operation(text: &str) -> Result<Vec<Row>, String> {
     let mut lines = text.lines();
     if lines.next().map(str::trim) != Some(COLUMNS) {
-        return Err(format!("its first line is not {COLUMNS}"));
+        return Err(format!("the file's first line is not {COLUMNS}"));
     }
     let rows = lines
         .enumerate()
@@ -119,7 +121,7 @@ fn row(line: &str) -> Option<Row> {
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a whole number that a double holds exactly"
+    reason = "the value is a whole number that fits an f64 exactly"
 )]
 fn whole(number: f64) -> Option<u64> {
     let fits = number.fract() == 0.0 && (0.0..9_007_199_254_740_992.0).contains(&number);

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::client::{self, Dialer, NodeFacts};
 
-/// Timeout for asking a node for its process id. Short, because the node may be stopped.
+/// Timeout for querying a node's process id. It is short, because the node may be suspended by
+/// SIGSTOP.
 const INFO_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A fault scheduled for a point in the run.
@@ -19,7 +20,7 @@ pub struct Fault {
     pub action: Action,
 }
 
-/// The action of a fault.
+/// What a fault does: send a signal to a node, or run a shell command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Sends `KILL`, `STOP` or `CONT` to a node on this machine.
@@ -37,7 +38,7 @@ pub struct Mark {
     pub label: String,
     /// The error, if the injection failed.
     pub error: Option<String>,
-    /// The command that was started.
+    /// The child process, if the fault runs a shell command.
     pub(crate) command: Option<Child>,
 }
 
@@ -98,7 +99,7 @@ impl Fault {
         }
     }
 
-    /// Whether this fault resumes a stopped node.
+    /// Whether this fault sends `CONT` to resume a suspended node.
     pub(super) fn resumes(&self) -> bool {
         matches!(self.action, Action::Signal("CONT", _))
     }
@@ -161,12 +162,13 @@ fn find<'a>(nodes: &'a mut [NodeFacts], wanted: &str) -> Result<&'a mut NodeFact
     }
 }
 
-/// Returns a node's process id, after checking that this process listens on the node's port. The
-/// reported id may be stale, or from another machine behind a forwarded port.
+/// Returns a node's process id, after checking that the process listens on the node's port. The
+/// check is needed because the id that the node reported may be stale, or may belong to another
+/// machine behind a forwarded port.
 fn process(node: &NodeFacts) -> Result<u32, String> {
     let address = node.address;
     let process = node.process_id.ok_or_else(|| {
-        format!("{address} does not run on this machine, so no signal reaches it")
+        format!("{address} does not run on this machine, so it cannot be signalled")
     })?;
     match listens(process, address.port()) {
         true => Ok(process),
@@ -204,8 +206,8 @@ fn listens(process: u32, port: u16) -> bool {
 }
 
 fn send(signal: &str, node: &mut NodeFacts, dialer: &Dialer) -> Result<(), String> {
-    // Refresh the process id, since the node may have restarted. A stopped node cannot reply, and
-    // its id is unchanged.
+    // Query the process id again, since the node may have restarted. Skip this for `CONT`, because
+    // a suspended node cannot reply and its id has not changed.
     if signal != "CONT"
         && let Ok(now) = client::facts(dialer, node.address, INFO_TIMEOUT)
     {

@@ -1,8 +1,8 @@
 //! A load generator thread, which drives many connections from one event loop.
 //!
-//! For each ready connection, it reads and verifies the replies, queues new requests and writes
-//! once, reusing its buffers. It does nothing else while measuring: finished windows are sent to
-//! the collecting thread.
+//! For each ready connection, the thread reads and verifies the replies, queues new requests and
+//! sends them in one write, reusing its buffers. To keep the measurements accurate, it leaves all
+//! other work to the collector thread, and sends it the results of each finished sampling window.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -39,12 +39,14 @@ pub(super) struct GeneratorConfig<'a> {
     pub(super) shared: &'a Shared,
     /// Maximum operations in flight per worker.
     pub(super) pipeline: usize,
-    /// The send schedule of an open loop; `None` for a closed loop.
+    /// The send schedule for a fixed request rate (open loop). `None` if requests are sent as soon
+    /// as replies arrive (closed loop).
     pub(super) schedule: Option<Schedule>,
     pub(super) duration: Duration,
     /// Timeout for a reply.
     pub(super) timeout: Duration,
-    /// All nodes. A worker that loses its connection moves to the next one.
+    /// The addresses of all nodes. A worker that loses its connection reconnects to the next node
+    /// in the list.
     pub(super) nodes: &'a [SocketAddr],
     pub(super) dialer: &'a Dialer,
     /// Set by another thread to stop the run early.
@@ -53,7 +55,7 @@ pub(super) struct GeneratorConfig<'a> {
 
 /// A message from a generator thread to the collector.
 pub(super) enum ThreadMessage {
-    /// A window has finished.
+    /// The thread's results for a sampling window that has ended.
     Window(Window),
     /// The thread is done.
     End(End),
@@ -63,9 +65,9 @@ pub(super) enum ThreadMessage {
 pub(super) struct End {
     pub(super) last: Window,
     pub(super) failures: Failures,
-    /// Open-loop operations that were due but could not be sent.
+    /// Number of scheduled operations that could not be sent because all connections were busy.
     pub(super) not_sent: u64,
-    /// Connections that were lost or could not be made.
+    /// Number of connections that were lost or could not be established.
     pub(super) connections_lost: u64,
 }
 
@@ -76,9 +78,9 @@ struct Slot {
     /// The index of the worker's node in `GeneratorConfig::nodes`.
     node: usize,
     input: Vec<u8>,
-    /// Bytes at the start of `input` that hold an incomplete reply.
+    /// Number of bytes at the start of `input` that belong to a reply that is not complete yet.
     filled: usize,
-    /// Consecutive failed connection attempts.
+    /// Number of consecutive failed connection attempts.
     failed: usize,
 }
 
@@ -113,18 +115,20 @@ pub(super) struct Generator<'a> {
     start: Instant,
     poll: Poll,
     ticker: Option<Ticker>,
-    /// When the ticker wakes the thread.
+    /// The time for which the timer is currently armed, measured from the start of the run.
     wakes: Duration,
     slots: Vec<Slot>,
     tally: Tally,
-    /// The slot that gets the next open-loop operation, in round-robin order.
+    /// Index of the connection that sends the next scheduled operation. Connections are used
+    /// round-robin.
     next_slot: usize,
     last_timeout_check: Duration,
     lost: u64,
 }
 
 impl<'a> Generator<'a> {
-    /// Creates a generator from workers, each with its connection and its node's index.
+    /// Creates a load generator. Each entry of `workers` is a worker, its connection, and the index
+    /// of the node that it is connected to.
     ///
     /// # Errors
     /// Fails if the poller or the timer cannot be set up.
@@ -170,8 +174,8 @@ impl<'a> Generator<'a> {
         })
     }
 
-    /// Generates load from `start` for the run's duration, then waits for the replies in flight,
-    /// which count towards the last window.
+    /// Generates load for the configured duration, beginning at `start`. It then waits for the
+    /// outstanding replies, and counts them in the last sampling window.
     ///
     /// # Errors
     /// Fails if polling fails, in which case the measurements are lost.
@@ -193,7 +197,8 @@ impl<'a> Generator<'a> {
                 // Send the operations that became due since the last iteration.
                 self.send_due();
             }
-            // Ignore send errors: the collector is gone only if the run is over.
+            // Send finished sampling windows to the collector thread. Ignore send errors, which
+            // occur only after the run is over.
             while let Some(window) = self.tally.windows.next(now.min(ended)) {
                 let _ = collector.send(ThreadMessage::Window(window));
             }
@@ -227,8 +232,8 @@ impl<'a> Generator<'a> {
         self.start.elapsed()
     }
 
-    /// Arms the timer for the next scheduled operation. Overdue operations wait for replies
-    /// instead.
+    /// Arms the timer for the next scheduled operation. If that operation is already overdue, no
+    /// timer is needed: it is sent when a reply frees a connection.
     fn tick(&mut self) -> std::io::Result<()> {
         let (Some(schedule), Some(ticker)) = (&self.config.schedule, &self.ticker) else {
             return Ok(());
@@ -361,14 +366,15 @@ impl<'a> Generator<'a> {
                 }
                 Err(error) => return self.lose(number, "malformed", &error.to_string()),
             }
-            // A short read means that the socket is drained.
+            // Stop if the read did not fill the buffer, because the socket then has no more data.
             if read < space && reads_all && !closed {
                 return;
             }
         }
     }
 
-    /// Closed loop: sends a full pipeline once all earlier replies have arrived.
+    /// In closed-loop mode, sends a full pipeline of new requests on a connection once all its
+    /// earlier replies have arrived.
     fn refill(&mut self, number: usize) {
         let now = self.now();
         let Some(slot) = self.slots.get_mut(number) else {
@@ -382,12 +388,14 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Open loop: sends due operations on connections that have room, and leaves the rest due. Does
-    /// nothing in a closed loop.
+    /// In open-loop mode, sends the operations whose scheduled time has passed, on connections
+    /// whose pipeline is not full. Operations that do not fit wait for a later call. Does nothing
+    /// in closed-loop mode.
     fn send_due(&mut self) {
         let now = self.now();
         let count = self.slots.len();
-        // Stop after a full round of connections without room.
+        // `passed` counts consecutive connections that cannot take another request. Stop once that
+        // is all of them.
         let mut passed = 0;
         while passed < count {
             let number = self.next_slot % count.max(1);
@@ -454,7 +462,7 @@ impl<'a> Generator<'a> {
         slot.filled = 0;
         slot.node = (slot.node + 1) % nodes;
         slot.failed += 1;
-        // Try each node once before pausing.
+        // Reconnect at once until every node has been tried, and only then pause.
         let wait = if slot.failed % nodes == 0 {
             RETRY
         } else {

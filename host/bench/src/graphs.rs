@@ -18,7 +18,8 @@ const COLOURS: [RGBColor; 7] = [
 ];
 const ALL: RGBColor = RGBColor(0x44, 0x44, 0x44);
 
-/// A latency series over time. Colours run from light blue for the median to red for the maximum.
+/// One line of the latency graph: its label, its colour, and a function that selects its
+/// percentile.
 type Line = (&'static str, RGBColor, fn(&Latency) -> u64);
 const LATENCIES: [Line; 5] = [
     ("p50", RGBColor(0x74, 0xb3, 0xd8), |latency| latency.median),
@@ -160,7 +161,7 @@ fn latencies(all: &[(&str, &[Row])], end: f64, marks: &[(f64, String)]) -> Vec<P
             }
         };
         let mut series: Vec<Series> = LATENCIES.iter().map(line).collect();
-        // Order the legend like the lines, with the highest first.
+        // Order the legend as the lines appear in the graph, with the highest latency first.
         series.reverse();
         Panel {
             title: (*name).into(),

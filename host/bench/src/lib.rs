@@ -109,7 +109,7 @@ pub enum BenchError {
         /// Why the fault cannot be injected.
         why: String,
     },
-    /// The system could not provide a thread's polling resources.
+    /// A generator thread could not set up or use its event polling.
     #[error("cannot poll the connections")]
     System(#[source] std::io::Error),
     /// A thread panicked; its message is on standard error.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Machine {
     /// Model of the processor.
     pub(crate) cpu: String,
-    /// Processors that this program may use.
+    /// Number of processor cores that this program may use.
     pub(crate) cores: usize,
     pub(crate) memory_bytes: u64,
     /// Operating system and release of its kernel.
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_are_found_by_their_whole_name() {
+    fn proc_file_fields_are_matched_by_full_name_not_by_prefix() {
         let info = "processor\t: 0\nmodel name\t: Best CPU @ 2.00GHz\nmodel\t: 1\n";
         assert_eq!(
             field(info, "model name").as_deref(),

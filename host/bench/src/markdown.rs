@@ -94,7 +94,7 @@ fn operations(out: &mut String, report: &Report) -> std::fmt::Result {
     }
     let from = match report.settings.rate_per_second {
         Some(_) => "the time at which the operation was meant to be sent",
-        None => "the time at which it was sent",
+        None => "the time at which the operation was sent",
     };
     writeln!(
         out,
@@ -225,7 +225,8 @@ fn text(raw: &str) -> String {
     escaped
 }
 
-/// A code span whose delimiter is longer than any run of backticks inside it.
+/// Formats `raw` as a Markdown code span, using a delimiter that is longer than any run of
+/// backticks in `raw`.
 fn code(raw: &str) -> String {
     let longest = raw.split(|c| c != '`').map(str::len).max().unwrap_or(0);
     let fence = "`".repeat(longest + 1);

@@ -1,7 +1,7 @@
 //! Line charts as SVG, drawn with plotters.
 //!
-//! Points are given in the units of their axis ([`scale`]). A picture has its own background, so it
-//! looks the same in a dark viewer.
+//! Point coordinates must already be converted to the scale of their axis (see [`scale`]). Each SVG
+//! has an opaque background, so that it stays readable in a viewer with a dark theme.
 
 pub(super) mod scale;
 
@@ -20,10 +20,11 @@ const PANEL_TITLE_HEIGHT: i32 = 30;
 const X_LABELS_HEIGHT: i32 = 44;
 const Y_LABELS_WIDTH: i32 = 84;
 const LEGEND_WIDTH: u32 = 150;
-/// Characters that fit beside a mark, and in the legend.
+/// Maximum number of characters in the label of a fault marker. `NAME_CHARS` is the maximum for a
+/// legend entry.
 const MARK_CHARS: usize = 26;
 const NAME_CHARS: usize = 15;
-/// A series with at most this many points shows each as a dot.
+/// If a series has at most this many points, each point is also drawn as a dot.
 const DOTS_MAX: usize = 40;
 
 const BACKGROUND: RGBColor = RGBColor(0xfd, 0xfd, 0xfc);
@@ -44,18 +45,18 @@ pub(super) struct Series {
     pub(super) points: Vec<(f64, Option<f64>)>,
 }
 
-/// One chart: its axes, lines and marks.
+/// One chart, with its axes, data series and fault markers.
 pub(super) struct Panel {
-    /// Empty if the picture's title is enough.
+    /// The chart's own title. Empty if the title of the whole SVG is enough.
     pub(super) title: String,
     pub(super) x: Axis,
     pub(super) y: Axis,
     pub(super) series: Vec<Series>,
-    /// Labelled vertical lines.
+    /// Labelled vertical lines that mark when faults were injected.
     pub(super) marks: Vec<(f64, String)>,
 }
 
-/// An SVG document: a title, a subtitle, and the panels below each other.
+/// Renders an SVG document with a title, a subtitle, and the charts in `panels` stacked vertically.
 pub(super) fn picture(title: &str, subtitle: &str, panels: &[Panel]) -> String {
     let mut svg = String::new();
     // Drawing into a string does no I/O and loads no font, so it cannot fail.
@@ -115,7 +116,8 @@ fn draw_panel(area: &Area<'_>, panel: &Panel) -> Drawn {
 fn draw_series(chart: &mut Chart<'_, '_>, series: &Series) -> Drawn {
     let style = series.colour.filled().stroke_width(2);
     for segment in series.points.split(|(_, y)| y.is_none()) {
-        // A point between two gaps would be invisible without its dot.
+        // Always draw a dot for an isolated point, which has no line segment and would otherwise be
+        // invisible.
         let dots = series.points.len() <= DOTS_MAX || segment.len() == 1;
         let points = segment.iter().filter_map(|(x, y)| Some((*x, (*y)?)));
         chart.draw_series(LineSeries::new(points, style).point_size(if dots { 3 } else { 0 }))?;
@@ -125,7 +127,7 @@ fn draw_series(chart: &mut Chart<'_, '_>, series: &Series) -> Drawn {
 
 fn draw_marks(chart: &mut Chart<'_, '_>, panel: &Panel) -> Drawn {
     let y = panel.y.range();
-    // Labels of neighbouring marks go on different rows.
+    // Put the labels of neighbouring fault markers on different rows, so that they do not overlap.
     for ((x, label), row) in panel.marks.iter().zip((0..4).cycle()) {
         let ends = [(*x, y.start), (*x, y.end)];
         chart.draw_series(DashedLineSeries::new(ends, 5, 3, MARK.into()))?;
@@ -229,7 +231,7 @@ mod tests {
             .filter_map(|line| line.split_once("stroke-width=\"2\" points=\""))
             .filter_map(|(_, points)| points.split(" \"").next())
             .collect();
-        // The lower left and the upper right corner of the plot.
+        // The two points are drawn at the lower left and upper right corners of the plot.
         assert_eq!(lines, ["84,333", "809,92"]);
         assert_eq!(svg.matches("<circle").count(), 2);
     }

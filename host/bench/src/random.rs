@@ -1,4 +1,5 @@
-//! Seeded random choice of operations and keys. The same seed gives each worker the same sequence.
+//! Seeded random choice of operations and keys. With the same seed, a worker repeats the same
+//! sequence in every run.
 
 use std::convert::Infallible;
 use std::ops::Range;
@@ -24,7 +25,8 @@ impl SplitMix64 {
 
     /// Returns a uniformly random number below `bound`, or 0 if `bound` is 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        // Lemire's multiplication instead of a division; the bias is below one in 2^64 / bound.
+        // Use Lemire's multiply-and-shift instead of a modulo. Its bias is negligible: at most
+        // bound / 2^64.
         let product = u128::from(self.number()) * u128::from(bound);
         u64::try_from(product >> 64).unwrap_or_default()
     }
@@ -53,7 +55,7 @@ impl rand::TryRng for SplitMix64 {
     }
 }
 
-/// The consecutive key numbers of a run, and their distribution.
+/// The range of key numbers that a run uses, and the distribution from which keys are drawn.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     first: u64,
@@ -88,7 +90,7 @@ impl Keys {
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_sign_loss,
-        reason = "a rank is a whole number from 1 to the count"
+        reason = "a Zipf sample is a whole number from 1 to the key count"
     )]
     pub(super) fn draw(&self, rng: &mut SplitMix64) -> u64 {
         let place = match &self.zipf {
@@ -140,15 +142,15 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_a_zipf_distribution_are_drawn_by_their_rank() {
+    fn zipf_keys_are_drawn_in_inverse_proportion_to_their_rank() {
         let keys = Keys::new(0, 1000, Some(1.0)).unwrap();
         let mut rng = SplitMix64::of(2, 0);
         let mut seen = vec![0_u32; 1000];
         for _ in 0..200_000 {
             seen[usize::try_from(keys.draw(&mut rng)).unwrap()] += 1;
         }
-        // Of 1000 keys, the first gets 1 / (1 + 1/2 + ... + 1/1000) = 13.4 % of the draws, and the
-        // tenth gets 1.34 %.
+        // With 1000 keys, the first key should get 1 / (1 + 1/2 + ... + 1/1000) = 13.4 % of the
+        // draws, and the tenth key 1.34 %.
         assert!((26_000..27_500).contains(&seen[0]), "{}", seen[0]);
         assert!((2_450..2_950).contains(&seen[9]), "{}", seen[9]);
         assert!(seen[500..].iter().any(|count| *count > 0));

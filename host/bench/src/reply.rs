@@ -1,7 +1,8 @@
-//! A zero-copy reply parser for RESP2 and RESP3, so that other servers can be measured too.
+//! A zero-copy parser for replies. It supports both RESP2 and RESP3, so that other servers can be
+//! benchmarked too.
 //!
-//! The redis-protocol crate is not used here: it allocates for every array, recurses without a
-//! depth limit, and bounds neither lines nor values.
+//! The redis-protocol crate is not used here, because it allocates for every array, recurses
+//! without a depth limit, and does not limit the length of lines or values.
 
 /// One parsed reply, borrowed from the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub(super) enum Reply<'a> {
     Error(&'a [u8]),
     /// An array, as the encoded bytes of its elements.
     Array(&'a [u8]),
-    /// Anything else that is well-formed.
+    /// Any other valid RESP value.
     Other,
 }
 
@@ -44,7 +45,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, Malforme
     if members == 0 {
         return Ok(Some((reply, length)));
     }
-    // Nested elements are added to a counter, which avoids recursion.
+    // Track nested elements with a counter of the elements left to parse, instead of using
+    // recursion.
     let (mut left, mut at) = (members, length);
     while left > 0 {
         let rest = bytes.get(at..).ok_or(Malformed)?;
@@ -219,7 +221,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn reply_length_is_exact_and_every_prefix_is_incomplete(value in value(), resp3: bool, more in prop::collection::vec(any::<u8>(), 0..9)) {
+        fn parser_returns_the_exact_reply_length_and_treats_truncated_input_as_incomplete(value in value(), resp3: bool, more in prop::collection::vec(any::<u8>(), 0..9)) {
             let mut bytes = Vec::new();
             value.encode(if resp3 { Protocol::Resp3 } else { Protocol::Resp2 }, &mut bytes);
             let length = bytes.len();

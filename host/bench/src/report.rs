@@ -28,16 +28,17 @@ pub struct Report {
     /// The machine that generated the load. The nodes may run elsewhere.
     pub(crate) machine: Machine,
     pub(crate) settings: SettingsView,
-    /// The cluster as reported by the endpoint; `None` if the endpoint did not respond.
+    /// The cluster's state as reported by the node at `--endpoint`; `None` if that node did not
+    /// respond.
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) nodes: Vec<NodeView>,
-    /// The preload before the run, if the workload has one.
+    /// Statistics of writing the initial keys before the run, if the workload does that.
     pub(crate) filled: Option<Filled>,
     /// Number of operations that succeeded.
     pub successful: u64,
     pub(crate) failed: u64,
     pub(crate) rate_per_second: f64,
-    /// Operations of an open loop that were due but not sent, because every connection was busy.
+    /// Number of scheduled operations that were not sent because every connection was busy.
     pub not_sent: u64,
     pub(crate) connections_lost: u64,
     /// The results of each operation of the workload.
@@ -51,7 +52,7 @@ pub struct Report {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SettingsView {
     pub(crate) workload: String,
-    /// `open` or `closed`.
+    /// The load mode: `open` for a fixed request rate, or `closed` for sending as replies arrive.
     pub(crate) r#loop: String,
     pub(crate) rate_per_second: Option<u64>,
     pub(crate) workers: u16,
@@ -84,7 +85,7 @@ pub struct ClusterView {
     pub members: Vec<Member>,
     /// The services that the cluster ran.
     pub services: Vec<Service>,
-    /// As in `/v1/status`.
+    /// The node's storage information, copied from its `/v1/status` response.
     pub storage: serde_json::Value,
 }
 
@@ -110,7 +111,7 @@ pub struct Service {
     pub(crate) w: u32,
 }
 
-/// A node that clients connected to.
+/// A node that the benchmark sent load to.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NodeView {
     pub(crate) address: String,
@@ -118,14 +119,14 @@ pub(crate) struct NodeView {
     pub(crate) version: Option<String>,
 }
 
-/// The key count and duration of the preload.
+/// The number of keys that were written before the run, and how long that took.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Filled {
     pub(crate) keys: u64,
     pub(crate) seconds: f64,
 }
 
-/// The results of one operation, for the whole run and per window.
+/// The results of one operation, for the whole run and for each sampling window.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Operation {
     /// Its name in the workload, such as `put`.
@@ -144,7 +145,7 @@ pub struct Operation {
     pub(crate) windows: Vec<Row>,
 }
 
-/// The results of one operation in one window.
+/// The results of one operation in one sampling window.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Row {
     /// When the window ended.
@@ -156,7 +157,8 @@ pub struct Row {
     pub(crate) latency_microseconds: Latency,
 }
 
-/// Latencies of the successful operations, in microseconds; all 0 where there was none.
+/// Latency statistics of the successful operations, in microseconds. All are 0 if no operation
+/// succeeded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Latency {
     pub(crate) min: u64,
@@ -170,26 +172,29 @@ pub struct Latency {
     pub p99: u64,
     /// 99.9th percentile.
     pub p99_9: u64,
-    /// The slowest operation.
+    /// The latency of the slowest operation.
     pub max: u64,
 }
 
-/// Operations that failed in the same way.
+/// A count of the failures of one operation that are of the same kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Failure {
     /// Name of the operation.
     pub operation: String,
-    /// `missing`, `wrong`, `stale` or `unexpected` for an incorrect reply; `timeout`, `lost` (the
-    /// connection closed) or `malformed` for no usable reply; otherwise the error's first word.
+    /// The kind of failure:
+    /// - `missing`, `wrong`, `stale` or `unexpected` if the reply was incorrect;
+    /// - `timeout`, `lost` (the connection closed) or `malformed` if there was no usable reply;
+    /// - otherwise the first word of the node's error reply.
     pub kind: String,
-    /// Number of such failures.
+    /// Number of failures of this kind.
     pub count: u64,
-    /// Details of the first one.
+    /// Details of the first failure of this kind.
     pub first: String,
 }
 
 impl Failure {
-    /// The kind for display. `lost` becomes `disconnected`, because it could be read as lost data.
+    /// Returns the failure kind for display. The kind `lost` is shown as `disconnected`, because
+    /// "lost" could be misread as data loss.
     pub fn label(&self) -> &str {
         match self.kind.as_str() {
             "lost" => "disconnected",
@@ -287,13 +292,13 @@ impl Report {
         }
         let Format { format } = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if format > FORMAT {
-            return Err(format!("its format is {format}, newer than {FORMAT}"));
+            return Err(format!("the report's format is {format}, newer than {FORMAT}"));
         }
         serde_json::from_str(text).map_err(|error| error.to_string())
     }
 
-    /// The number of incorrect replies ("lies"): missing, wrong, stale or unexpected. Timeouts and
-    /// error replies do not count.
+    /// Returns the number of incorrect replies: missing, wrong, stale or unexpected. Timeouts and
+    /// error replies are not counted.
     pub fn lies(&self) -> u64 {
         let lies = [
             Violation::Missing,
@@ -386,7 +391,8 @@ impl Operation {
 }
 
 impl Row {
-    /// Summarizes a cell, without its histogram.
+    /// Summarizes one operation's results in one sampling window, without keeping the latency
+    /// histogram.
     pub(super) fn new(window: &Window, cell: &Cell) -> Self {
         Self {
             elapsed_seconds: rounded(window.until.as_secs_f64()),
@@ -399,7 +405,7 @@ impl Row {
 }
 
 impl Latency {
-    /// Computes the latency statistics of a cell.
+    /// Computes latency statistics from the histogram in `cell`.
     pub(super) fn of(cell: &Cell) -> Self {
         let latency = &cell.latency;
         if latency.is_empty() {
@@ -418,7 +424,7 @@ impl Latency {
     }
 }
 
-/// Converts a count in a row's window to a rate per second.
+/// Converts `count` to a rate per second, using the length of `row`'s sampling window.
 pub(super) fn per_second(count: u64, row: &Row) -> f64 {
     rate(count, row.window_seconds)
 }

@@ -28,8 +28,8 @@ pub(crate) fn settings(workers: u16) -> Settings {
     }
 }
 
-/// A three-second report with puts of 100 µs and 1 ms, one get of 2 s, and reads of own puts that
-/// fail as missing.
+/// Builds a sample report of a three-second run. Its puts take 100 µs or 1 ms, its one get takes 2
+/// s, and all its `get-own-puts` operations fail as `missing`.
 pub(crate) fn sample(workers: u16) -> Report {
     let second = Duration::from_secs(1);
     let mut windows = Windows::new(vec![Cell::empty().unwrap(); 3], second, 3 * second);
@@ -82,7 +82,7 @@ pub(crate) fn sample(workers: u16) -> Report {
 }
 
 #[test]
-fn report_totals_are_the_sum_of_its_windows() {
+fn report_totals_equal_the_sum_over_all_sampling_windows() {
     let report = sample(2);
     assert_eq!(
         (report.successful, report.failed, report.lies()),

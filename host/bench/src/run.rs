@@ -20,7 +20,8 @@ use super::windows::{Cell, Failures, Window, Windows};
 use super::worker::{Shared, Tally, Worker};
 use super::workload::Workload;
 
-/// The minimum wait between checks for due faults, and so the most that a fault is delayed.
+/// The minimum interval between checks for faults that are due. A fault may be injected up to this
+/// much later than scheduled.
 const FAULT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The settings of a benchmark run.
@@ -36,7 +37,7 @@ pub struct Settings {
     pub workers: u16,
     /// The number of threads that run the workers.
     pub threads: u16,
-    /// Operations that a worker has in flight.
+    /// Maximum number of operations that one worker has in flight.
     pub pipeline: usize,
     /// The number of the first key.
     pub first_key: u64,
@@ -46,7 +47,8 @@ pub struct Settings {
     pub zipf: Option<f64>,
     /// The size of each value in bytes.
     pub value_bytes: usize,
-    /// Operations per second in an open loop; `None` runs a closed loop.
+    /// The fixed number of operations per second (open loop). If `None`, requests are sent as soon
+    /// as replies arrive (closed loop).
     pub rate: Option<u64>,
     /// How long to measure.
     pub duration: Duration,
@@ -62,9 +64,9 @@ pub struct Settings {
 
 /// A progress event during a run.
 pub enum Progress<'a> {
-    /// The preload has finished, with its key count and duration.
+    /// The initial keys have been written. Contains their number and the time that it took.
     Filled(u64, Duration),
-    /// A window has finished.
+    /// A sampling window has ended. Contains its results.
     Window(&'a Window),
     /// A fault was injected, or its shell command failed.
     Mark(&'a Mark),
@@ -78,7 +80,7 @@ pub struct Outcome {
     pub(super) filled: Option<Duration>,
     /// The results of each operation, in workload order.
     pub(super) operations: Vec<Measured>,
-    /// How long requests were sent.
+    /// How long the benchmark was sending requests.
     pub(super) elapsed: Duration,
     pub(super) failures: Failures,
     pub(super) not_sent: u64,
@@ -88,7 +90,7 @@ pub struct Outcome {
     pub(super) interrupted: bool,
 }
 
-/// The results of one operation, for the whole run and per window.
+/// The results of one operation, for the whole run and for each sampling window.
 #[derive(Clone)]
 pub(super) struct Measured {
     pub(super) all: Cell,
@@ -97,7 +99,7 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// Starts with no results.
+    /// Creates an operation's results, with no sampling windows yet.
     pub(super) fn new(empty: Cell) -> Self {
         Self {
             all: empty,
@@ -105,8 +107,8 @@ impl Measured {
         }
     }
 
-    /// Adds the operation's cell for the next window. Keeps only a summary row, because a long
-    /// run's histograms would exhaust memory.
+    /// Adds the operation's results for the next sampling window. Only a summary row is kept for
+    /// each window, because keeping every histogram of a long run would exhaust memory.
     pub(super) fn add(&mut self, window: &Window, cell: &Cell) {
         self.all.add(cell);
         self.rows.push(Row::new(window, cell));
@@ -263,7 +265,7 @@ fn generators<'a>(
 /// The workers of one thread, each with its connection and its node's index.
 type WorkerGroup = Vec<(Worker, Stream<TcpStream>, usize)>;
 
-/// The workers with their connections, spread over threads.
+/// Creates the workers and their connections, and divides them into one group per thread.
 fn groups(settings: &Settings, shared: &Shared) -> Result<Vec<WorkerGroup>, BenchError> {
     let threads = settings.threads.min(settings.workers).max(1);
     let mut groups: Vec<WorkerGroup> = (0..threads).map(|_| Vec::new()).collect();
@@ -312,7 +314,8 @@ fn collect(
             Err(RecvTimeoutError::Disconnected) => running = false,
         }
         let (elapsed, early) = (start.elapsed(), stop.load(Ordering::Relaxed));
-        // If the run stops early, only resume stopped nodes and skip the other faults.
+        // If the run is stopped early, inject only the faults that resume a suspended node, and
+        // skip all others.
         let due = |fault: &mut Fault| match early {
             true => fault.resumes(),
             false => fault.at <= elapsed,
@@ -334,11 +337,12 @@ fn collect(
 /// The results received from all threads so far.
 struct Collected {
     threads: usize,
-    /// The totals of the completed windows.
+    /// The results of each operation over the sampling windows that all threads have reported.
     operations: Vec<Measured>,
     /// The end of the last completed window.
     elapsed: Duration,
-    /// Windows that some threads have yet to report, each with the number of threads that have.
+    /// Sampling windows that not all threads have reported yet, by index. Each entry has the number
+    /// of threads that have reported, and their merged results.
     open: BTreeMap<usize, (usize, Window)>,
     failures: Failures,
     not_sent: u64,
@@ -346,7 +350,8 @@ struct Collected {
 }
 
 impl Collected {
-    /// Takes the number of threads and an empty cell for each operation.
+    /// Creates an empty collector for `threads` threads. `cells` has one empty result per
+    /// operation.
     fn new(threads: usize, cells: Vec<Cell>) -> Self {
         Self {
             threads,
@@ -359,7 +364,8 @@ impl Collected {
         }
     }
 
-    /// Merges one thread's window, and closes each window that all threads have reported.
+    /// Merges one thread's results for a sampling window. Finalizes every window that all threads
+    /// have now reported.
     fn window(&mut self, window: Window, on_progress: &mut impl FnMut(Progress<'_>)) {
         self.add(window);
         while let Some(entry) = self
@@ -399,8 +405,8 @@ impl Collected {
         }
     }
 
-    /// Closes the remaining windows at the end of the run. Drops any with zero length and no
-    /// replies.
+    /// Finalizes the remaining sampling windows at the end of the run. Drops a window that has zero
+    /// length and no replies.
     fn finish(&mut self, on_progress: &mut impl FnMut(Progress<'_>)) {
         for (_, (_, window)) in std::mem::take(&mut self.open) {
             let answers = window
@@ -440,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_of_several_threads_become_one_row_each_in_order() {
+    fn results_from_several_threads_are_merged_into_one_row_per_sampling_window() {
         let mut collected = Collected::new(2, vec![Cell::empty().unwrap()]);
         let mut shown = Vec::new();
         let mut on_progress = |progress: Progress<'_>| {
@@ -451,12 +457,13 @@ mod tests {
         collected.window(window(0, 1, 1000), &mut on_progress);
         collected.window(window(1, 2, 2000), &mut on_progress);
         collected.window(window(0, 10, 1000), &mut on_progress);
-        // One thread stopped in its third window, the other in its second.
+        // One thread finishes during its third sampling window, and the other thread during its
+        // second.
         collected.end(end(window(2, 4, 2010)));
         collected.end(end(window(1, 20, 1990)));
         collected.finish(&mut on_progress);
         assert_eq!(shown, [(0, 11), (1, 22), (2, 4)]);
-        // Only the rows and the overall total are kept.
+        // Only the per-window summary rows and the overall total are kept.
         let [operation] = collected.operations.as_slice() else {
             panic!("expected one operation");
         };
@@ -471,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_zero_length_window_is_dropped() {
+    fn sampling_window_with_zero_length_and_no_replies_is_dropped() {
         let mut collected = Collected::new(1, vec![Cell::empty().unwrap()]);
         collected.end(end(window(3, 0, 3000)));
         collected.finish(&mut |_| {});
@@ -479,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn early_stop_resumes_stopped_nodes_and_skips_other_faults() {
+    fn interrupted_benchmark_resumes_suspended_nodes_and_skips_other_faults() {
         let mut settings = super::super::report::tests::settings(1);
         settings.faults = ["1h:kill a", "2h:cont a", "3h:run true"]
             .map(|fault| fault.parse().unwrap())

@@ -1,12 +1,13 @@
-//! The send schedule of an open loop, which does not depend on earlier replies.
+//! The send schedule for open-loop load, in which send times do not depend on earlier replies.
 //!
-//! A generator that waits for replies sends least when the server is slowest, and so misses the
-//! worst latencies (Tene's "coordinated omission"). Here, send times are fixed in advance and
-//! latency is measured from them.
+//! A generator that waits for replies sends the fewest requests when the server is slowest, and so
+//! misses the worst latencies (Tene's "coordinated omission"). This schedule fixes the send times
+//! in advance, and latency is measured from those times.
 
 use std::time::Duration;
 
-/// One thread's share of a constant-rate schedule: every `lanes`-th operation, starting at `lane`.
+/// One thread's share of a constant-rate send schedule. With `lanes` threads, each thread sends
+/// every `lanes`-th operation.
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     rate: u64,
@@ -15,7 +16,8 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// `rate` is the total operations per second over all lanes, and is raised to at least 1.
+    /// Creates the schedule for thread number `lane` out of `lanes` threads. `rate` is the total
+    /// number of operations per second over all threads; 0 is treated as 1.
     pub(super) fn new(rate: u64, lane: u64, lanes: u64) -> Self {
         Self {
             rate: rate.max(1),
@@ -40,9 +42,9 @@ impl Schedule {
         Some(intended)
     }
 
-    /// The number of operations that are due before `end` and have not been taken.
+    /// Returns the number of operations that are scheduled before `end` and have not been sent.
     pub(super) fn left(&self, end: Duration) -> u64 {
-        // Operation k is due at k / rate seconds, so those before the end have k < rate * end.
+        // Operation k is scheduled at k / rate seconds, so it is before `end` if k < rate * end.
         let before = (u128::from(self.rate) * end.as_nanos()).div_ceil(1_000_000_000);
         let before = u64::try_from(before).unwrap_or(u64::MAX);
         before.saturating_sub(self.next).div_ceil(self.lanes)
@@ -56,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_evenly_spaced_and_do_not_drift() {
+    fn scheduled_send_times_are_evenly_spaced_and_do_not_drift() {
         let mut schedule = Schedule::new(3, 0, 1);
         let end = Duration::from_secs(1_000_000);
         let times: Vec<u128> = std::iter::from_fn(|| schedule.take(end))
@@ -67,13 +69,14 @@ mod tests {
     }
 
     #[test]
-    fn operations_are_never_early_and_missed_ones_keep_their_times() {
+    fn operations_are_never_sent_early_and_late_operations_keep_their_scheduled_time() {
         let mut schedule = Schedule::new(1000, 0, 1);
         let ms = Duration::from_millis;
         assert_eq!(schedule.take(ms(0)), Some(ms(0)));
         assert_eq!(schedule.take(Duration::from_micros(999)), None);
         assert_eq!(schedule.next(), ms(1));
-        // Half a second later, all missed operations are due with their original times.
+        // After a delay of half a second, all missed operations are returned with their original
+        // scheduled times.
         let late: Vec<Duration> = std::iter::from_fn(|| schedule.take(ms(500))).collect();
         assert_eq!(late, (1..=500).map(ms).collect::<Vec<_>>());
         assert_eq!(schedule.left(ms(1000)), 499);
@@ -81,12 +84,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lanes_share_the_operations_of_a_rate(rate in 1..5_000_u64, lanes in 1..5_u64, ms in 0..2_000_u64, taken in 0..100_usize) {
+        fn threads_divide_the_scheduled_operations_among_themselves(rate in 1..5_000_u64, lanes in 1..5_u64, ms in 0..2_000_u64, taken in 0..100_usize) {
             let end = Duration::from_millis(ms);
             let mut all = Vec::new();
             for lane in 0..lanes {
                 let mut schedule = Schedule::new(rate, lane, lanes);
-                // The taken and remaining operations add up to the total at any point.
+                // At any time, the operations already taken from the schedule plus those remaining
+                // equal the total.
                 let before = Duration::from_nanos(u64::try_from(end.as_nanos()).unwrap().saturating_sub(1));
                 let mut own = Vec::new();
                 if ms > 0 {

@@ -32,7 +32,8 @@ impl<S: Read + Write> Stream<S> {
         })
     }
 
-    /// Completes the handshake on a blocking socket. Otherwise reads and writes drive it.
+    /// Completes the TLS handshake on a blocking socket. On a non-blocking socket, the handshake
+    /// instead progresses during reads and writes.
     pub(super) fn handshake(&mut self) -> Result<()> {
         match &mut self.tls {
             Some(tls) => tls.complete_io(&mut self.socket).map(drop),
@@ -40,7 +41,8 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
-    /// Sends an `AUTH` command, if there is one. Reads skip its reply, or fail if it is an error.
+    /// Sends the `AUTH` command `auth`, if given, without waiting for the reply. A later read
+    /// consumes that reply, and fails if it is an error.
     pub(super) fn log_in(&mut self, auth: Option<&[u8]>) -> Result<()> {
         let Some(auth) = auth else { return Ok(()) };
         self.awaited = b"+OK\r\n";
@@ -55,8 +57,8 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
-    /// Whether a short read means that the socket is drained. False for TLS, which returns one
-    /// record at a time.
+    /// Whether a read that does not fill the buffer means that the socket has no more data. This is
+    /// false with TLS, where a read returns only one record.
     pub(super) fn reads_all(&self) -> bool {
         self.tls.is_none()
     }
@@ -96,7 +98,8 @@ impl<S: Read + Write> Stream<S> {
         loop {
             match tls.reader().read(into) {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                // A node that was killed sends no close_notify.
+                // Treat a missing TLS `close_notify` as a normal end of file, because a killed node
+                // does not send it.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 read => return read,
             }
@@ -120,7 +123,8 @@ impl<S: Write> Write for Stream<S> {
         Ok(taken)
     }
 
-    /// Leaves output that the socket does not accept for the next call.
+    /// Writes buffered output. Any output that the socket does not accept stays buffered for the
+    /// next call.
     fn flush(&mut self) -> Result<()> {
         match &mut self.tls {
             Some(tls) => send(tls, &mut self.socket),

@@ -1,5 +1,5 @@
-//! A timer that wakes a polling thread for its next send, with finer resolution than poll's
-//! millisecond.
+//! A timer that wakes a load generator thread when its next request is due. It is more precise than
+//! poll's timeout, which has a resolution of one millisecond.
 
 use std::io::Result;
 use std::time::Duration;
@@ -14,8 +14,9 @@ pub(super) struct Ticker {
 
 #[cfg(target_os = "linux")]
 impl Ticker {
-    /// The minimum sleep, which limits wake-up overhead. Operations due in between are sent
-    /// together, and their latency is measured from their scheduled times.
+    /// The minimum time to sleep, which limits the overhead of waking up. Operations that become
+    /// due during one sleep are sent together. Their latency is still measured from their scheduled
+    /// times.
     const SHORTEST: Duration = Duration::from_micros(50);
 
     /// Creates a timer whose expiry is a poll event with `token`.
@@ -59,8 +60,8 @@ impl Ticker {
 
 #[cfg(not(target_os = "linux"))]
 impl Ticker {
-    /// Returns no timer. The thread then wakes up to a millisecond late, which adds to the measured
-    /// latency.
+    /// Returns `None`, because this platform has no precise timer. The thread then wakes up to a
+    /// millisecond late, which adds to the measured latency.
     ///
     /// # Errors
     /// Never.

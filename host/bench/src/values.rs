@@ -1,16 +1,17 @@
-//! Values that identify their writer, so that reads can be verified.
+//! Benchmark values that identify the request that wrote them, so that reads can be verified.
 //!
-//! A value consists of a write id (worker and sequence number), a checksum over run, key and write
-//! id, and a slice of a block of random text. A value is correct only if it equals, byte for byte,
-//! one that this run generated for that key.
+//! A value has three parts: a write id (worker and sequence number), a checksum of the run id, key
+//! and write id, and random text. A value that is read is correct only if this run generated
+//! exactly those bytes for that key.
 
 use super::random::mix;
 
-/// Values of at least this size carry a write id. For shorter ones, only the length is verified.
+/// The minimum size of a value that includes a write id. For shorter values, only the length is
+/// verified.
 pub(super) const HEADER_BYTES: usize = 24;
 
-/// Size of the random block that values are sliced from; large enough that adjacent values do not
-/// compress.
+/// Size of the block of random text from which values are cut. It is large enough that the store
+/// cannot compress neighbouring values.
 const BLOCK: usize = 1 << 16;
 
 /// The alphabet of the random block. Values are printable, so that any client can display them.
@@ -25,7 +26,7 @@ pub(super) struct WriteId {
     pub(super) seq: u64,
 }
 
-/// The worker number of preloaded values.
+/// The reserved worker number in the write ids of values that are written before the run.
 pub(super) const LOADER: u16 = u16::MAX;
 
 /// The result of verifying a value.
@@ -68,7 +69,7 @@ impl Values {
         self.size
     }
 
-    /// Appends the value that the put `write_id` writes under `key`.
+    /// Appends to `out` the value that the write `write_id` stores under `key`.
     pub(super) fn write(&self, key: u64, write_id: WriteId, out: &mut Vec<u8>) {
         let (head, rest) = self.parts(key, write_id);
         if self.size >= HEADER_BYTES {
@@ -147,7 +148,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn value_identifies_its_writer_only_under_its_own_key(
+        fn value_yields_its_write_id_and_is_rejected_under_a_different_key(
             run: u64, size in 0..300_usize, key: u64, other: u64, worker: u16, seq in 0..1_u64 << 48, flip: prop::sample::Index,
         ) {
             let values = Values::new(run, size);
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn value_of_the_wrong_length_is_foreign() {
+    fn value_of_the_wrong_length_is_classified_as_not_written_by_this_run() {
         let values = Values::new(1, 10);
         assert_eq!(values.origin(1, b"short"), Origin::Foreign);
         assert_eq!(values.origin(1, b"ten bytes."), Origin::Headerless);

@@ -8,16 +8,16 @@ use super::reply::Reply;
 use super::values::{LOADER, Origin, Values, WriteId};
 use super::workload::Check;
 
-/// A worker's knowledge of a key, captured when it sends a request. Later acknowledgements need not
-/// be visible to that request.
+/// What a worker knew about a key when it sent a request. The reply is verified against this state,
+/// because the request need not see writes that were acknowledged later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Known {
     /// Nothing is known, so any value or nil is correct.
     Nothing,
     /// The key was preloaded before the run.
     Loaded,
-    /// This worker's put with this sequence number was acknowledged. For a counter, the highest
-    /// value seen.
+    /// The sequence number of this worker's latest acknowledged put of the key. For a counter, it
+    /// is instead the highest value that the worker has seen.
     Seen(u64),
 }
 
@@ -46,8 +46,8 @@ impl Violation {
     }
 }
 
-/// Verifies a non-error reply. Returns the sequence number or counter value to remember for the
-/// key, if any.
+/// Verifies a reply that is not an error. Returns the put's sequence number or the counter's value,
+/// if the worker should record one for the key.
 pub(super) fn check_reply(
     check: Check,
     known: Known,
@@ -84,15 +84,16 @@ pub(super) struct ReplyContext<'a> {
     pub(super) seq: u64,
     pub(super) key: u64,
     pub(super) values: &'a Values,
-    /// The worker's history, if the workload needs one.
+    /// The worker's record of acknowledged writes, if the workload needs it to verify replies.
     pub(super) history: Option<&'a History>,
-    /// Keys whose preload needed a retry.
+    /// Keys whose initial write before the run had to be retried.
     pub(super) refilled: &'a HashSet<u64>,
 }
 
 impl ReplyContext<'_> {
-    /// Whether the value is older than this worker's put `seq`, and not from a failed put that may
-    /// still take effect.
+    /// Whether the value written by `write_id` is stale, given that this worker's put `seq` was
+    /// acknowledged. A value from a failed put is never stale, because that put may take effect
+    /// late.
     fn knows_newer(&self, write_id: WriteId, seq: u64) -> bool {
         let pending = |history: &History| history.may_still_apply(write_id.seq);
         match write_id.worker {
@@ -107,7 +108,7 @@ impl ReplyContext<'_> {
 
 fn value_fits(known: Known, context: &ReplyContext<'_>, value: &[u8]) -> Result<(), Violation> {
     if known == Known::Nothing {
-        // The value may predate the run.
+        // Accept any value, because the key may have been written before this run.
         return Ok(());
     }
     match (context.values.origin(context.key, value), known) {
@@ -119,13 +120,14 @@ fn value_fits(known: Known, context: &ReplyContext<'_>, value: &[u8]) -> Result<
     }
 }
 
-/// A bounded record of the keys that a worker has seen. When it is full, a new key evicts a random
-/// one.
+/// A worker's record of the latest acknowledged put or counter value for each key. Its size is
+/// limited: when it is full, a new key evicts a random key.
 #[derive(Debug)]
 pub(super) struct History {
     places: HashMap<u64, usize, BuildHasherDefault<KeyHasher>>,
     seen: Vec<(u64, u64)>,
-    /// Ascending sequence numbers of puts that did not return OK, at most `capacity` of them.
+    /// The sequence numbers of puts that did not return OK, in ascending order. At most `capacity`
+    /// are kept.
     pending: VecDeque<u64>,
     capacity: usize,
 }
@@ -162,8 +164,8 @@ impl History {
         self.pending.push_back(seq);
     }
 
-    /// Whether put `seq` failed and so may still take effect. Also true for puts older than the
-    /// retained failures.
+    /// Whether put `seq` failed, and so may still take effect late. Once old failures have been
+    /// evicted, this is also true for any put that is older than the oldest recorded failure.
     fn may_still_apply(&self, seq: u64) -> bool {
         let full = self.pending.len() == self.capacity;
         let forgotten = full && self.pending.front().is_some_and(|first| seq < *first);
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ok_acknowledges_a_put() {
+    fn put_reply_other_than_ok_is_reported_as_unexpected() {
         assert_eq!(
             verified(Check::Put, Known::Nothing, Reply::Simple(b"OK")),
             Ok(Some(20))
@@ -267,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_of_an_acknowledged_put_finds_it_or_something_newer() {
+    fn read_after_an_acknowledged_put_must_return_that_value_or_a_newer_one() {
         let known = Known::Seen(9);
         let get = |value: &[u8]| verified(Check::GetOwnPut, known, Reply::Bulk(value));
         assert_eq!(get(&written(KEY, 3, 9)), Ok(None));
@@ -292,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn value_of_an_unacknowledged_put_is_never_stale() {
+    fn value_from_an_unacknowledged_put_is_never_reported_as_stale() {
         let mut history = History::new(2);
         history.fail(5);
         history.fail(7);
@@ -315,14 +317,15 @@ mod tests {
             get(&history, &HashSet::new(), LOADER, 0),
             Err(Violation::Stale)
         );
-        // A third failure evicts the first, so any older put may now be a failed one.
+        // Recording a third failed put evicts the first. Every older put must then be treated as
+        // possibly failed.
         history.fail(8);
         assert_eq!(history.pending.len(), 2);
         assert_eq!(get(&history, &refilled, 3, 5), Ok(None));
     }
 
     #[test]
-    fn unknown_key_accepts_any_value_and_preloaded_key_only_this_runs() {
+    fn unwritten_key_may_have_any_value_but_preloaded_key_needs_a_value_from_this_run() {
         for reply in [Reply::Nil, Reply::Bulk(b"something")] {
             assert_eq!(verified(Check::Get, Known::Nothing, reply), Ok(None));
         }
@@ -358,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn history_keeps_the_highest_number_and_is_bounded() {
+    fn history_keeps_the_highest_sequence_number_per_key_and_limits_its_size() {
         let mut rng = SplitMix64::of(1, 1);
         let mut history = History::new(10);
         assert_eq!(history.any(&mut rng), None);

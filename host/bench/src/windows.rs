@@ -8,20 +8,21 @@ use hdrhistogram::{CreationError, Histogram};
 /// Significant digits of recorded latencies, for an error of at most 0.1 %.
 const DIGITS: u8 = 3;
 
-/// The counts and latency histogram of one operation in one window.
+/// The success and failure counts and the latency histogram of one operation in one sampling
+/// window.
 #[derive(Clone, Debug)]
 pub struct Cell {
     /// The number of correct replies.
     pub successful: u64,
     /// The number of errors, incorrect replies and missing replies.
     pub failed: u64,
-    /// Latencies of successful operations, in microseconds. Failures are excluded, so that quick
-    /// refusals do not look like good latency.
+    /// Latencies of successful operations, in microseconds. Failures are excluded, so that fast
+    /// error replies do not make the latency look better.
     pub(super) latency: Histogram<u64>,
 }
 
 impl Cell {
-    /// Creates an empty cell.
+    /// Creates an empty result, with zero counts and an empty histogram.
     ///
     /// # Errors
     /// Never fails in practice, because `DIGITS` is a valid precision.
@@ -39,7 +40,7 @@ impl Cell {
         self.latency.value_at_quantile(quantile)
     }
 
-    /// Merges another cell into this one.
+    /// Adds the counts and latencies of `other` to this result.
     pub(super) fn add(&mut self, other: &Self) {
         self.successful += other.successful;
         self.failed += other.failed;
@@ -48,7 +49,8 @@ impl Cell {
     }
 }
 
-/// The results of all operations in one window, for one thread or merged over all.
+/// The results of all operations in one sampling window, either from one thread or merged over all
+/// threads.
 #[derive(Clone, Debug)]
 pub struct Window {
     /// The window's index, starting at 0.
@@ -57,7 +59,7 @@ pub struct Window {
     pub(super) from: Duration,
     /// The window's end, measured from the start of the run.
     pub(super) until: Duration,
-    /// In the order of the workload's operations.
+    /// The results of each operation, in the order of the workload's operations.
     pub(super) cells: Vec<Cell>,
 }
 
@@ -72,7 +74,8 @@ impl Window {
         self.until.saturating_sub(self.from)
     }
 
-    /// Merges the cells of all operations. Returns `Some` for any valid workload.
+    /// Returns the combined results of all operations. Returns `None` only if the workload has no
+    /// operations.
     pub fn whole(&self) -> Option<Cell> {
         let (first, others) = self.cells.split_first()?;
         let mut all = first.clone();
@@ -89,19 +92,20 @@ impl Window {
     }
 }
 
-/// Records one thread's results into its current window.
+/// Records one thread's results, and divides them into consecutive sampling windows.
 #[derive(Debug)]
 pub(super) struct Windows {
     length: Duration,
-    /// The index of the last window, which stays open until the last reply arrives.
+    /// The index of the run's final sampling window, which is extended until the last reply
+    /// arrives.
     last: usize,
     empty: Vec<Cell>,
     open: Window,
 }
 
 impl Windows {
-    /// Creates windows of `length` for a run of `duration`. `empty` has one empty cell per
-    /// operation.
+    /// Creates a recorder with sampling windows of `length`, for a run of `duration`. `empty` has
+    /// one empty result per operation.
     pub(super) fn new(empty: Vec<Cell>, length: Duration, duration: Duration) -> Self {
         let count = duration.as_nanos().div_ceil(length.as_nanos().max(1));
         Self {
@@ -131,12 +135,14 @@ impl Windows {
         }
     }
 
-    /// When the open window ends, measured from the start of the run; `None` for the last window.
+    /// When the current sampling window ends, measured from the start of the run. `None` for the
+    /// final window, which has no fixed end.
     pub(super) fn ends(&self) -> Option<Duration> {
         (self.open.number < self.last).then(|| self.open.from + self.length)
     }
 
-    /// Closes and returns the open window, if it ended at or before `elapsed`.
+    /// If the current sampling window ended at or before `elapsed`, returns it and starts the next
+    /// window.
     pub(super) fn next(&mut self, elapsed: Duration) -> Option<Window> {
         let end = self.ends().filter(|end| *end <= elapsed)?;
         let next = window(self.open.number + 1, end, self.empty.clone());
@@ -145,7 +151,7 @@ impl Windows {
         Some(window)
     }
 
-    /// Closes the open window at `elapsed` and returns it as the last one.
+    /// Ends the current sampling window at `elapsed`, and returns it as the run's final window.
     pub(super) fn end(mut self, elapsed: Duration) -> Window {
         self.open.until = elapsed.max(self.open.from);
         self.open
@@ -166,7 +172,7 @@ fn window(number: usize, from: Duration, cells: Vec<Cell>) -> Window {
 pub(super) struct Failures(pub(super) BTreeMap<(usize, String), (u64, String)>);
 
 impl Failures {
-    /// Counts one failure. Calls `message` only for the first of its kind.
+    /// Counts one failure. Calls `message` only for the first failure of this operation and kind.
     pub(super) fn add(&mut self, operation: usize, kind: &str, message: impl FnOnce() -> String) {
         let failures = self.0.entry((operation, kind.to_owned()));
         failures.or_insert_with(|| (0, message())).0 += 1;
@@ -197,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_periods_produce_empty_windows() {
+    fn periods_without_replies_produce_empty_sampling_windows() {
         let mut windows = Windows::new(cells(1), SECOND, ms(5000));
         windows.succeed(0, ms(3));
         assert!(windows.next(ms(999)).is_none());
@@ -209,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_window_waits_for_the_last_answers() {
+    fn final_sampling_window_stays_open_for_replies_that_arrive_after_the_run() {
         let mut windows = Windows::new(cells(1), SECOND, ms(1500));
         assert_eq!(
             windows.next(ms(1000)).map(|window| window.until),
@@ -226,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn latencies_keep_three_digits_and_exclude_failures() {
+    fn latencies_keep_three_significant_digits_and_exclude_failed_operations() {
         let mut windows = Windows::new(cells(2), SECOND, SECOND);
         for latency in [
             Duration::from_nanos(10),

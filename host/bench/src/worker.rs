@@ -11,7 +11,8 @@ use super::verify::{self, History, Known, ReplyContext, Violation};
 use super::windows::{Failures, Windows};
 use super::workload::{Check, Substitutions, Workload};
 
-/// Maximum keys that all workers together remember for verifying replies.
+/// Maximum total number of keys for which the workers record acknowledged writes, in order to
+/// verify replies.
 const REMEMBERED_MAX: usize = 2_000_000;
 
 /// The read-only state that all workers share.
@@ -20,7 +21,8 @@ pub(super) struct Shared {
     pub(super) workload: Workload,
     pub(super) values: Values,
     pub(super) keys: Keys,
-    /// Keys whose preload needed a retry. The failed attempt may still take effect later.
+    /// Keys whose initial write before the run had to be retried. The failed attempt may still take
+    /// effect during the run.
     pub(super) refilled: HashSet<u64>,
     /// The random seed of the run.
     pub(super) seed: u64,
@@ -69,7 +71,8 @@ struct InFlight {
     key: u64,
     seq: u64,
     known: Known,
-    /// The time from which latency is measured: the scheduled send time in an open loop.
+    /// The time from which the request's latency is measured. At a fixed request rate, this is the
+    /// scheduled rather than the actual send time.
     since: Duration,
     /// The actual send time.
     at: Duration,
@@ -112,7 +115,8 @@ impl Worker {
         self.in_flight.front().map(|request| request.at)
     }
 
-    /// Queues one random operation at `now`, with its latency measured from `since`.
+    /// Queues one randomly chosen operation. `now` is its send time, and its latency is measured
+    /// from `since`.
     pub(super) fn enqueue(&mut self, shared: &Shared, since: Duration, now: Duration) {
         let (number, key) = self.draw(shared);
         let Some(operation) = shared.workload.operations.get(number) else {
@@ -147,8 +151,8 @@ impl Worker {
         });
     }
 
-    /// Draws an operation and its key. Redraws `get-history-puts` until the worker has an
-    /// acknowledged put.
+    /// Randomly picks an operation and its key. If it picks `get-own-puts` before the worker has
+    /// any acknowledged put, it picks again.
     fn draw(&mut self, shared: &Shared) -> (usize, u64) {
         loop {
             let number = shared.workload.draw(&mut self.rng);
@@ -262,7 +266,7 @@ impl Worker {
 fn explain(request: &InFlight, reply: Reply<'_>, violation: Violation) -> String {
     let known = match request.known {
         Known::Nothing => "no earlier value is known".into(),
-        Known::Loaded => "it was filled before the run".into(),
+        Known::Loaded => "the key was filled before the run".into(),
         Known::Seen(number) => format!("{number} was acknowledged"),
     };
     let shown = match reply {

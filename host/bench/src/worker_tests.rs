@@ -86,7 +86,7 @@ fn rounds(
 }
 
 #[test]
-fn correct_store_passes_and_lost_puts_are_detected() {
+fn worker_reports_no_failures_for_a_correct_store_and_detects_lost_puts() {
     let shared = shared(Workload::named("rkv").unwrap());
     let (mut worker, mut store, mut tally) =
         (Worker::new(0, &shared), Store::default(), tally(&shared));
@@ -145,7 +145,7 @@ fn stale_and_swapped_values_are_detected() {
 }
 
 #[test]
-fn unacknowledged_put_may_take_effect_at_any_time() {
+fn unacknowledged_put_that_takes_effect_late_is_not_reported_as_incorrect() {
     let shared = shared(Workload::named("rkv").unwrap());
     let (mut worker, mut store, mut tally) =
         (Worker::new(0, &shared), Store::default(), tally(&shared));
@@ -174,7 +174,7 @@ fn unacknowledged_put_may_take_effect_at_any_time() {
 }
 
 #[test]
-fn errors_are_counted_by_code_and_missing_replies_by_cause() {
+fn error_replies_are_counted_by_error_code_and_missing_replies_by_cause() {
     let shared = shared(Workload::named("write").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
     (0..4).for_each(|_| worker.enqueue(&shared, Duration::ZERO, Duration::ZERO));

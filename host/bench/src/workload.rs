@@ -10,17 +10,19 @@ use super::values::{Values, WriteId};
 pub(super) enum Check {
     /// The reply must be `OK`, which acknowledges the value.
     Put,
-    /// A value or nil. After an acknowledged put, the value must not be older than that put.
+    /// The reply must be a value or nil. After an acknowledged put, it must be that put's value or
+    /// a newer one.
     Get,
-    /// Like `Get`, but for a key that this worker has put. Not sent before the worker's first put.
+    /// Like `Get`, but reads a key that this worker has written. It is not sent until the worker
+    /// has an acknowledged put.
     GetOwnPut,
-    /// An integer greater than any that this worker has seen for the key.
+    /// The reply must be an integer greater than any that this worker has seen for the key.
     Increment,
-    /// An integer no less than any that this worker has seen for the key.
+    /// The reply must be an integer at least as large as any that this worker has seen for the key.
     Count,
-    /// A cursor and keys. The next scan continues from the cursor.
+    /// The reply must be a cursor and a list of keys. The next scan continues from that cursor.
     Scan,
-    /// Anything but an error.
+    /// Any reply other than an error is correct.
     Any,
 }
 
@@ -85,7 +87,8 @@ pub enum WorkloadError {
 /// An operation of a built-in workload: name, weight, check and command.
 type Row = (&'static str, u64, Check, &'static str);
 const RKV: &[Row] = &[
-    // The mix of Basho's benchmark driver in the riak_core tutorial. Keys are plain numbers.
+    // The operation mix of Basho's benchmark driver in the riak_core tutorial. Its keys are plain
+    // numbers.
     ("put", 10, Check::Put, "PUT {key} {value}"),
     ("get-own-puts", 3, Check::GetOwnPut, "GET {key}"),
     ("get", 2, Check::Get, "GET {key}"),
@@ -206,7 +209,7 @@ impl Workload {
             let numbers: Vec<&str> = mix.split(':').collect();
             if numbers.len() != weights.len() {
                 return Err(wrong(format!(
-                    "it has {} weights for {} operations",
+                    "the mix has {} weights for {} operations",
                     numbers.len(),
                     weights.len()
                 )));
@@ -235,7 +238,7 @@ impl Workload {
         Ok(self)
     }
 
-    /// Whether workers need a history of their keys to verify replies.
+    /// Whether workers must record their acknowledged writes in order to verify replies.
     pub(super) fn remembers(&self) -> bool {
         let has = |checks: &[Check]| {
             self.operations
@@ -302,7 +305,7 @@ impl Template {
         };
         let line = format!("{}\r\n", template.trim());
         if line.starts_with('*') {
-            return Err(wrong("it begins with '*'".into()));
+            return Err(wrong("the command begins with '*'".into()));
         }
         let mut args = Args::default();
         let limits = Limits::default();
@@ -313,7 +316,7 @@ impl Template {
         };
         let words: Vec<Vec<Part>> = args.of(line.as_bytes()).iter().map(parts).collect();
         if !whole || words.is_empty() {
-            return Err(wrong("it is not one line with a command".into()));
+            return Err(wrong("the text is not one line with a command".into()));
         }
         Ok(Self { words })
     }
@@ -332,7 +335,7 @@ impl Template {
         name.iter().map(tidy).collect()
     }
 
-    /// Appends the request.
+    /// Fills in the template's placeholders, and appends the resulting RESP request to `out`.
     pub(super) fn write(&self, substitutions: &Substitutions<'_>, out: &mut Vec<u8>) {
         let mut digits = [0; 20];
         let key = decimal(substitutions.key, &mut digits);
@@ -402,7 +405,8 @@ fn header(out: &mut Vec<u8>, kind: u8, length: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Formats a number without `fmt`, which would cost as much as the rest of a short request.
+/// Formats a number without `std::fmt`, which would take as long as building the rest of a short
+/// request.
 fn decimal(number: u64, digits: &mut [u8; 20]) -> &[u8] {
     let mut left = number;
     let mut used = 0;

@@ -22,7 +22,7 @@ fn request(template: &str, key: u64) -> String {
 }
 
 #[test]
-fn a_template_becomes_a_request() {
+fn command_template_is_filled_in_and_encoded_as_a_resp_request() {
     assert_eq!(
         request("SET key:{key}:x {value}", 1203),
         "*3\r\n$3\r\nSET\r\n$10\r\nkey:1203:x\r\n$3\r\nVAL\r\n"
@@ -76,7 +76,7 @@ fn custom_commands_get_unique_operation_names() {
 }
 
 #[test]
-fn rkv_mix_is_ten_to_three_to_two() {
+fn rkv_workload_draws_its_operations_in_a_ratio_of_10_to_3_to_2() {
     let workload = Workload::named("rkv").unwrap();
     let mix: Vec<(&str, u64)> = workload
         .operations
@@ -98,7 +98,7 @@ fn rkv_mix_is_ten_to_three_to_two() {
 }
 
 #[test]
-fn a_mix_changes_weights_by_name_or_in_order() {
+fn mix_option_sets_operation_weights_by_name_or_by_position() {
     let weights = |mix: &str| {
         let workload = Workload::named("rkv").unwrap().mixed(mix).unwrap();
         workload
@@ -149,7 +149,7 @@ fn invalid_mix_error_includes_a_valid_example() {
 }
 
 #[test]
-fn history_is_kept_only_if_verification_needs_it() {
+fn workers_record_their_writes_only_if_the_workload_verifies_reads() {
     let remembers = |name| Workload::named(name).unwrap().remembers();
     assert!(remembers("rkv") && remembers("mixed") && remembers("counter"));
     assert!(!remembers("read") && !remembers("write") && !remembers("scan"));
@@ -157,7 +157,7 @@ fn history_is_kept_only_if_verification_needs_it() {
 
 proptest! {
     #[test]
-    fn every_operation_with_a_weight_is_drawn_and_no_other(weights in prop::collection::vec(0..20_u32, 3)) {
+    fn operation_is_drawn_if_and_only_if_its_weight_is_nonzero(weights in prop::collection::vec(0..20_u32, 3)) {
         prop_assume!(weights[0] > 0);
         let mix = format!("{}:{}:{}", weights[0], weights[1], weights[2]);
         let workload = Workload::named("rkv").unwrap().mixed(&mix).unwrap();

@@ -1,5 +1,5 @@
-//! Benchmarks the ring claim, from scratch and for one joining node, up to 1000 nodes and 16384
-//! partitions.
+//! Benchmarks the ring claim algorithm, which assigns partitions to nodes. It measures claiming a
+//! whole ring and adding one node, for up to 1000 nodes and 16384 partitions.
 
 use std::time::Instant;
 
@@ -7,8 +7,8 @@ use divan::{Bencher, black_box};
 use vnode_ring::{Claimer, NodeName, WEIGHT, claim, safety};
 
 const N: u16 = 3;
-/// Pairs of node and partition counts, from the default ring to the largest that the claim is
-/// designed for.
+/// The cluster sizes to measure, as (nodes, partitions). They range from the default ring to the
+/// largest ring that the claim algorithm is designed for.
 const RINGS: [(usize, usize); 4] = [(3, 64), (10, 256), (100, 4096), (1000, 16384)];
 
 fn claimers(nodes: usize) -> Vec<Claimer> {
@@ -38,10 +38,10 @@ fn one_joins(bencher: Bencher, (nodes, partitions): (usize, usize)) {
     bencher.bench_local(|| claim(black_box(&owners), &more, N).unwrap());
 }
 
-/// Prints the time of a join, and the partitions that it moves compared with the minimum, which is
-/// the new node's share.
+/// Prints how long the ring claim takes when one node joins, and how many partitions it moves. The
+/// moves are compared with the minimum possible, which is the new node's share of the ring.
 pub(crate) fn print() {
-    println!("a ring from scratch, and the join of a fresh node, n={N}     must < 1 s, 1.2x");
+    println!("claim of a new ring and of one join, n={N}; limits: 1 s, 1.2x the minimum moves");
     println!(
         "{:>6}{:>12}{:>12}{:>12}{:>8}{:>8}{:>8}{:>8}",
         "nodes", "partitions", "scratch ms", "join ms", "moved", "least", "ratio", "unsafe"

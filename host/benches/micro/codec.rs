@@ -8,7 +8,7 @@ use vnode_protocol::resp::wire::{ReplyLimits, check, transcode};
 
 use crate::rig::{VALUE, key};
 
-/// A request as clients send it.
+/// Encodes a command's arguments as a RESP request.
 fn request(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {

@@ -1,5 +1,5 @@
-//! Benchmarks batches of kv's GET and SET, through the guest and in native Rust on the same kind of
-//! rows.
+//! Benchmarks batches of GET and SET commands, both through the kv guest and through an equivalent
+//! native Rust implementation.
 
 use std::sync::Arc;
 

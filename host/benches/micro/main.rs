@@ -36,7 +36,7 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Time for each measurement; `--max-time SECONDS` changes it.
+/// Default time limit for each measurement; `--max-time SECONDS` overrides it.
 const TIME_MAX: Duration = Duration::from_millis(500);
 
 fn main() {

@@ -1,5 +1,5 @@
-//! The baseline: kv's GET and SET in native Rust, with the same requests, rows, transaction and
-//! replies as the guest.
+//! A native Rust implementation of the kv guest's GET and SET, used as the benchmark baseline. It
+//! uses the same requests, rows, transactions and replies as the guest.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl Runner for GuestRunner {
     }
 }
 
-/// A vnode without a guest.
+/// Runs GET and SET directly on a vnode's state, without a WebAssembly guest.
 pub(crate) struct Native {
     service: Arc<Service>,
     state: VnodeState,
@@ -55,8 +55,8 @@ impl Native {
 }
 
 impl Runner for Native {
-    /// Commits the whole batch at once, as a guest's vnode does. This is correct only if no key
-    /// repeats in the batch.
+    /// Runs the queued commands and commits their writes together, as a vnode with a guest does.
+    /// This is correct only if no key occurs twice among the commands.
     fn run(
         &mut self,
         mailbox: &mut VecDeque<Box<Request>>,

@@ -5,7 +5,7 @@ use vnode_ring::{HashId, NodeName, Ring, RingSize, coverage_plan, preflist, prim
 
 use crate::rig::key;
 
-/// 64 partitions on three nodes, n = 3.
+/// Builds a ring of 64 partitions on three nodes, with n = 3.
 fn three_nodes() -> Ring {
     let size = RingSize::new(64).unwrap();
     let names = ["a", "b", "c"].map(|name| NodeName::new(name).unwrap());

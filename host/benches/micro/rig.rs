@@ -17,18 +17,20 @@ use vnode_server::node::BUILT_IN;
 use vnode_store::{DiskSettings, Engine, Store};
 use vnode_wasm::{Guest, Placement, Values, VnodeState};
 
-/// Keys in the measured vnode; enough to exceed the processor's caches.
+/// Number of keys in the benchmarked vnode. It is large enough that the data does not fit the
+/// processor's caches.
 pub(crate) const KEYS: usize = 100_000;
-/// The time budget of a guest call, far more than it needs.
+/// The time limit for a guest call, set far above what any benchmarked call needs.
 pub(crate) const BUDGET: Duration = Duration::from_secs(1);
 /// The value of every key.
 pub(crate) const VALUE: [u8; 100] = [b'x'; 100];
 
-/// The step between consecutive keys, so that they are far apart and none repeats within a batch.
+/// The distance between the indexes of consecutively used keys. It spreads the accesses out, and
+/// ensures that no key repeats within a batch.
 const STRIDE: usize = 7919;
 const PARTITION: PartitionId = PartitionId::from_id(0);
 
-/// 16 bytes, such as `key:000000000042`.
+/// Returns the 16-byte key with this number, such as `key:000000000042`.
 pub(crate) fn key(number: usize) -> Vec<u8> {
     format!("key:{number:012}").into_bytes()
 }
@@ -127,7 +129,7 @@ pub(crate) trait Runner {
     );
 }
 
-/// Makes batches of one command over keys of one vnode.
+/// Generates batches of GET or SET requests for keys that all belong to one vnode.
 pub(crate) struct Load {
     keys: Vec<(u64, Vec<u8>)>,
     stats: Vec<CommandStats>,
@@ -168,8 +170,8 @@ impl Load {
         }
     }
 
-    /// Builds the next `size` commands. Their arguments share one buffer, as they would on a
-    /// connection.
+    /// Builds the next `size` requests. Their arguments share one buffer, like those of requests
+    /// read from one connection.
     pub(crate) fn batch(&mut self, command: &str, size: usize) -> VecDeque<Box<Request>> {
         let mut buffer = Vec::new();
         let mut places = Vec::new();

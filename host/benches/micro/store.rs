@@ -7,11 +7,12 @@ use vnode_store::{Batch, DiskSettings, Engine, Liveness, RowKey, Store};
 
 use crate::rig::{Backend, KEYS, Storage, VALUE, key};
 
-/// Rows of one commit while filling.
+/// Number of rows per write batch when the store is filled before a benchmark.
 const FILL: usize = 1000;
 const STRIDE: usize = 7919;
 
-/// Rows ready to be written: hash and key, and the bytes of an object with one version.
+/// Prepared benchmark data: the hash and key of each row, and one encoded object that all rows
+/// store.
 struct Rows {
     keys: Vec<(u64, Vec<u8>)>,
     object: Vec<u8>,
@@ -82,7 +83,8 @@ fn get(bencher: Bencher, backend: Backend) {
     bencher.bench_local(|| store.get(rows.next()).unwrap().unwrap().len());
 }
 
-/// After a restart, when the rows have left the write buffer and the cache is too small for them.
+/// Measures reads from the on-disk tables. The store is reopened with a small cache, so that rows
+/// are in neither the write buffer nor the cache.
 #[divan::bench]
 fn get_from_tables(bencher: Bencher) {
     let storage = Storage::new(Backend::Disk);

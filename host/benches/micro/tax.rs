@@ -1,8 +1,8 @@
-//! Measures the overhead of WebAssembly: kv through its guest against the same commands in native
-//! Rust.
+//! Measures the overhead of WebAssembly, by comparing the kv guest with the same commands
+//! implemented in native Rust.
 //!
-//! Guest and native rounds alternate, so that background load affects both. The printed ratio is
-//! the median of the rounds' ratios.
+//! Guest rounds and native rounds alternate, so that background load affects both equally. The
+//! printed ratio is the median of the ratios of all rounds.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -14,18 +14,19 @@ use crate::native::{GuestRunner, Native};
 use crate::rig::{Backend, Load, Runner, Storage, kv, state};
 
 const ROUNDS: usize = 15;
-/// Commands of one round.
+/// Number of commands in one measurement round.
 const COMMANDS: usize = 12_800;
 
 /// Prints the native and guest time per command for each backend, command and batch size.
 pub(crate) fn print() {
-    println!("ns per command, {ROUNDS} rounds in turn        must 2.0x, goal 1.3x");
+    println!("ns per command, {ROUNDS} alternating rounds; guest/native limit 2.0x, goal 1.3x");
     println!(
         "{:<8}{:<8}{:>7}{:>10}{:>10}{:>9}",
         "store", "", "batch", "native", "guest", "ratio"
     );
     for backend in [Backend::Memory, Backend::Disk] {
-        // Each runner needs its own engine, because a partition can be open only once.
+        // The guest and the native runner each need their own storage engine, because an engine can
+        // open a partition only once.
         let (service, ours, theirs) = (kv(), Storage::new(backend), Storage::new(backend));
         let mut load = Load::new(&service);
         let state_of = |storage| state(&service, storage);

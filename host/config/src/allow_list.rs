@@ -5,23 +5,23 @@ use std::net::Ipv6Addr;
 
 use super::codec::Endpoint;
 
-/// Host names and origins, in lower case.
+/// The host names and origins that the HTTP listener accepts, stored in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowList(Vec<Entry>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Entry {
-    /// A name, `*.suffix` or `*`.
+    /// An allowed host: an exact name, a `*.suffix` pattern, or `*` for any host.
     Host(String),
-    /// An origin as browsers send it, and its host.
+    /// An allowed origin, written as in a browser's `Origin` header, and the host name in it.
     Origin { origin: String, host: String },
 }
 
 impl AllowList {
-    /// Reads values that may each be a comma-separated list.
+    /// Parses the setting's values. Each value may be a comma-separated list of entries.
     ///
     /// # Errors
-    /// Names the entry that is neither a host nor an origin.
+    /// Fails if an entry is neither a host name nor an origin. The error names that entry.
     pub fn parse(values: &[String]) -> Result<AllowList, String> {
         let items = values.iter().flat_map(|value| value.split(','));
         let items = items.map(str::trim).filter(|item| !item.is_empty());
@@ -36,7 +36,7 @@ impl AllowList {
         entries.collect::<Result<_, _>>().map(AllowList)
     }
 
-    /// Whether a request may have this name, without its port, as its `Host`.
+    /// Whether `name` is allowed in a request's `Host` header. `name` must not include the port.
     pub fn has_host(&self, name: &str) -> bool {
         let name = name.to_ascii_lowercase();
         self.0.iter().any(|entry| match entry {
@@ -48,7 +48,7 @@ impl AllowList {
         })
     }
 
-    /// Whether pages of this origin may send requests.
+    /// Whether web pages from the origin `wanted` may send requests.
     pub fn has_origin(&self, wanted: &str) -> bool {
         self.0.iter().any(|entry| {
             matches!(entry, Entry::Origin { origin, .. } if origin.eq_ignore_ascii_case(wanted))
@@ -76,7 +76,7 @@ impl Entry {
             .strip_prefix('[')
             .and_then(|host| host.strip_suffix(']'));
         let is_ipv6 = bracketed.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok());
-        // Browsers leave the default port out.
+        // Omit the default port, as browsers do in the `Origin` header.
         let origin = match port == default_port {
             true => format!("{scheme}://{host}"),
             false => format!("{scheme}://{host}:{port}"),

@@ -3,10 +3,11 @@
 use super::file::Contents;
 use super::{Config, ConfigError, Origin};
 
-/// Room in a reply for the framing around a value and for its causal context.
+/// Number of bytes that a reply needs in addition to its value, for framing and the causal context.
 const REPLY_OVERHEAD_BYTES: usize = 256;
 
-/// The largest value that a guest can read, given that it holds several copies while replying.
+/// Returns the size of the largest value that a guest can read. A guest keeps several copies of the
+/// value in memory while it replies.
 fn readable_value_bytes(config: &Config) -> usize {
     config.memory_per_vnode / crate::VALUE_COPIES
 }
@@ -29,7 +30,8 @@ pub(super) fn fit_defaults(config: &mut Config) {
     (config.limits.value_bytes_max, config.limits.reply_bytes_max) = (value, reply);
 }
 
-/// Rejects the first pair of conflicting settings, naming the one that was set explicitly.
+/// Fails on the first pair of settings that conflict. The error names the setting that was set
+/// explicitly.
 pub(super) fn check(config: &Config, file: &Contents) -> Result<(), ConfigError> {
     quorums(config)?;
     services(config, file)?;
@@ -82,7 +84,8 @@ fn services(config: &Config, file: &Contents) -> Result<(), ConfigError> {
             let origin = file.origin(&key);
             Err(ConfigError::Value { key, why, origin })
         };
-        // Inherited values are clamped to a smaller n, but explicit values may not exceed n.
+        // A quorum size that the service sets explicitly may not exceed its n. An inherited quorum
+        // size is clamped to n instead.
         let mut demands = settings.demands;
         let demands = demands.named().map(|(name, value)| (name, Some(*value)));
         let numbers = [("r", quorum.r), ("w", quorum.w)];

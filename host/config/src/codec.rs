@@ -36,11 +36,12 @@ pub enum Kind {
     List,
 }
 
-/// Parses and formats one kind of value. `parse(show(v)) == v`.
+/// Parses and formats one kind of setting value. Parsing the output of `show` must give the
+/// original value.
 pub(super) trait Codec {
-    /// The type of the `Config` field.
+    /// The type of the `Config` field that stores the parsed value.
     type Value;
-    /// The value's type in the file and in help.
+    /// The value's type, as used in the settings file and in the help text.
     const KIND: Kind;
     /// Parses `text`. The error describes the valid values.
     fn parse(text: &str) -> Result<Self::Value, String>;
@@ -347,7 +348,8 @@ impl Codec for NodeName {
         let legal = |c: char| {
             c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | '@' | ':' | '[' | ']')
         };
-        // The name is also a directory under ./data, so it may not be or begin with a dot.
+        // The node name is also used as a directory name under ./data, so it must not start with a
+        // dot.
         if (1..=128).contains(&text.len()) && !text.starts_with('.') && text.chars().all(legal) {
             Ok(Some(text.to_owned()))
         } else {

@@ -2,7 +2,8 @@
 
 use super::settings::{SETTINGS, nearest};
 
-/// Variables that other parts of the program read.
+/// Names of the `VNODE_…` environment variables that are not settings, but that other parts of the
+/// program read.
 const OTHERS: [&str; 7] = [
     "VNODE_CA_CERT",
     "VNODE_CONFIG",

@@ -48,7 +48,7 @@ struct Entry {
     value: Value,
 }
 
-/// The part of TOML that settings use.
+/// A TOML value, reduced to the types that settings use.
 #[derive(Clone, Debug)]
 enum Value {
     Text(String),
@@ -96,7 +96,8 @@ impl Contents {
         for (key, value) in table {
             let dotted = format!("{prefix}{}", key.get_ref());
             match value.get_ref() {
-                // An empty table becomes an entry, so that an unknown table name is rejected.
+                // Keep an empty table as an entry, so that its name is still checked against the
+                // known keys.
                 DeValue::Table(inner) if !inner.is_empty() => {
                     self.gather(&format!("{dotted}."), inner, text);
                 }
@@ -147,7 +148,8 @@ impl Contents {
                     consistency.insert(service.to_owned(), mode);
                     continue;
                 }
-                // Entries are sorted, so `consistency` has already been read.
+                // `placement` depends on `consistency`, which was read first because the keys are
+                // sorted.
                 "placement" => {
                     let text: String = text(Kind::Word)?;
                     let wanted = Placement::parse(&text, consistency.get(service).copied());
@@ -198,7 +200,7 @@ impl Contents {
         Ok(())
     }
 
-    /// The overrides of each service.
+    /// Returns the settings that the file overrides for each service, by service name.
     pub(super) fn services(&self) -> BTreeMap<String, ServiceSettings> {
         self.services.clone()
     }
@@ -318,7 +320,8 @@ fn line_of(text: &str, offset: usize) -> usize {
     1 + before.filter(|byte| **byte == b'\n').count()
 }
 
-/// Suggests the valid key that was probably meant, by the edit distance of its last segment.
+/// Suggests a valid key for the unknown `key`, by comparing the edit distance of the part after the
+/// last dot.
 fn nearest(key: &str) -> Option<String> {
     if let Some(rest) = key.strip_prefix("services.") {
         return Some(format!("service.{rest}"));

@@ -41,14 +41,14 @@ pub use settings::{SETTINGS, Setting, find as setting};
 /// The effective settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Guests to serve, one service each. Earlier guests have priority for short command names.
-    /// Default none.
+    /// Guests to serve, each as one service. If several guests have a command of the same name, the
+    /// unqualified name refers to the earliest guest. Default none.
     pub vnodes: Vec<GuestSource>,
-    /// Identity in the cluster; `None` is `node@` and the advertised peer address. See
-    /// [`Config::node_name`].
+    /// The node's name in the cluster. If `None`, the name is `node@` followed by the advertised
+    /// peer address. See [`Config::node_name`].
     pub name: Option<String>,
-    /// Base port for the RESP, HTTP and peer listeners; 0 lets the system pick all three.
-    /// Default 7379. The listen addresses are already derived from it.
+    /// Base port for the RESP, HTTP and peer listeners; 0 lets the system pick all three ports.
+    /// Default 7379. The `resp`, `http` and `peer` fields already reflect this value.
     pub port: u16,
     /// Listen address for RESP clients. Default `127.0.0.1:<port>`.
     pub resp: SocketAddr,
@@ -57,22 +57,26 @@ pub struct Config {
     pub http: SocketAddr,
     /// Listen address for other nodes. Default `127.0.0.1:<port + 2>`.
     pub peer: SocketAddr,
-    /// HOST:PORT under which other nodes reach `peer`; `None` is the bound peer address.
+    /// The HOST:PORT that other nodes use to reach this node. If `None`, they use the address that
+    /// the peer listener is bound to.
     pub advertise: Option<String>,
     /// Peer or HTTP addresses (HOST:PORT, comma-separated) of the cluster to join.
     pub join: Option<String>,
-    /// Whether a join is committed at once.
+    /// Whether the node also plans and commits its join, instead of only staging it.
     pub auto_commit: bool,
-    /// How long a named node with a new data directory waits to be contacted by former peers before
-    /// it founds a cluster. Default 3 s.
+    /// How long a named node with an empty data directory waits before it creates a new cluster. If
+    /// the node was a member of a cluster before, its peers can contact it during this time.
+    /// Default 3 s.
     pub founding_delay: Duration,
-    /// Whether the data directory counts as an older copy at start. Default false.
+    /// Whether the node assumes at startup that its data directory was restored from an older copy,
+    /// such as a disk snapshot. Default false.
     pub assume_restored: bool,
     /// Whether HTTP clients on loopback may manage users without credentials.
     pub recover_users: bool,
-    /// Certificates for TLS between nodes (see `vnode_cluster::tls`); `None` disables TLS.
+    /// Directory with the certificates for TLS between nodes (see `vnode_cluster::tls`); `None`
+    /// disables TLS.
     pub tls_dir: Option<PathBuf>,
-    /// Certificate for TLS with RESP and HTTP clients; `None` disables TLS.
+    /// Directory with the certificate for TLS with RESP and HTTP clients; `None` disables TLS.
     pub client_tls_dir: Option<PathBuf>,
     /// Whether clients without TLS are served despite `client_tls_dir`. Default false.
     pub client_tls_optional: bool,
@@ -82,18 +86,19 @@ pub struct Config {
     pub http_allow: AllowList,
     /// Data directory; `None` is `./data/<name>`. See [`Config::data_dir`].
     pub data: Option<PathBuf>,
-    /// Partitions of a new cluster, a power of two from 8 to 4096. Default 64.
+    /// Number of partitions of a new cluster, a power of two from 8 to 4096. Default 64.
     pub ring_size: u32,
     /// How a new cluster hashes keys. Default `v1`.
     pub hash: HashId,
-    /// Replication of services that do not set their own. Default n=3 r=2 w=2.
+    /// Replication settings for services that do not set their own. Default n=3 r=2 w=2.
     pub replication: Replication,
     /// Per-service overrides, by service name. Set only in the file.
     pub services: BTreeMap<String, ServiceSettings>,
-    /// The consistency mode with which this node first deploys a service, overriding the mode that
-    /// its guest declares. Set only in the file.
+    /// Consistency mode by service name. It applies when this node first deploys the service, and
+    /// overrides the mode that the guest declares. Set only in the settings file.
     pub consistency: BTreeMap<String, Consistency>,
-    /// The placement with which this node first deploys a service. Set only in the file.
+    /// Placement by service name. It applies when this node first deploys the service. Set only in
+    /// the settings file.
     pub placement: BTreeMap<String, Placement>,
     /// Storage backend. Default `disk`.
     pub storage: StorageKind,
@@ -106,22 +111,25 @@ pub struct Config {
     /// Size of the node's object cache for disk storage, in bytes. Default 256 MiB. The coldest
     /// objects are evicted first.
     pub cache_bytes: usize,
-    /// Memory for rows, bytes per node; 0 is no limit, and `None` half of the cgroup's limit. A
-    /// memory store refuses writes beyond it with `OOM`; a disk store fits its caches into it.
+    /// The node's memory limit for rows, in bytes. 0 means no limit, and `None` means half of the
+    /// cgroup's limit. A memory store refuses writes beyond the limit with `OOM`. A disk store
+    /// sizes its caches to fit the limit.
     pub memory_max: Option<usize>,
-    /// Threads that run vnodes; 0 is one per core. Default 0. See [`Config::executor_count`].
+    /// Number of threads that run vnodes; 0 means one per core. Default 0. See
+    /// [`Config::executor_count`].
     pub executors: usize,
     /// Memory limit of one guest instance, in bytes. Default 64 MiB. Exceeding it gives
     /// `GUESTTRAP`.
     pub memory_per_vnode: usize,
     /// Time limit for one command inside a guest. Default 200 ms. Exceeding it gives `TIMEOUT`.
     pub command_budget: Duration,
-    /// Time without a command after which a guest instance is stopped; 0 keeps all. Default 60 s.
+    /// How long a guest instance may be idle before it is stopped; 0 never stops instances. Default
+    /// 60 s.
     pub instance_idle_timeout: Duration,
     /// Whether guests may use WebAssembly's garbage collection proposal. Default false.
     pub guest_gc: bool,
-    /// How long a member is down before others take over its replicas and its vote; 0 is never.
-    /// Default 10 min.
+    /// How long a member must be down before other nodes take over its replicas and its Raft vote;
+    /// 0 disables the takeover. Default 10 min.
     pub dead_node_timeout: Duration,
     /// Rack or zone of the node, used by the ring claim to spread replicas. Default none.
     pub location: Option<String>,
@@ -133,13 +141,14 @@ pub struct Config {
     pub slowlog_threshold: Duration,
     /// Maximum entries in the slow log; 0 turns it off. Default 128.
     pub slowlog_entries_max: usize,
-    /// Whether there are metrics with a `partition` label. Default off.
+    /// Whether the node exports metrics for each vnode, with a `partition` label. Default off.
     pub metrics_per_vnode: bool,
     /// Size, count and time limits.
     pub limits: Limits,
-    /// Where each setting came from, by key; a key that is missing has its default.
+    /// Where each setting came from, by key. A setting that is not in this map has its default
+    /// value.
     origins: BTreeMap<&'static str, Origin>,
-    /// The `http` setting as written, if it used a host name.
+    /// The original text of the `http` setting, if it gave a host name instead of an IP address.
     http_name: Option<String>,
     /// See [`Config::warnings`].
     warnings: Vec<String>,
@@ -180,14 +189,14 @@ pub struct Limits {
     pub stack_bytes_max: usize,
     /// Maximum size of a component file in bytes. Default 32 MiB. A larger component is refused.
     pub component_bytes_max: usize,
-    /// Maximum items that a coverage command may collect. Default 1 000 000. Exceeding it gives
-    /// `TOOBIG`.
+    /// Maximum number of items that a coverage command may collect from all vnodes. Default 1
+    /// 000 000. Exceeding it gives `TOOBIG`.
     pub coverage_items_max: usize,
     /// Maximum bytes that a coverage command may collect. Default 256 MiB. Exceeding it gives
     /// `TOOBIG`.
     pub coverage_bytes_max: usize,
-    /// Time limit for a command, from its last byte to its reply. Default 1 s. Exceeding it gives
-    /// `TIMEOUT` or `NOREPLICAS`.
+    /// Time limit for a command, measured from receiving its last byte to sending its reply.
+    /// Default 1 s. Exceeding it gives `TIMEOUT` or `NOREPLICAS`.
     pub request_timeout: Duration,
     /// Time limit for a coverage command. Default 30 s. Exceeding it gives `TIMEOUT`.
     pub coverage_timeout: Duration,
@@ -208,26 +217,28 @@ pub struct Limits {
     pub transfers_retention: Duration,
     /// How long each rollout stage is monitored, unless the rollout overrides it. Default 10 s.
     pub rollout_soak: Duration,
-    /// Commands that a new version must run before it is evaluated. Default 1000. With fewer, a
-    /// stage is monitored twice as long.
+    /// Number of commands that a new guest version must run before a rollout evaluates it. If it
+    /// has run fewer, the rollout stage is monitored for twice as long. Default 1000.
     pub rollout_commands_min: usize,
-    /// Rollback threshold: traps per 1000 commands, above the old version's rate. Default 0.
+    /// A rollout is rolled back if the new version's traps per 1000 commands exceed the old
+    /// version's by more than this number. Default 0.
     pub rollout_traps_per_mille: usize,
-    /// Rollback threshold: errors per 1000 commands, which must also be 10 more than twice the old
-    /// version's. Default 1.
+    /// A rollout is rolled back if the new version has more than this many errors per 1000
+    /// commands. Its error count must also exceed twice the old version's count by 10. Default 1.
     pub rollout_errors_per_mille: usize,
-    /// Rollback threshold: 99th percentile latency, as a percentage of the old version's. Default
-    /// 150.
+    /// A rollout is rolled back if the new version's 99th percentile latency exceeds this
+    /// percentage of the old version's. Default 150.
     pub rollout_p99_percent: usize,
-    /// Rollback threshold: commands per 1000 for which a canary's reply or writes differ from the
-    /// old version's. Default 1; 1000 disables the check.
+    /// A rollout is rolled back if more than this many of 1000 commands give a different reply or
+    /// different writes in the new version than in the old version. Default 1; 1000 disables the
+    /// check.
     pub rollout_divergence_per_mille: usize,
-    /// Rollback threshold: a canary's time in the guest per command, as a percentage of the old
-    /// version's on the same commands. It applies to the fastest calls and to the median. Default
-    /// 250.
+    /// A rollout is rolled back if the new version's execution time exceeds this percentage of the
+    /// old version's on the same commands. Both the fastest calls and the median are compared.
+    /// Default 250.
     pub rollout_time_percent: usize,
-    /// Rollback threshold: memory of a new version's instance as a percentage of
-    /// `memory_per_vnode`, if it also exceeds the old version's peak. Default 80.
+    /// A rollout is rolled back if an instance of the new version uses more than this percentage of
+    /// `memory_per_vnode`, and also more than the old version's peak. Default 80.
     pub rollout_memory_percent: usize,
 }
 
@@ -235,7 +246,7 @@ pub struct Limits {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GuestSource {
-    /// Built into the binary, by its name.
+    /// A guest that is built into the binary, identified by its name.
     BuiltIn(String),
     /// A component on disk.
     File(PathBuf),
@@ -268,17 +279,17 @@ fn milliseconds<S: Serializer>(time: &Option<Duration>, to: S) -> Result<S::Ok, 
 /// Maximum replicas of a key.
 pub const N_MAX: u16 = 8;
 
-/// A guest needs this many times the size of a value in memory to read it.
+/// Number of copies of a value that a guest needs to have in memory to read the value.
 pub const VALUE_COPIES: usize = 4;
 
 /// How many replicas there are, and how many of them a read and a write wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Replication {
-    /// Replicas of each key, 1 to 8.
+    /// Number of replicas of each key, from 1 to 8.
     pub n: u32,
-    /// Replicas that a read waits for, 1 to n.
+    /// Number of replicas that a read waits for, from 1 to n.
     pub r: u32,
-    /// Replicas that a write waits for, 1 to n.
+    /// Number of replicas that a write waits for, from 1 to n.
     pub w: u32,
     /// Additional requirements on the replicas of a quorum.
     pub demands: Demands,
@@ -287,9 +298,9 @@ pub struct Replication {
 /// Requirements on the replicas of a quorum, named as in Riak. 0 disables a requirement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Demands {
-    /// How many of the r replicas must be owners rather than fallbacks.
+    /// How many of the r replicas of a read must be partition owners rather than fallbacks.
     pub pr: u32,
-    /// How many of the w replicas must be owners rather than fallbacks.
+    /// How many of the w replicas of a write must be partition owners rather than fallbacks.
     pub pw: u32,
     /// How many of the w replicas must have the write on disk.
     pub dw: u32,
@@ -317,7 +328,7 @@ pub enum HashId {
     V1,
     /// SHA-1 over Erlang's external term format, which places keys as `riak_core` does.
     EtfSha1,
-    /// Like `V1`, with ranges that are runs of Redis Cluster's hash slots.
+    /// Like `V1`, but each range of the ring consists of consecutive Redis Cluster hash slots.
     Slots,
 }
 
@@ -325,7 +336,7 @@ pub enum HashId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StorageKind {
-    /// In the data directory.
+    /// Rows are stored on disk, in the data directory.
     Disk,
     /// In memory only; rows are lost when the process stops.
     Memory,
@@ -335,11 +346,11 @@ pub enum StorageKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SyncMode {
-    /// Before the write is acknowledged.
+    /// Sync each write before it is acknowledged.
     Always,
-    /// At most `sync_interval` after the write is acknowledged.
+    /// Sync each write at most `sync_interval` after it is acknowledged.
     Interval,
-    /// Left to the operating system.
+    /// Never sync; the operating system decides when writes reach the disk.
     Never,
 }
 
@@ -360,11 +371,11 @@ pub enum LogFormat {
 pub enum Origin {
     /// The setting was not given.
     Default,
-    /// A flag, by its name without dashes.
+    /// A command-line flag, identified by its name without the leading dashes.
     Flag(&'static str),
     /// An environment variable.
     Env(&'static str),
-    /// A line of the file.
+    /// A line of the settings file.
     File {
         /// Path of the settings file.
         path: PathBuf,
@@ -376,9 +387,11 @@ pub enum Origin {
 /// The unparsed settings from each source. Settings that were not given are absent.
 #[derive(Clone, Debug, Default)]
 pub struct Layers {
-    /// Flags by the key of their setting. More than one value only for lists.
+    /// The values of command-line flags, by setting key. Only list settings have more than one
+    /// value.
     pub flags: BTreeMap<&'static str, Vec<String>>,
-    /// Environment variables by the key of their setting. Lists are separated by commas.
+    /// The values of environment variables, by setting key. The items of a list are separated by
+    /// commas.
     pub env: BTreeMap<&'static str, String>,
     /// The parsed settings file.
     pub file: FileContents,
@@ -429,7 +442,8 @@ pub enum ConfigError {
 }
 
 impl Config {
-    /// Applies the layers over the defaults and validates the result.
+    /// Applies the settings file, environment and flags over the defaults, and validates the
+    /// result.
     ///
     /// # Errors
     /// Returns the first invalid setting.
@@ -467,7 +481,8 @@ impl Config {
         origin: Origin,
     ) -> Result<(), ConfigError> {
         let key = setting.key;
-        // Environment files leave spaces and carriage returns behind. In a path they are legal.
+        // Trim the value, because environment files often add spaces and carriage returns. Paths
+        // are not trimmed, since they may contain those characters.
         if setting.kind != Kind::Path {
             values = values.iter().map(|text| text.trim().to_owned()).collect();
         }
@@ -503,8 +518,8 @@ impl Config {
             .extend(environment::unknown_warning(name, value));
     }
 
-    /// Warnings about settings that were accepted or ignored but are probably mistakes, one line
-    /// each.
+    /// Returns one-line warnings about probable mistakes in the settings that did not cause an
+    /// error.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -540,7 +555,7 @@ impl Config {
             .unwrap_or_else(|| Path::new("data").join(name))
     }
 
-    /// Threads that run vnodes, at least 1.
+    /// Returns the number of threads that run vnodes, which is at least 1.
     pub fn executor_count(&self) -> usize {
         if self.executors > 0 {
             return self.executors;
@@ -548,8 +563,8 @@ impl Config {
         std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
     }
 
-    /// Returns a service's replication. The operator's settings override the guest's, which
-    /// override the node's defaults.
+    /// Returns a service's replication settings. The operator's settings for the service take
+    /// precedence, then the guest's declaration, then the node's defaults.
     pub fn service_replication(&self, service: &str, guest: Quorum) -> Replication {
         let operator = self.services.get(service).copied().unwrap_or_default();
         Replication {
@@ -567,8 +582,9 @@ impl Config {
 }
 
 impl Limits {
-    /// Stack size for a thread that runs guests. A command may call the host, which runs `merge`
-    /// or `migrate` in a second instance with a stack allowance of its own.
+    /// Returns the stack size for a thread that runs guests. The stack must fit two guest
+    /// instances, because a command can make the host run `merge` or `migrate` in a second
+    /// instance.
     pub fn thread_stack_bytes(&self) -> usize {
         const HOST_STACK_BYTES: usize = 2 << 20;
         2 * self.stack_bytes_max + HOST_STACK_BYTES

@@ -36,7 +36,8 @@ impl Codec for Address {
     }
 }
 
-/// The lowest address of a name, IPv4 first, so that the choice is the same at every start.
+/// Resolves a host name. Picks the lowest address, preferring IPv4, so that every start of the node
+/// picks the same one.
 fn resolve(name: &str, port: u16) -> Result<SocketAddr, String> {
     let addresses = (name, port).to_socket_addrs().map_err(|error| {
         format!("cannot resolve {name:?} ({error}); give an IP address, or :{port} for all")

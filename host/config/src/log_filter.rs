@@ -8,7 +8,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::codec::{Codec, Kind};
 
-/// Targets that make a useful filter on their own, with the modules below them.
+/// Prefixes of the log targets that a filter may name without also giving a level.
 const TARGETS: [&str; 4] = ["vnode", "guest", "openraft", "host"];
 
 /// A filter of log lines.

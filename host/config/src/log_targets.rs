@@ -1,6 +1,7 @@
 //! Translates log filters that name the modules of release 0.1.0, when the host was one crate.
 
-/// Each released module below `vnode_host`, and the targets that its code logs under now.
+/// Maps each module of release 0.1.0's `vnode_host` crate to the log targets that its code uses
+/// now.
 const MOVED: [(&str, &[&str]); 12] = [
     ("config", &["vnode_config"]),
     (
@@ -20,13 +21,15 @@ const MOVED: [(&str, &[&str]); 12] = [
     ("node", &["vnode_server"]),
     ("resp", &["vnode_protocol"]),
     ("store", &["vnode_store"]),
-    // Targets match by prefix, so `vnode` alone would select every crate.
+    // Keep the `::`. Log targets match by prefix, so `vnode` alone would select every `vnode_*`
+    // crate.
     ("vnode", &["vnode::"]),
     ("wasm", &["vnode_wasm", "vnode_replica"]),
 ];
 
-/// Prepends directives for the current log targets to each directive that names a 0.1.0 module. A
-/// path inside such a module selects the whole module.
+/// Extends a log filter so that the module names of release 0.1.0 still work. For each directive
+/// that names such a module, it adds directives for the current log targets. Naming a submodule
+/// selects the whole module.
 pub fn expand_log_targets(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {
@@ -54,7 +57,7 @@ mod tests {
     use super::expand_log_targets as expand;
 
     #[test]
-    fn released_modules_select_the_crates_that_replaced_them() {
+    fn old_module_names_in_a_log_filter_select_the_crates_that_replaced_them() {
         assert_eq!(
             expand("warn,vnode_host::store::flush=debug"),
             "warn,vnode_store=debug,vnode_host::store::flush=debug"

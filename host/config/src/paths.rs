@@ -1,11 +1,12 @@
-//! Paths in settings. No shell expands `~` in a file, in a unit's environment or in `--data=~/x`.
+//! Expands `~` in path settings. The shell does not expand it in a settings file, in a systemd
+//! unit's environment or in `--data=~/x`.
 
 use std::path::{Path, PathBuf};
 
 /// Replaces a leading `~` with the home directory.
 ///
-/// A path that exists as it is written stays unchanged: version 0.1.0 created `./~`, and a node
-/// must not abandon the data that it has there.
+/// If the unexpanded path exists, it is returned unchanged. Version 0.1.0 created a directory
+/// literally named `~`, and an upgraded node must keep using the data in it.
 pub fn expand_home(path: &Path) -> Result<PathBuf, String> {
     match path.strip_prefix("~") {
         Ok(rest) if !path.exists() => {
@@ -19,7 +20,8 @@ pub fn expand_home(path: &Path) -> Result<PathBuf, String> {
     }
 }
 
-/// A warning for a path that is used literally although a shell would have changed it.
+/// Returns a warning if a path contains shell syntax, such as `$` or quotes, that the node does not
+/// interpret.
 pub(super) fn literal_warning(text: &str) -> Option<String> {
     let path = expand_home(Path::new(text)).ok()?;
     let path = path.to_str()?;

@@ -1,8 +1,9 @@
 //! The table of all settings: file key, flag, environment variable, help text, parser and
 //! formatter.
 //!
-//! The command line, the file, `host config default` and `host config show` are all generated from
-//! this table, so a setting added here appears in each of them.
+//! The command-line flags, the keys of the settings file, `host config default` and
+//! `host config show` are all generated from this table, so a setting added here appears in each of
+//! them.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -31,8 +32,8 @@ pub struct Setting {
     pub value_name: &'static str,
     /// One line of help: the meaning, the unit, and the effect of exceeding a limit.
     pub help: &'static str,
-    /// Parses the values and sets the field. List settings use all values, and others only the
-    /// last.
+    /// Parses the given values and sets the `Config` field. A list setting uses all values; any
+    /// other setting uses only the last value.
     pub(super) set: fn(&mut Config, &[String]) -> Result<(), String>,
     /// Formats the effective value; empty if the setting is unset.
     pub show: fn(&Config) -> String,
@@ -61,7 +62,8 @@ fn last(values: &[String]) -> &str {
 }
 
 const KIB: u64 = 1 << 10;
-/// Leaves room in one request for a value and the other arguments.
+/// Upper bound of the value size limit. It is half of the largest request, which leaves room for
+/// the other arguments.
 const VALUE_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64 / 2;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -131,8 +133,8 @@ const PORT: Setting = Setting {
     show: |config| Port::show(&config.port),
 };
 
-/// All settings, in the order used by help and `host config`. `port` must come before the addresses
-/// that it sets.
+/// All settings, in the order used by the help text and `host config`. `port` must come before
+/// `resp`, `http` and `peer`, because it overwrites those addresses.
 #[rustfmt::skip]
 pub const SETTINGS: &[Setting] = &[
     VNODE,
@@ -157,10 +159,10 @@ pub const SETTINGS: &[Setting] = &[
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
     setting!("founding_delay", "founding-delay", "VNODE_FOUNDING_DELAY", Time<0, HOUR>, "TIME", founding_delay,
-        "How long a named node with a new data directory and no --join waits before it serves, in \
-         case it was a member and its former peers contact it"),
+        "How long a named node with a new data directory and no --join waits before it creates a \
+         cluster; if it was a member before, its peers can contact it during this time"),
     setting!("assume_restored", "assume-restored", "VNODE_ASSUME_RESTORED", Switch, "BOOL", assume_restored,
-        "Treat the data directory as an older copy, as after a rollback to a disk snapshot"),
+        "Assume that the data directory was restored from an older copy, such as a disk snapshot"),
     setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,
         "After a lost admin password: let HTTP clients on loopback manage users without \
          credentials"),
@@ -212,8 +214,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("guest_gc", "guest-gc", "VNODE_GUEST_GC", Switch, "BOOL", guest_gc,
         "Accept guests that use WebAssembly's garbage collection proposal"),
     setting!("dead_node_timeout", "dead-node-timeout", "VNODE_DEAD_NODE_TIMEOUT", Time<0, YEAR>, "TIME", dead_node_timeout,
-        "Replace the replicas and the vote of a node that has been down for this long, until it \
-         returns; 0s disables this"),
+        "After a node has been down for this long, other nodes take over its replicas and its Raft \
+         vote until it returns; 0s disables this"),
     setting!("location", "location", "VNODE_LOCATION", Label, "PLACE", location,
         "Rack or zone of the node; replicas are spread over different locations [default: none]"),
     setting!("log", "log", "VNODE_LOG", LogFilter, "FILTER", log,
@@ -281,24 +283,25 @@ pub const SETTINGS: &[Setting] = &[
         "How long each rollout stage is monitored, unless `host guest upgrade --soak` overrides \
          it"),
     setting!("limits.rollout_commands_min", "rollout-commands-min", "VNODE_ROLLOUT_COMMANDS_MIN", Count<0, 1_000_000_000>, "N", limits.rollout_commands_min,
-        "Commands that a new version must run before it is evaluated; with fewer, a stage is \
-         monitored twice as long"),
+        "Number of commands that a new version must run before a rollout evaluates it; if it has \
+         run fewer, the stage is monitored for twice as long"),
     setting!("limits.rollout_traps_per_mille", "rollout-traps-per-mille", "VNODE_ROLLOUT_TRAPS_PER_MILLE", Count<0, 1000>, "N", limits.rollout_traps_per_mille,
-        "Rollback threshold: traps per 1000 commands, above the old version's rate"),
+        "Roll back if the new version's traps per 1000 commands exceed the old version's by more \
+         than this"),
     setting!("limits.rollout_errors_per_mille", "rollout-errors-per-mille", "VNODE_ROLLOUT_ERRORS_PER_MILLE", Count<0, 1000>, "N", limits.rollout_errors_per_mille,
-        "Rollback threshold: errors per 1000 commands, which must also be 10 more than twice the \
-         old version's rate"),
+        "Roll back if the new version has more errors per 1000 commands than this; its error count \
+         must also exceed twice the old version's by 10"),
     setting!("limits.rollout_p99_percent", "rollout-p99-percent", "VNODE_ROLLOUT_P99_PERCENT", Count<100, 1_000_000>, "N", limits.rollout_p99_percent,
-        "Rollback threshold: 99th percentile latency, as a percentage of the old version's"),
+        "Roll back if the new version's p99 latency exceeds this percentage of the old version's"),
     setting!("limits.rollout_divergence_per_mille", "rollout-divergence-per-mille", "VNODE_ROLLOUT_DIVERGENCE_PER_MILLE", Count<0, 1000>, "N", limits.rollout_divergence_per_mille,
-        "Rollback threshold: commands per 1000 whose result differs from the old version's; 1000 \
-         disables the check"),
+        "Roll back if more than this many of 1000 commands give a different result in the new \
+         version; 1000 disables the check"),
     setting!("limits.rollout_time_percent", "rollout-time-percent", "VNODE_ROLLOUT_TIME_PERCENT", Count<100, 1_000_000>, "N", limits.rollout_time_percent,
-        "Rollback threshold: time in the guest per command, as a percentage of the old version's \
-         on the same commands"),
+        "Roll back if the new version's execution time exceeds this percentage of the old \
+         version's on the same commands"),
     setting!("limits.rollout_memory_percent", "rollout-memory-percent", "VNODE_ROLLOUT_MEMORY_PERCENT", Count<1, 100>, "N", limits.rollout_memory_percent,
-        "Rollback threshold: memory of an instance as a percentage of memory_per_vnode, if it \
-         also exceeds the old version's peak"),
+        "Roll back if an instance of the new version uses more than this percentage of \
+         memory_per_vnode, and also more than the old version's peak"),
 ];
 
 /// Looks up a setting by its dotted key.
@@ -306,7 +309,7 @@ pub fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
 }
 
-/// The setting that `name` is probably a misspelling of.
+/// Returns the setting with a name similar to `name`, to suggest for a misspelling.
 pub(super) fn nearest(name: &str) -> Option<&'static Setting> {
     let flag = name.to_ascii_lowercase().replace('_', "-");
     let distance = |setting: &&Setting| strsim::osa_distance(&flag, setting.flag);

@@ -63,7 +63,7 @@ fn precedence_is_flag_then_environment_then_file_then_default() {
 }
 
 #[test]
-fn every_setting_obeys_the_precedence() {
+fn every_setting_prefers_flag_then_environment_then_file() {
     for setting in SETTINGS.iter().filter(|setting| setting.kind != Kind::List) {
         let [low, middle, high] = samples(setting);
         let quoted = if matches!(setting.kind, Kind::Number | Kind::Switch) {
@@ -72,7 +72,7 @@ fn every_setting_obeys_the_precedence() {
             format!("{low:?}")
         };
         let file = format!("{} = {quoted}", setting.key);
-        // Raise related limits so that no sample conflicts with them.
+        // Raise the related limits, so that this setting's sample values do not conflict with them.
         let related_limits: &[(&'static str, &str)] = match setting.key {
             "limits.value_bytes_max" => &[("limits.reply_bytes_max", "1GiB")],
             _ => &[],
@@ -130,7 +130,7 @@ fn samples(setting: &Setting) -> [&'static str; 3] {
 }
 
 #[test]
-fn every_default_round_trips_through_its_text() {
+fn every_default_value_can_be_formatted_and_parsed_back() {
     for setting in SETTINGS {
         let shown = (setting.show)(&Config::default());
         if shown.is_empty() {
@@ -206,7 +206,7 @@ fn a_node_is_named_after_its_peer_address() {
 }
 
 #[test]
-fn guests_are_files_or_built_in_and_env_lists_them_with_commas() {
+fn guest_setting_accepts_files_built_in_names_and_comma_separated_lists() {
     let config = resolve(
         &[],
         &[("vnode", "kv, ./x/ping,c.wasm")],
@@ -469,7 +469,7 @@ fn invalid_value_error_names_the_key_and_flag() {
 }
 
 #[test]
-fn kubernetes_service_links_are_ignored_without_a_warning() {
+fn variables_injected_by_kubernetes_are_ignored_without_a_warning() {
     let mut config = resolve(&[], &[("port", "tcp://10.0.0.1:7379")], "port = 9000");
     assert_eq!(config.port, 9000);
     for (name, value) in [
@@ -573,7 +573,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn the_largest_value_fits_into_a_guest_and_a_reply() {
+fn value_size_limit_must_fit_guest_memory_and_the_reply_size_limit() {
     let small = resolve(&[("memory_per_vnode", "2MiB")], &[], "");
     assert_eq!(small.limits.value_bytes_max, 512 << 10);
     let error = refusal("memory_per_vnode = '2MiB'\nlimits.value_bytes_max = '1MiB'");

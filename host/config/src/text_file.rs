@@ -4,10 +4,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Stops a wrong path, such as a device or a data file, from filling the memory.
+/// Maximum file size to read. It keeps a mistaken path, such as a device or a data file, from
+/// filling the memory.
 const BYTES_MAX: u64 = 256 << 20;
 
-/// The contents of a file in UTF-8 or, with a byte order mark, UTF-16. The mark is removed.
+/// Reads a text file as UTF-8, or as UTF-16 if its byte order mark says so. Strips the byte order
+/// mark.
 pub fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     let length = File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
@@ -46,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn a_legacy_encoding_is_refused_with_its_line() {
+    fn file_in_a_legacy_encoding_is_rejected_with_the_line_number() {
         let error = decode(b"n = 3\nlocation = 'Z\xfcrich'").unwrap_err();
         assert_eq!(
             error.to_string(),

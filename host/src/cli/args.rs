@@ -129,7 +129,7 @@ pub enum Command {
     Cluster(Cluster),
     /// Show which node owns each partition
     Ring {
-        /// The part of the ring to show; defaults to the whole ring.
+        /// Which view of the ring to show; by default, all partitions are shown.
         #[command(subcommand)]
         command: Option<Ring>,
     },
@@ -138,7 +138,7 @@ pub enum Command {
         /// Refresh the list until no transfer is left
         #[arg(long)]
         watch: bool,
-        /// A change to make instead of listing the transfers.
+        /// A subcommand that controls transfers. Without it, the transfers are listed.
         #[command(subcommand)]
         command: Option<Transfers>,
     },
@@ -180,8 +180,8 @@ pub enum Command {
     /// Create test certificates for TLS
     #[command(subcommand)]
     Tls(Tls),
-    /// Recover a stopped node after the permanent loss of most voters, or of the cluster it was
-    /// joining
+    /// Make a stopped node usable again after most Raft voters, or the cluster that it was joining,
+    /// are lost for good
     Recover(Recover),
     /// Measure throughput and latency under load, and verify the replies
     #[command(subcommand)]
@@ -242,8 +242,8 @@ pub enum Cluster {
         #[arg(value_name = "ADDR")]
         address: String,
     },
-    /// Stage a node's leave: it hands off its partitions and stops. Cancels an uncommitted join at
-    /// once
+    /// Stage a node's leave: the node hands off its partitions and stops. If the node's join is not
+    /// yet committed, the join is cancelled at once
     Leave {
         /// The node that leaves [default: the node at --endpoint]
         node: Option<String>,
@@ -257,7 +257,8 @@ pub enum Cluster {
         /// Name of the failed node
         node: String,
     },
-    /// Mark a node as down, without a plan: it keeps its partitions and loses its vote
+    /// Mark a node as down immediately, without a plan; it keeps its partitions but stops being a
+    /// Raft voter
     Down {
         /// Name of the node, which must be unreachable
         node: String,
@@ -276,8 +277,8 @@ pub enum Cluster {
         /// Relative weight; nodes start with 100
         weight: u16,
     },
-    /// Stage doubling or halving the number of partitions; the current number cancels a running
-    /// resize
+    /// Stage doubling or halving the number of partitions; to cancel a running resize, give the
+    /// current number
     Resize {
         /// New number of partitions, a power of two
         partitions: u16,
@@ -286,7 +287,7 @@ pub enum Cluster {
     Plan,
     /// Apply a plan; exit 5 if the plan is out of date
     Commit(Commit),
-    /// Discard the staged changes; nodes staged to join stop and can be restarted
+    /// Discard the staged changes; nodes that were waiting to join stop, and can be restarted
     Clear,
     /// Wait until the cluster is settled or the node is ready; exit 4 on --timeout
     Wait {
@@ -317,7 +318,8 @@ pub struct Commit {
     /// ID of the plan [default: the last plan that this node showed]
     #[arg(value_parser = plan_name)]
     pub plan: Option<String>,
-    /// Then wait until the cluster is settled, for at most TIME (10m if omitted); exit 4 on timeout
+    /// After the commit, wait up to TIME (10m if omitted) until the cluster is settled; exit 4 on
+    /// timeout
     #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "10m", value_parser = duration)]
     pub wait: Option<Duration>,
 }
@@ -327,8 +329,8 @@ pub struct Commit {
 pub enum Goal {
     /// The node accepts commands.
     Ready,
-    /// No transfer is running, no member is leaving and all voters are in place: a node can be
-    /// stopped safely.
+    /// No transfer is running, no member is leaving and the set of Raft voters is complete, so a
+    /// node can be stopped safely.
     Settled,
 }
 
@@ -395,8 +397,8 @@ pub enum Guest {
     },
     /// Run a new version on copies of live commands, discard its writes and report the differences
     Shadow(Shadow),
-    /// Roll out a new version to all nodes without downtime; rolls back automatically if it does
-    /// worse
+    /// Roll out a new version to all nodes without downtime; rolls back automatically if the new
+    /// version performs worse than the old one
     Upgrade(Upgrade),
     /// Pause the rollout
     Pause(OfService),
@@ -409,7 +411,8 @@ pub enum Guest {
         /// Selects the service to roll back.
         #[command(flatten)]
         of: OfService,
-        /// Also put back the keys that have not been written since; works after a rollback, too
+        /// Also restore the previous values of the keys that the new version wrote, unless they
+        /// were written again since; can also be used after a rollback
         #[arg(long)]
         restore: bool,
     },
@@ -433,13 +436,14 @@ pub struct Upgrade {
 pub struct Shadow {
     /// A .wasm component or a built-in guest; if omitted, show the current or last shadow run
     pub file: Option<PathBuf>,
-    /// Target service [default: the node's only service, or the one the component names]
+    /// Target service [default: the node's only service, or else the service name that the
+    /// component declares]
     #[arg(long)]
     pub service: Option<String>,
-    /// Partitions whose commands are copied [default: a few, spread over the ring]
+    /// Partitions whose commands the new version also runs [default: a few, spread over the ring]
     #[arg(long, value_name = "P,…", value_delimiter = ',', requires = "file")]
     pub partitions: Option<Vec<u16>>,
-    /// Copy the commands of this percentage of the node's partitions
+    /// Percentage of the node's partitions whose commands the new version also runs
     #[arg(long, value_name = "P%", value_parser = percent, conflicts_with = "partitions", requires = "file")]
     pub share: Option<u8>,
     /// Duration of the shadow run [default: 30s]
@@ -453,7 +457,8 @@ pub struct Shadow {
 /// Rollout options, shared by `host guest plan` and `host guest upgrade`.
 #[derive(Args, Debug)]
 pub struct Terms {
-    /// Target service [default: the node's only service, or the one the component names]
+    /// Target service [default: the node's only service, or else the service name that the
+    /// component declares]
     #[arg(long)]
     pub service: Option<String>,
     /// Percentage of the ring that gets the new version first; at most one partition per node
@@ -468,11 +473,12 @@ pub struct Terms {
     /// Proceed even if `guest plan` reports removed commands or unreadable values
     #[arg(long)]
     pub force: bool,
-    /// Allow these commands to reply differently from the old version; all commands if none is
-    /// named
+    /// Allow the new version to reply differently from the old version to these commands, or to all
+    /// commands if none is named
     #[arg(long, value_name = "COMMAND,…", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
     pub expect_divergence: Option<String>,
-    /// Let the new version answer unchecked; only a sample of the canaries' commands is compared
+    /// Use the new version's results without first checking them against the old version; only a
+    /// sample of commands on the canary partitions is compared
     #[arg(long)]
     pub unguarded: bool,
 }
@@ -570,8 +576,8 @@ pub struct Dev {
     /// Number of nodes in the cluster; their data is deleted on exit
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub nodes: u16,
-    /// RESP port of the first node; HTTP and peer ports follow it, and each further node adds 10; 0
-    /// picks free ports
+    /// RESP port of the first node; its HTTP and peer ports are the next two, and each further
+    /// node's ports are 10 higher; 0 picks free ports
     #[arg(long, default_value = "7379", value_name = "PORT")]
     pub port: u16,
 }

@@ -21,7 +21,7 @@ use super::table::{Table, count, optional, size};
 /// The commands of `host backup`.
 #[derive(Debug, Subcommand)]
 pub enum Backup {
-    /// Back up all services while they serve; only changes since the last backup are stored
+    /// Back up all services while they keep running; only changes since the last backup are stored
     Create {
         /// The backup destination.
         #[command(flatten)]
@@ -29,7 +29,8 @@ pub enum Backup {
         /// Bytes of rows to read per second; 0 means no limit
         #[arg(long, value_name = "SIZE", default_value = "32MiB")]
         rate: ByteSize,
-        /// Go on even if acknowledged writes may be only on nodes that are down
+        /// Continue even if some acknowledged writes may be missing because the nodes that store
+        /// them are down
         #[arg(long)]
         allow_incomplete: bool,
     },
@@ -37,18 +38,20 @@ pub enum Backup {
     List(Destination),
     /// Read a backup completely and check it
     Verify(Chosen),
-    /// Replace the services of a backup with their backed-up state
+    /// Restore the services in a backup to the state that they had when it was taken
     Restore {
         /// Selects the backup to restore.
         #[command(flatten)]
         chosen: Chosen,
-        /// Replace the services that have the same names, and delete their rows
+        /// Replace existing services that have the same names as services in the backup, and delete
+        /// their rows
         #[arg(long)]
         yes: bool,
         /// Bytes of rows to load per second; 0 means no limit
         #[arg(long, value_name = "SIZE", default_value = "0")]
         rate: ByteSize,
-        /// Leave the restored timers, messages and HTTP requests paused, as a drill should
+        /// Keep the restored timers, messages and HTTP requests paused; use this when testing a
+        /// restore
         #[arg(long)]
         pause_effects: bool,
     },
@@ -183,7 +186,8 @@ fn create(
     options: CreateOptions,
 ) -> Result<Manifest, Error> {
     let (remote, repository) = (Remote::new(session).map_err(boxed)?, at.open(true)?);
-    // Catch interrupts, so that the backup can release the messages that it holds back.
+    // Catch interrupts, so that a cancelled backup can resume the delivery of guest messages, which
+    // it has paused.
     let (bar, interrupt) = (Bar::new(session, "backing up"), Interrupt::watch()?);
     let mut show = until_interrupted(&interrupt, show_progress(&bar, "backing up"));
     vnode_backup::create(&remote, &repository, options, &mut show)
@@ -217,11 +221,11 @@ fn restore(
                 manifest.id,
                 shortfall.escape_debug()
             ),
-            next: "nothing was changed; name it or an earlier one with --id",
+            next: "nothing was changed; select this backup or an earlier one with --id",
         });
     }
     let bar = Bar::new(session, "verifying");
-    // Catch interrupts, so that the restore can delete the rows that it has loaded.
+    // Catch interrupts, so that a cancelled restore can delete the rows that it has already loaded.
     let interrupt = Interrupt::watch()?;
     let [mut verifying, mut loading] = ["verifying", "restoring"]
         .map(|verb| until_interrupted(&interrupt, show_progress(&bar, verb)));

@@ -120,8 +120,8 @@ fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
     Ok(args.during.clone())
 }
 
-/// Returns the nodes to load: those given with `--node`, or else all members that the endpoint
-/// reports as up. With `--node`, the endpoint may be unreachable.
+/// Returns the nodes to send load to: those given with `--node`, or else all members that the node
+/// at `--endpoint` reports as up. With `--node`, it is not an error if `--endpoint` is unreachable.
 fn targets(
     session: &Session<'_>,
     args: &BenchRun,
@@ -190,7 +190,8 @@ fn default_report_dir(time: SystemTime) -> PathBuf {
     PathBuf::from(format!("bench-{}", text.replace(['-', ':'], "")))
 }
 
-/// The first Ctrl-C stops the run, which still writes its report. The second exits the program.
+/// Installs a Ctrl-C handler. The first Ctrl-C stops the benchmark, which still writes its report.
+/// The second Ctrl-C exits the program.
 fn stop_on_interrupt(stop: &Arc<AtomicBool>) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -211,7 +212,8 @@ fn stop_on_interrupt(stop: &Arc<AtomicBool>) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Shows progress: each window on the bar, or as a line if there is no bar.
+/// Shows a benchmark progress event. Statistics of a sampling window go on the progress bar, or are
+/// printed as a line if the bar is hidden.
 fn show(
     session: &mut Session<'_>,
     bar: &Bar,
@@ -241,8 +243,8 @@ fn show(
     bar.println(session, &line)
 }
 
-/// Formats a window's progress line, such as `12s of 60s  18 932/s  p50 94 µs  p99 320 µs  0
-/// failed`.
+/// Formats the progress line for one sampling window, such as
+/// `12s of 60s  18 932/s  p50 94 µs  p99 320 µs  0 failed`.
 fn window_line(window: &Window, duration: Duration) -> String {
     let Some(all) = window.whole() else {
         return String::new();

@@ -60,8 +60,8 @@ pub struct BenchRun {
     /// Number of keys, chosen uniformly unless --zipf is given
     #[arg(long, default_value = "100000", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: u64,
-    /// Number of the first key; concurrent runs need separate key ranges, or they report wrong
-    /// values
+    /// Index of the first key; give concurrent runs separate key ranges, or they will report each
+    /// other's writes as wrong values
     #[arg(long, default_value = "0", value_name = "N")]
     pub first_key: u64,
     /// Choose keys from a Zipf distribution with this exponent, such as 0.99
@@ -73,11 +73,11 @@ pub struct BenchRun {
     /// Number of threads that generate load
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     pub threads: u16,
-    /// RESP address of a node to load; repeatable [default: all members that are up]
+    /// RESP address of a node to send load to; repeatable [default: all members that are up]
     #[arg(long, value_name = "HOST:PORT")]
     pub node: Vec<String>,
-    /// Inject a fault, such as "10s:kill node2"; actions are kill, stop or cont NODE and run
-    /// COMMAND; repeatable
+    /// Inject a fault at a given time, such as "10s:kill node2"; the actions are kill NODE, stop
+    /// NODE, cont NODE and run COMMAND; repeatable
     #[arg(long, value_name = "TIME:ACTION")]
     pub during: Vec<Fault>,
     /// Random seed for the choice of operations and keys

@@ -50,7 +50,8 @@ impl Purpose {
     }
 }
 
-/// The lines of `--message-format=json` that matter here.
+/// One line of Cargo's `--message-format=json` output, with only the fields needed to find the
+/// built component.
 #[derive(Deserialize)]
 struct Message {
     reason: String,
@@ -105,8 +106,8 @@ pub(super) fn report(session: &mut Session<'_>, file: &Path) -> anyhow::Result<I
     Ok(inspection)
 }
 
-/// Checks that the target is installed by asking rustc for its library directory, which works with
-/// or without rustup.
+/// Checks that the wasm32-wasip2 target is installed. It asks rustc for the target's library
+/// directory, which works with or without rustup.
 fn require_target() -> anyhow::Result<()> {
     let output = Command::new("rustc")
         .args(["--print", "target-libdir", "--target", TARGET])
@@ -165,7 +166,8 @@ fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     })
 }
 
-/// Returns the component named in a line of Cargo's JSON output, unless it belongs to a dependency.
+/// Returns the path of the component that a line of Cargo's JSON output reports. Ignores the
+/// artifacts of dependencies.
 fn component(manifest: &Path, line: &str) -> Option<PathBuf> {
     let message: Message = serde_json::from_str(line).ok()?;
     let own = manifest.canonicalize().ok()? == message.manifest_path.canonicalize().ok()?;
@@ -182,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_component_of_the_project_is_found() {
+    fn project_component_is_found_in_cargo_json_output() {
         let folder = tempfile::tempdir().unwrap();
         let (own, other) = (
             folder.path().join("Cargo.toml"),

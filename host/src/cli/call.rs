@@ -83,7 +83,8 @@ fn bytes(word: &OsString) -> Vec<u8> {
     word.to_string_lossy().into_owned().into_bytes()
 }
 
-/// Resolves `SERVICE.COMMAND`, or a short name to the first service that has such a command.
+/// Finds the service and command for `name`. `name` is either `SERVICE.COMMAND`, or a bare command
+/// name, which selects the first service that has that command.
 fn find<'a>(services: &'a [Service], name: &str) -> Result<(&'a str, &'a str), Failure> {
     let of = |service: &'a Service, name: &str| {
         let mut commands = service.commands.iter();
@@ -107,7 +108,7 @@ fn find<'a>(services: &'a [Service], name: &str) -> Result<(&'a str, &'a str), F
             "this node serves no guest".to_owned()
         } else {
             format!(
-                "this node has {}; `host guest show` explains them",
+                "this node has {}; `host guest show` describes the commands",
                 known.join(" ")
             )
         };

@@ -30,7 +30,8 @@ pub(super) fn describe(change: &Change) -> String {
     format!("{mark} {action} {node}{parameter}")
 }
 
-/// The body of `POST /v1/changes` for a command, if the command stages a change.
+/// Returns the body of `POST /v1/changes` for a `host cluster` subcommand, or `None` if the
+/// subcommand stages no change.
 pub(super) fn request(command: &args::Cluster) -> Option<ChangeRequest> {
     use args::Cluster;
     let of = |action, node: Option<&String>| ChangeRequest {
@@ -88,7 +89,7 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
     let withdrawn = outcome.withdrawn == Some(true);
     let text = match change.action {
         ChangeAction::Down => format!(
-            "{} is down{}: it keeps its partitions, and only its own transfers wait for it\n",
+            "{} is down{}: it keeps its partitions, and only transfers to or from it are delayed\n",
             change.node,
             outcome
                 .epoch
@@ -100,8 +101,8 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             let listed = match withdrawn {
                 true => String::new(),
                 false => format!(
-                    "No member of that cluster answered: if the node is listed there, `host \
-                     cluster leave {node}` removes it\n"
+                    "No member of that cluster answered: if it still lists the node, run `host \
+                     cluster leave {node}` there\n"
                 ),
             };
             format!(
@@ -116,7 +117,7 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             change.node
         ),
         ChangeAction::Join => format!(
-            "staged: {}\nAny keys that it has move into that cluster; `host cluster wait` waits for the move\n\
+            "staged: {}\nThe joining node's keys will move into the cluster; `host cluster wait` waits for the move\n\
              Review it with:  host cluster plan\n",
             describe(change)
         ),
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn every_change_is_sent_and_described() {
+    fn each_kind_of_cluster_change_is_sent_to_the_node_and_printed() {
         for (line, sent, description) in [
             (
                 "join h:1",
@@ -220,7 +221,7 @@ mod tests {
             let (first, rest) = output.split_once('\n').unwrap();
             assert_eq!(first, format!("staged: {description}"));
             assert!(rest.ends_with("Review it with:  host cluster plan\n"));
-            let goes = rest.starts_with("Any keys that it has move");
+            let goes = rest.starts_with("The joining node's keys will move");
             assert_eq!(goes, line.starts_with("join"), "{rest}");
             let line = format!("host cluster {line} --format json");
             let (_, output) = staged(&line, answer.clone());
@@ -239,13 +240,13 @@ mod tests {
     }
 
     #[test]
-    fn down_takes_effect_without_a_plan() {
+    fn marking_a_node_down_takes_effect_without_a_plan() {
         let answer = json!({"action": "down", "node": "b", "epoch": 9});
         let (requests, output) = staged("host cluster down b", answer);
         assert_eq!(requests, json!({"action": "down", "node": "b"}));
         assert_eq!(
             output,
-            "b is down, ring v9: it keeps its partitions, and only its own transfers wait for it\n"
+            "b is down, ring v9: it keeps its partitions, and only transfers to or from it are delayed\n"
         );
     }
 
@@ -258,8 +259,8 @@ mod tests {
             (true, ""),
             (
                 false,
-                "No member of that cluster answered: if the node is listed there, `host cluster \
-                 leave b` removes it\n",
+                "No member of that cluster answered: if it still lists the node, run `host cluster \
+                 leave b` there\n",
             ),
         ] {
             let answer =
@@ -287,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_shows_the_nodes_detail_and_hint() {
+    fn refused_change_shows_the_error_detail_and_hint_from_the_node() {
         for (status, exit) in [
             (404, Exit::Failed),
             (409, Exit::Refused),

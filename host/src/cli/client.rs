@@ -12,7 +12,8 @@ use vnode_api::users::Session;
 
 use super::trust;
 
-/// Maximum size of a response body. It exceeds the largest coverage reply encoded as JSON.
+/// Maximum size of a response body. It is large enough for the JSON form of the largest reply to a
+/// coverage command.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
 /// An HTTP client for one node.
@@ -174,7 +175,8 @@ impl Client {
         })
     }
 
-    /// A client of another node, at `HOST:PORT`, with the same scheme, CA and timeout.
+    /// Returns a client for another node at `address` (`HOST:PORT`), with this client's scheme, CA
+    /// and timeout.
     pub(super) fn elsewhere(&self, address: &str) -> Result<Self, ClientError> {
         let scheme = if self.uses_tls() { "https" } else { "http" };
         let address = address.trim_start_matches("http://");
@@ -206,7 +208,7 @@ impl Client {
         &self.endpoint
     }
 
-    /// The response to a GET, as one of the API's types.
+    /// Sends a GET and deserializes the response into one of the API's types.
     pub(super) fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
         self.view(&self.get(path)?)
     }
@@ -216,7 +218,7 @@ impl Client {
         self.get_with(path, &())
     }
 
-    /// The response to a GET with a query.
+    /// Sends a GET with query parameters and returns the JSON response.
     pub(super) fn get_with(
         &self,
         path: &str,
@@ -227,13 +229,13 @@ impl Client {
         self.answer(&url, request.call())
     }
 
-    /// The response to a POST.
+    /// Sends a POST with a JSON body and returns the JSON response.
     pub(super) fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
         self.answer(&url, self.agent.post(&url).send_json(body))
     }
 
-    /// The response to a POST of bytes.
+    /// Sends a POST with a binary body and returns the JSON response.
     pub(super) fn post_bytes(
         &self,
         path: &str,
@@ -243,7 +245,8 @@ impl Client {
         self.upload(ureq::Agent::post, path, query, bytes)
     }
 
-    /// The binary response to a POST of `body`, or to a GET without one.
+    /// Sends a POST with `body`, or a GET if `body` is `None`, and returns the response body as
+    /// bytes.
     pub(super) fn download(
         &self,
         path: &str,
@@ -265,7 +268,7 @@ impl Client {
         }
     }
 
-    /// The response to a PUT of bytes.
+    /// Sends a PUT with a binary body and returns the JSON response.
     pub(super) fn put_bytes(
         &self,
         path: &str,
@@ -275,7 +278,7 @@ impl Client {
         self.upload(ureq::Agent::put, path, query, bytes)
     }
 
-    /// The response to a PATCH.
+    /// Sends a PATCH with a JSON body and returns the JSON response.
     pub(super) fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
         self.answer(&url, self.agent.patch(&url).send_json(body))
@@ -291,8 +294,8 @@ impl Client {
         let url = format!("{}{path}", self.endpoint);
         let request = method(&self.agent, url.clone()).query_pairs(query_pairs(query));
         match request.send(bytes) {
-            // A node stops reading after it replies "too large", and the connection reset can
-            // discard that reply.
+            // A node that rejects a body as too large stops reading it. The resulting connection
+            // reset can discard the node's error response.
             Err(ureq::Error::Io(source)) if is_cut_off(&source) => Err(ClientError::CutOff {
                 url,
                 bytes: bytes.len(),
@@ -302,7 +305,7 @@ impl Client {
         }
     }
 
-    /// The response to a DELETE.
+    /// Sends a DELETE and returns the JSON response.
     pub(super) fn delete(&self, path: &str) -> Result<Value, ClientError> {
         let url = format!("{}{path}", self.endpoint);
         self.answer(&url, self.agent.delete(&url).call())
@@ -339,7 +342,8 @@ impl Client {
             return Err(ClientError::Refused {
                 status: status.as_u16(),
                 detail: match problem.code {
-                    // Prefix the error code, as a Redis client would see it.
+                    // Put the error code before the message, as in the error reply that a Redis
+                    // client gets.
                     Some(code) if !detail.starts_with(&code) => format!("{code} {detail}"),
                     _ => detail,
                 },
@@ -432,7 +436,8 @@ impl ureq::middleware::Middleware for Authorize {
     }
 }
 
-/// The fields of a query type as names and values. A list repeats its name.
+/// Converts a struct to URL query parameters. A list field gives one parameter per item, all with
+/// the field's name.
 fn query_pairs(query: &impl Serialize) -> Vec<(String, String)> {
     let Ok(Value::Object(fields)) = serde_json::to_value(query) else {
         return Vec::new();

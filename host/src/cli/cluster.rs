@@ -88,7 +88,8 @@ fn text(view: &Cluster) -> String {
     text
 }
 
-/// The members' host versions and the feature level; nothing if the node is too old to report them.
+/// Formats the members' host versions and the cluster's feature level. Returns an empty string if
+/// the node is too old to report them.
 fn versions(view: &Cluster) -> String {
     let Some(level) = view.feature_level else {
         return String::new();
@@ -116,7 +117,8 @@ fn versions(view: &Cluster) -> String {
     text + "\n"
 }
 
-/// Names the node and epoch that the view is from. Empty if the node does not report its name.
+/// Formats a heading with the name of the queried node and the epoch of its cluster map. Returns an
+/// empty string if the node does not report its name.
 fn heading(view: &Cluster) -> String {
     let Some(node) = &view.as_seen_by else {
         return String::new();
@@ -129,7 +131,8 @@ fn heading(view: &Cluster) -> String {
     format!("as seen by {node}, ring v{}{ready}\n", view.epoch)
 }
 
-/// Annotates a member: claimant, unreachable, location and non-default weight.
+/// Formats the notes on a member's row: whether it is the claimant (Raft leader) or unreachable,
+/// its location, and any non-default weight.
 fn notes(view: &Cluster, member: &Member) -> String {
     let mut notes = String::new();
     if view.claimant.as_ref() == Some(&member.name) {
@@ -192,7 +195,7 @@ Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0
     }
 
     #[test]
-    fn pending_shares_and_unreachable_members_are_shown() {
+    fn member_table_shows_pending_ring_shares_and_unreachable_members() {
         let away = Member {
             up: Some(false),
             ..member("b", 1.0, Some(0.5))

@@ -1,4 +1,5 @@
-//! `host service dead-letters`.
+//! `host service dead-letters`: lists, retries and deletes the timers, messages and HTTP requests
+//! that failed too often.
 
 use anyhow::Context;
 use serde_json::json;
@@ -10,7 +11,7 @@ use super::report::Exit;
 use super::service_args::DeadLetterArgs;
 use super::table::Table;
 
-/// Actions are truncated to this length in the table, but not in JSON.
+/// Maximum length of a dead letter's action text in the table. JSON output is not truncated.
 const ACTION_CHARS_MAX: usize = 120;
 
 pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::Result<Exit> {
@@ -50,7 +51,8 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
     Ok(Exit::Ok)
 }
 
-/// The dead letters that an option names, in the order in which they were sent.
+/// Returns the dead letter ids that `--retry` or `--delete` selects, in the order in which the dead
+/// letters were originally sent.
 fn select<'a>(named: &[String], known: &'a [String]) -> anyhow::Result<Vec<&'a String>> {
     if let Some(id) = named.iter().find(|id| *id != "all" && !known.contains(id)) {
         anyhow::bail!("there is no dead letter {id}; nothing was changed");

@@ -35,7 +35,7 @@ const PORTS_APART: u16 = 10;
 /// Ports per node: RESP, HTTP and peer.
 const PORTS_EACH: u16 = 3;
 
-/// A message to the main thread.
+/// An event that another thread reports to the main thread of `host dev`.
 enum Notice {
     /// Text to print.
     Output(Vec<u8>),
@@ -62,7 +62,7 @@ impl Write for OutputForwarder {
     }
 }
 
-/// Serves the latest saved version of a guest until interrupted.
+/// Runs a guest on temporary nodes and swaps in each newly saved version, until interrupted.
 pub(super) fn dev(session: &mut Session<'_>, args: &Dev) -> anyhow::Result<Exit> {
     let ports = ports(args.port, args.nodes)?;
     let source = Source::of(&args.source)?;
@@ -244,7 +244,7 @@ fn startup_text(
         ));
     }
     text.push_str(&format!(
-        "{}     {} is watched: save to swap; Ctrl-C stops the nodes and deletes their data\n",
+        "{}     watching {}: saving reloads the guest; Ctrl-C stops the nodes and deletes their data\n",
         session.good("ready"),
         source.path().display()
     ));
@@ -260,7 +260,7 @@ fn outcome(session: &Session<'_>, digest: &str, took: Duration) -> String {
     )
 }
 
-/// Swaps new versions into the running service.
+/// Replaces the guest of the running service with newly built versions.
 struct Swapper {
     client: Client,
     service: String,
@@ -268,8 +268,8 @@ struct Swapper {
 }
 
 impl Swapper {
-    /// Forces an all-at-once rollout of a component and waits for it to finish. Returns the
-    /// component's digest, or `None` if that version is already running.
+    /// Rolls out a component to all partitions at once, in forced mode, and waits for the rollout
+    /// to finish. Returns the component's digest, or `None` if that version is already running.
     fn swap(&self, file: &Path) -> anyhow::Result<Option<String>> {
         let terms = Terms {
             service: Some(self.service.clone()),

@@ -17,15 +17,16 @@ pub(super) const PATH: &str = "/v1/effects";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Count the pending effects of each service
+    /// Count the pending timers, messages and HTTP requests of each service
     Status,
-    /// Hold back a service's timers, messages and HTTP requests; it still answers commands
+    /// Pause a service's timers, messages and HTTP requests; the service still runs client commands
     Pause {
         /// Name of the service
         #[arg(value_parser = name)]
         service: String,
     },
-    /// Resume a service's effects; those that became due while paused run at once
+    /// Resume a service's timers, messages and HTTP requests; those that became due while paused
+    /// run at once
     Resume {
         /// Name of the service
         #[arg(value_parser = name)]
@@ -33,8 +34,8 @@ pub(super) enum Command {
     },
 }
 
-/// Builds the subcommand. It is not a variant of [`super::Command`], because that enum is released
-/// and cannot gain variants.
+/// Builds the `host effects` subcommand. It is not a variant of [`super::Command`], because adding
+/// a variant to that public enum would break the released API.
 pub(super) fn command() -> clap::Command {
     Command::augment_subcommands(clap::Command::new(NAME))
         .about("Count, pause and resume timers, messages and HTTP requests")
@@ -99,7 +100,8 @@ fn state(effects: &Effects) -> &'static str {
     }
 }
 
-/// One line with the state and the counts.
+/// Formats one line with a service's number of pending timers, messages and requests, and whether
+/// they are paused.
 fn summary(effects: &Effects) -> String {
     let (service, state, pending) = (&effects.service, state(effects), counts(effects));
     format!("the effects of {service} are {state}: {pending}")
@@ -113,21 +115,23 @@ fn counts(effects: &Effects) -> String {
     )
 }
 
-/// Returns the effects of all services, or none if the request fails, which must not fail the
-/// caller.
+/// Fetches the counts of pending timers, messages and requests of all services. Returns an empty
+/// list on an error, because the counts are only informational.
 fn all(client: &Client) -> Vec<Effects> {
     let all = client.fetch::<AllEffects>(PATH);
     all.unwrap_or_default().services
 }
 
-/// Describes how many effects a service has pending, or returns `None` if it has none.
+/// Formats the number of pending timers, messages and requests of a service. Returns `None` if
+/// there are none.
 pub(super) fn pending(client: &Client, service: &str) -> Option<String> {
     let mut all = all(client).into_iter();
     let effects = all.find(|one| one.service.eq_ignore_ascii_case(service))?;
     (effects.timers + effects.messages + effects.requests > 0).then(|| counts(&effects))
 }
 
-/// Prints the effects of these services, and warns of stranded ones in any service.
+/// Prints the number of pending timers, messages and requests of each service in `services`. Also
+/// warns, for all services, about any whose target command no longer exists.
 pub(super) fn report(session: &mut Session<'_>, services: &[&str]) -> anyhow::Result<()> {
     for effects in all(&session.client()?) {
         if services.contains(&effects.service.as_str()) {
@@ -138,7 +142,8 @@ pub(super) fn report(session: &mut Session<'_>, services: &[&str]) -> anyhow::Re
     Ok(())
 }
 
-/// Warns of pending effects whose command no longer exists. Call it after a guest changes.
+/// Warns about pending timers, messages and requests whose target command no longer exists. Call it
+/// after a guest is replaced or removed.
 pub(super) fn check(client: &Client) {
     all(client).iter().for_each(warn_of_stranded);
 }
@@ -146,8 +151,8 @@ pub(super) fn check(client: &Client) {
 fn warn_of_stranded(effects: &Effects) {
     for stranded in &effects.stranded {
         warn(&format!(
-            "{stranded}; they will become dead letters of {0} unless the command comes back, and \
-             `host effects pause {0}` holds them",
+            "{stranded}; they will become dead letters of {0} unless the command is deployed \
+             again; `host effects pause {0}` keeps them pending",
             effects.service
         ));
     }

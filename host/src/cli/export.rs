@@ -60,7 +60,7 @@ pub(super) fn header(catalog: &Catalog, entry: &CatalogEntry) -> Header {
     }
 }
 
-/// Visits the line of each key, until the visitor stops.
+/// Calls `visit` with the JSON line of each key of a service, until `visit` returns `Break`.
 pub(super) fn for_each_line(
     remote: &Remote,
     entry: &CatalogEntry,

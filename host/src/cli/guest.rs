@@ -1,6 +1,6 @@
 //! `host inspect` and `host check`: describe a component, and check it against the guest contract.
 //!
-//! This module only prints the results; the wasm layer and `conformance` produce them.
+//! This module only prints the results, which come from `vnode_wasm` and the `conformance` module.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -32,11 +32,12 @@ pub struct Inspection {
     pub digest: String,
     /// Size of the file.
     pub bytes: u64,
-    /// The contract that it was built for, such as `vnode:host@0.1.0`.
+    /// The version of the host interface that the component was built for, such as
+    /// `vnode:host@0.1.0`.
     pub interface: String,
-    /// Interfaces that it imports, as they are written in the component.
+    /// Names of the interfaces that the component imports, exactly as it declares them.
     pub imports: Vec<String>,
-    /// Interfaces that it exports.
+    /// Names of the interfaces that the component exports.
     pub exports: Vec<String>,
     /// The optional interfaces that the component exports.
     pub doors: Doors,
@@ -47,9 +48,10 @@ pub struct Inspection {
 /// The optional interfaces ("doors") that a guest exports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Doors {
-    /// `vnode:host/batch`: many commands in one call.
+    /// Whether the guest exports `vnode:host/batch`, which runs many commands in one call.
     pub batch: bool,
-    /// `vnode:host/lifecycle`: hooks for handoff and vnode shutdown.
+    /// Whether the guest exports `vnode:host/lifecycle`, which has hooks for handoff and vnode
+    /// shutdown.
     pub lifecycle: bool,
 }
 
@@ -113,11 +115,11 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
     let guest = spin_while(session, COMPILING, || load(file))?;
     let findings = spin_while(session, "running the checks", || conformance::check(&guest));
     if findings.is_empty() {
-        // "0 failed" would read as a pass.
+        // Fail if no check ran, because a report of "0 failed" would look like success.
         return Err(
             Failure::new("nothing was checked; this build has no conformance checks")
                 .place(file.display())
-                .next("use a build that has them; `host inspect` shows what the component is")
+                .next("use a host build with the checks; `host inspect` shows what the component is")
                 .into(),
         );
     }
@@ -179,7 +181,7 @@ fn findings_text(session: &Session<'_>, report: &Report<'_>) -> String {
     text
 }
 
-/// The lines of `host inspect`.
+/// Formats the text output of `host inspect`.
 pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
     let descriptor = &inspection.descriptor;
     let title = session.strong(&format!("{} {}", inspection.name, inspection.version));
@@ -342,7 +344,7 @@ GET          2  read  1    3  2  -  Value of key [key]
     }
 
     #[test]
-    fn findings_line_up_and_are_counted() {
+    fn check_results_are_printed_in_aligned_columns_with_totals() {
         let finding = |name: &str, outcome, detail: &str| Finding {
             name: name.into(),
             outcome,

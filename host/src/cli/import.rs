@@ -1,8 +1,13 @@
-//! `host import`: copies a running Redis or Valkey into a service that has Redis's commands.
+//! `host import`: copies the keys of a running Redis or Valkey into a service that implements
+//! Redis's commands.
 //!
-//! `source` reads, `target` writes and retries, `plan` sizes the steps, `copy` runs them, `ledger`
-//! records unfinished keys in the target, and `summary` counts the outcomes. `file` imports an
-//! export instead.
+//! - `source` reads from Redis.
+//! - `target` writes to the service, with retries.
+//! - `plan` chooses batch sizes.
+//! - `copy` runs the copy loop.
+//! - `ledger` records partly copied keys in the service.
+//! - `summary` counts copied and skipped keys.
+//! - `file` imports a file written by `host export`.
 
 mod copy;
 mod file;
@@ -46,20 +51,21 @@ const COMMANDS: [&str; 11] = [
     "SADD",
     "ZADD",
 ];
-/// Time between lines of progress when there is no terminal for a bar.
+/// Interval between progress lines, which replace the progress bar when there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(2);
 
 /// The arguments of `host import`.
 #[derive(Args, Debug)]
 pub struct Import {
-    /// A file of `host export`, or the server to copy: `redis://[USER:PASSWORD@]HOST:PORT[/DB]`.
-    /// The password may also be in REDISCLI_AUTH
+    /// A file written by `host export`, or the server to copy:
+    /// `redis://[USER:PASSWORD@]HOST:PORT[/DB]`. The password may also be in REDISCLI_AUTH
     #[arg(value_name = "FILE|URL")]
     source: SourceUrl,
-    /// The service that receives the keys [default: the one that the file names, or redis]
+    /// The service that receives the keys [default: the service named in the file, or redis]
     #[arg(long, value_name = "NAME", value_parser = super::service_args::name)]
     service: Option<String>,
-    /// Overwrite keys that exist in the service; otherwise a copy skips them, and a file is refused
+    /// Overwrite keys that exist in the service. Without this flag, an import from Redis skips
+    /// existing keys, and an import from a file requires an empty service
     #[arg(long)]
     replace: bool,
     /// RESP address of a node to write to; repeatable [default: the addresses that the members
@@ -69,7 +75,7 @@ pub struct Import {
 }
 
 impl Import {
-    /// The service that a server is copied into.
+    /// Returns the name of the service that receives the keys of a Redis server.
     fn service(&self) -> &str {
         self.service.as_deref().unwrap_or("redis")
     }
@@ -92,7 +98,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Import) -> anyhow::Result<Ex
     })
 }
 
-/// Runs a copy, and shows its progress and its summary.
+/// Copies the keys of a Redis server, shows the progress, and prints a summary.
 fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Result<Exit> {
     let bar = Bar::new(session, "importing");
     let mut last_line = Instant::now();
@@ -102,7 +108,8 @@ fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Re
             bar.count(done, total, detail);
         } else if !session.wants_json() && last_line.elapsed() >= LINE_EVERY {
             last_line = Instant::now();
-            // A closed pipe is no reason to stop halfway through a key.
+            // Ignore output errors, so that a closed pipe does not abort the import with a key
+            // partly copied.
             drop(bar.println(session, &format!("{done}/{total} {detail}")));
         }
     });
@@ -143,7 +150,8 @@ fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Set by SIGINT or SIGTERM, so that the import stops between two steps and prints its summary.
+/// A flag that SIGINT or SIGTERM sets. The import then stops after its current step and prints its
+/// summary.
 #[derive(Clone, Default)]
 pub(super) struct Interrupt(Arc<AtomicBool>);
 
@@ -169,7 +177,8 @@ impl Interrupt {
                         _ = term.recv() => {}
                     }
                 });
-                // A second signal exits at once. The ledger still lists the unfinished keys.
+                // Exit at once on a second signal. Partly copied keys stay recorded in the service,
+                // so the next import can clean them up.
                 if set.0.swap(true, Ordering::Relaxed) {
                     std::process::exit(Exit::Failed as i32);
                 }

@@ -1,4 +1,5 @@
-//! Errors under `--format json`: the problem object of the HTTP API, plus `where` and `exit_code`.
+//! Formats errors for `--format json`. The format is the HTTP API's JSON error object, plus the
+//! fields `where` and `exit_code`.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -42,7 +43,8 @@ impl JsonError {
     }
 }
 
-/// If a node refused the request, every field of its problem is kept as it was sent.
+/// Converts an error to JSON. If the error is a node's error response, all fields of that response
+/// are kept unchanged.
 impl From<&anyhow::Error> for JsonError {
     fn from(error: &anyhow::Error) -> Self {
         let mut json = Self::new(exit_of(error), explain(error));
@@ -54,13 +56,15 @@ impl From<&anyhow::Error> for JsonError {
     }
 }
 
-/// Clap's first paragraph becomes the detail; its tips and the usage line become the hint.
+/// Converts a command-line parsing error to JSON. The first paragraph of clap's message becomes
+/// `detail`, and the rest becomes `hint`.
 impl From<&clap::Error> for JsonError {
     fn from(error: &clap::Error) -> Self {
         let text = error.render().to_string();
         let one_line = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
         let (what, next) = match error.kind() {
-            // The text of this error is the whole help.
+            // For this error kind, clap's message is the entire help text, so use a short message
+            // instead.
             ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 ("a subcommand or argument is missing", "try --help")
             }
@@ -83,7 +87,8 @@ impl fmt::Display for JsonError {
     }
 }
 
-/// Whether a command line that does not parse contains `--format json`.
+/// Whether the arguments contain `--format json`. It is used when clap cannot parse the command
+/// line.
 pub fn asks_for_json(words: &[OsString]) -> bool {
     let words = words.iter().map(|word| word.to_str().unwrap_or_default());
     let mut options = words.take_while(|word| *word != "--");
@@ -102,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_format_is_recognised_in_a_line_that_does_not_parse() {
+    fn format_json_flag_is_detected_in_an_invalid_command_line() {
         for (line, expected) in [
             ("host --format json nonsense", true),
             ("host nonsense --format=JSON --more", true),

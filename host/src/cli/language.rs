@@ -16,14 +16,14 @@ pub enum Language {
 }
 
 impl Language {
-    /// Detects the language of the project in `dir`. With several manifests, the first variant
-    /// wins.
+    /// Detects the language of the project in `dir` from its manifest file. If there are several
+    /// manifests, Rust takes precedence, then Python.
     pub(super) fn of(dir: &Path) -> Option<Language> {
         let mut all = Language::value_variants().iter().copied();
         all.find(|language| dir.join(language.manifest()).is_file())
     }
 
-    /// The file that marks a project.
+    /// The name of the manifest file that identifies a project in this language.
     pub(super) fn manifest(self) -> &'static str {
         match self {
             Self::Rust => "Cargo.toml",

@@ -97,7 +97,8 @@ where
     let matches = command.try_get_matches_from_mut(words)?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     if let (Some(flag), Some((name, _))) = (cli.run.first_flag(), matches.subcommand()) {
-        // Node settings placed before a subcommand would be silently ignored.
+        // Reject node flags that come before a subcommand, because they would otherwise be silently
+        // ignored.
         let text = format!(
             "--{flag} starts a node and does not go before `{name}`; write `host {name} …`"
         );
@@ -156,11 +157,11 @@ impl Invocation {
         self.run(&mut Session::new(&self.cli.global, out).trusting(self.ca_file.as_deref()))
     }
 
-    /// Like [`Invocation::run_command`], but under `--format json` it also writes a node's refusal
-    /// to `out`, as the node sent it.
+    /// Like [`Invocation::run_command`], but with `--format json` it also writes a node's error
+    /// response to `out`, unchanged.
     ///
     /// # Errors
-    /// Those of [`Invocation::run_command`].
+    /// Fails in the same cases as [`Invocation::run_command`].
     pub fn execute(&self, out: &mut dyn Write) -> anyhow::Result<Exit> {
         let result = self.run_command(out);
         if let Err(error) = &result

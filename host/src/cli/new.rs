@@ -1,4 +1,4 @@
-//! `host new`: writes a guest project that builds, tests and loads as it is.
+//! `host new`: creates a guest project that can be built, tested and loaded without changes.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -82,17 +82,18 @@ const RESERVED: &[&str] = &[
 
 /// The Cargo dependency for the copy of the SDK inside the project.
 const OWN_SDK: &str = "{ path = \"guest-sdk\" }";
-const DEV: &str = "host dev          serve it, and swap it whenever it is saved";
+const DEV: &str = "host dev          run the guest, and reload it on every save";
 
 /// The contents of a new project.
 struct Project {
     template: &'static [File],
-    /// Empty if the project depends on an SDK elsewhere.
+    /// The SDK files to copy into the project. Empty if the project depends on an SDK outside its
+    /// directory.
     sdk_files: &'static [File],
     sdk_folders: &'static [&'static str],
-    /// How the project refers to its SDK.
+    /// The dependency specification that replaces the `{{sdk}}` placeholder in the template.
     sdk: String,
-    /// The commands to run in it, with placeholders.
+    /// The commands that `host new` suggests running next. They may contain template placeholders.
     next: [&'static str; 4],
 }
 
@@ -145,8 +146,8 @@ impl Project {
     }
 }
 
-/// Creates the directory NAME from the template, with a copy of the SDK unless `--sdk` names
-/// another.
+/// Creates a project directory from a template. Copies the SDK into the project, unless `--sdk`
+/// names another SDK to depend on.
 pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit> {
     let name = &args.name;
     check_name(name)?;
@@ -308,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sdk_is_a_path_or_a_version() {
+    fn sdk_option_accepts_a_directory_or_a_version() {
         assert_eq!(sdk("0.1.0").unwrap(), "\"0.1.0\"");
         assert_eq!(sdk("=1.2").unwrap(), "\"=1.2\"");
         let folder = tempfile::tempdir().unwrap();

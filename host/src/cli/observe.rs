@@ -14,7 +14,7 @@ use crate::text;
 
 /// How often `--follow` polls for new lines.
 const POLL: Duration = Duration::from_millis(300);
-/// The largest page that a node serves.
+/// Maximum number of log entries that a node returns in one response.
 const PAGE_MAX: u32 = 1000;
 /// Commands are truncated to this length in the table, but not in JSON.
 const COMMAND_CHARS_MAX: usize = 100;
@@ -108,7 +108,8 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
     }
 }
 
-/// Formats a log entry. Continuation lines are indented, so that they cannot pass for entries.
+/// Formats a log entry. Continuation lines are indented, so that they cannot be mistaken for
+/// separate entries.
 fn describe(entry: &LogEntry) -> String {
     let LogEntry { time, node, .. } = entry;
     let partition = entry
@@ -196,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_guest_can_neither_forge_an_entry_nor_control_the_terminal() {
+    fn guest_log_text_cannot_fake_a_log_entry_or_send_terminal_escapes() {
         let entry = LogEntry {
             time: "T".into(),
             node: "a".into(),

@@ -13,8 +13,9 @@ use crate::text;
 /// The default timeout for a node's response.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A terminal style. A Unicode noncharacter stands in for it until the text is printed, so that all
-/// escape characters in the text can be treated as untrusted.
+/// A terminal text style, such as bold. Styled text contains a Unicode noncharacter as a
+/// placeholder, which becomes an ANSI escape sequence only when the text is printed. All other
+/// control characters in the text can therefore be escaped as untrusted.
 #[derive(Clone, Copy)]
 struct Style {
     mark: char,
@@ -55,12 +56,12 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Makes the session verify nodes against the CAs in `ca_file`.
+    /// Makes the session verify nodes' TLS certificates against the CAs in `ca_file`.
     pub(super) fn trusting(self, ca_file: Option<&'a Path>) -> Self {
         Self { ca_file, ..self }
     }
 
-    /// Options of every command.
+    /// Returns the global options, which apply to every command.
     pub(super) fn global(&self) -> &Global {
         self.global
     }
@@ -80,8 +81,8 @@ impl<'a> Session<'a> {
         self.global.timeout
     }
 
-    /// Whether output may be redrawn in place: stdout is a capable terminal and `--color` is not
-    /// `never`.
+    /// Whether output may be redrawn in place. This requires that stdout is a terminal, `TERM` is
+    /// not `dumb`, and `--color` is not `never`.
     pub(super) fn is_live(&self) -> bool {
         self.live
     }
@@ -91,7 +92,8 @@ impl<'a> Session<'a> {
         self.global.format == Format::Json
     }
 
-    /// Prints text. Only its newlines, tabs and this session's styles act on the terminal.
+    /// Prints text, with all control characters except newlines and tabs escaped. Styles that this
+    /// session added to the text are still applied.
     pub(super) fn print(&mut self, text: &str) -> anyhow::Result<()> {
         let mut shown = text::escape(text);
         for Style { mark, sequence } in Style::ALL {
@@ -137,7 +139,8 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Whether to colour the output. `Auto` requires a capable terminal and no `NO_COLOR`.
+/// Whether to colour the output. `Auto` uses colours only on a terminal that supports them, and
+/// only if `NO_COLOR` is not set.
 pub(super) fn colours(choice: Color) -> bool {
     match choice {
         Color::Always => true,
@@ -168,7 +171,7 @@ mod tests {
     use crate::cli::Cli;
 
     #[test]
-    fn only_the_sessions_own_styles_reach_the_terminal() {
+    fn print_applies_cli_styles_but_escapes_other_terminal_sequences() {
         let (cli, mut out) = (Cli::parse_from(["host", "--color", "always"]), Vec::new());
         let mut session = Session::new(&cli.global, &mut out);
         session.print(&session.bad("\x1b[32mok")).unwrap();

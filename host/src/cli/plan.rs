@@ -11,12 +11,13 @@ use super::report::Exit;
 use super::table::{Table, percent, size};
 use super::{changes, safety, wait};
 
-/// The plan id that refers to the plan that the node showed last.
+/// A special plan id, which a node resolves to the plan that it showed most recently.
 const LAST_SHOWN_PLAN: &str = "shown";
-/// Node pairs per line in the list of transfers.
+/// Number of source and destination node pairs printed per line in the list of transfers.
 const PAIRS_PER_LINE: usize = 6;
 
-/// Prints the plan: ring shares before and after, transfers, and replica safety.
+/// Prints the plan: each node's share of the ring before and after, the transfers, and whether
+/// replicas stay on distinct nodes.
 pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let body = client.get("/v1/plan")?;
@@ -64,7 +65,7 @@ fn text(session: &Session<'_>, plan: &Plan) -> String {
         text.push_str(&format!("  {}\n", changes::describe(change)));
     }
     text.push_str(&format!("\n{}\n", members(&plan.members)));
-    // A resize moves nothing from node to node.
+    // Omit the empty transfer list for a ring resize, which copies data only within each node.
     if plan.resize.is_none() || !plan.transfers.is_empty() {
         text.push_str(&transfers(session, &plan.transfers));
     }
@@ -149,7 +150,8 @@ fn total_text(total: &PlanTotal) -> String {
     text
 }
 
-/// Lists the transfers that copy data, then the lossy ones that discard replicas.
+/// Formats a plan's transfers. Those that copy data come first, followed by those that reassign a
+/// partition without its data.
 fn transfers(session: &Session<'_>, pairs: &[PlannedTransfer]) -> String {
     let (lossy, copied): (Vec<_>, Vec<_>) = pairs.iter().partition(|pair| pair.lossy);
     let total: usize = copied.iter().map(|pair| pair.partitions).sum();
@@ -202,7 +204,8 @@ mod tests {
         })
     }
 
-    /// Returns the output of `host cluster plan` for the sample plan after `change` is applied.
+    /// Applies `change` to the sample plan, and returns what `host cluster plan` prints for the
+    /// result.
     fn changed(change: impl FnOnce(&mut Value)) -> String {
         let mut plan = grown();
         change(&mut plan);
@@ -210,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_shows_ring_shares_transfers_and_unsafe_partitions() {
+    fn plan_shows_ring_shares_transfers_and_partitions_with_colocated_replicas() {
         let (exit, output, requests) = FakeNode::with(&[grown()]).run("host cluster plan");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(requests, [("GET /v1/plan".into(), String::new())]);
@@ -240,7 +243,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn lossy_transfers_are_marked() {
+    fn plan_flags_transfers_that_discard_replicas() {
         let text = changed(|plan| {
             plan["changes"] = json!([{"action": "force-replace", "node": "a", "by": "d"}]);
             plan["members"][0]["status"] = Value::Null;
@@ -338,7 +341,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn stale_plans_and_empty_ones_are_refused() {
+    fn conflict_response_to_plan_or_commit_gives_the_refused_exit_code() {
         for line in ["plan", "commit", "commit 1a2b3c4d --wait 1m"] {
             let problem = json!({"status": 409, "detail": "it is stale", "hint": null}).to_string();
             let node = FakeNode::answering(vec![(409, problem)]);

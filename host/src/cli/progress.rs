@@ -12,19 +12,20 @@ use super::output::Session;
 use crate::text::{entry, one_line};
 
 const SPINNER: &str = "{spinner} {wide_msg} {elapsed}";
-/// Template for a count of items, such as partitions.
+/// Progress bar template for work measured in items, such as partitions.
 const COUNT: &str = "{spinner} {bar:22} {pos}/{len}  {wide_msg} {elapsed}";
-/// Template for a known duration; the message shows the elapsed time.
+/// Progress bar template for work of a known duration. The caller's message shows the elapsed time.
 const TIME: &str = "{bar:12} {wide_msg}";
 const TICK: Duration = Duration::from_millis(100);
 
-/// One line that shows progress. It is erased when this is dropped.
+/// A one-line progress bar. It is erased from the terminal when dropped.
 pub(super) struct Bar(ProgressBar);
 
 impl Bar {
-    /// Starts as a spinner with a message.
+    /// Creates a progress bar that initially shows a spinner and `message`.
     pub(super) fn new(session: &Session<'_>, message: &str) -> Self {
-        // If stdout is piped, the output of the next program would overwrite the bar.
+        // Also hide the bar if stdout is piped, because the next program in the pipeline would
+        // write over it.
         if !session.is_live() || session.wants_json() || !std::io::stderr().is_terminal() {
             return Self(ProgressBar::hidden());
         }

@@ -1,5 +1,5 @@
-//! `host recover`: makes a stopped node usable after the permanent loss of most voters, or of the
-//! cluster that it was joining.
+//! `host recover`: makes a stopped node usable again. It is for when most Raft voters are
+//! permanently lost, or when the cluster that the node was joining is lost.
 
 use serde_json::json;
 use vnode_cluster::recovery::{Recovered, recover};
@@ -11,16 +11,16 @@ use super::args::Recover;
 use super::output::Session;
 use super::report::{Exit, Failure};
 
-/// The consequences of a recovery.
+/// The warning that explains the consequences of `host recover` to the operator.
 const WARNING: &str = "\
 recovery makes this node the only voter, with the cluster map that it last saw.
   - Cluster changes that the lost voters committed and this node did not receive are discarded.
   - Recover one node only: the survivor with the highest epoch (`host cluster status --format json`).
-  - The other nodes follow it when they reach it, including lost nodes that come back.
-  - A node stops instead if this map does not list it, or if it has seen a resize or a rollout
-    that this node missed.";
+  - Other nodes, including lost nodes that come back, adopt this node's map when they reach it.
+  - Another node shuts down instead if the recovered map does not list it, or if it has seen a
+    resize or a rollout that the recovered node missed.";
 
-/// Makes the node in the given data directory the only voter.
+/// Makes the stopped node that owns the given data directory the only Raft voter.
 pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<Exit> {
     let path = &args.data;
     let Some(name) = DataDir::name_of(path)? else {
@@ -55,7 +55,8 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
     Ok(Exit::Ok)
 }
 
-/// Reports that a node with an uncommitted join will restart as its own cluster.
+/// Reports that the node has abandoned its uncommitted join, and will restart as a single-node
+/// cluster.
 fn alone(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
     if session.wants_json() {
         session.print_json(&json!({ "node": name, "alone": true }))?;

@@ -29,7 +29,7 @@ Each setting is a flag, a key in the file, and a variable: `--sync-interval` is 
 `VNODE_SYNC_INTERVAL`. [Configuration](configuration.md) explains the sources and the values.
 ";
 
-/// Escapes text for a Markdown table. Code spans need only their bars escaped.
+/// Escapes text for a Markdown table cell. Inside code spans, only `|` needs escaping.
 fn cell(text: &str) -> String {
     let escape = |(index, part): (usize, &str)| match index % 2 {
         0 => part.replace('<', "&lt;").replace('*', "\\*"),

@@ -10,7 +10,7 @@ use vnode_api::command::{Argument, Binary};
 
 use crate::text::entry;
 
-/// Bytes as an argument: text if they are UTF-8, and Base64 otherwise.
+/// Encodes a command argument for the HTTP API: as text if it is UTF-8, and as Base64 otherwise.
 pub(super) fn encode(bytes: &[u8]) -> Argument {
     match std::str::from_utf8(bytes) {
         Ok(text) => Argument::Text(text.to_owned()),
@@ -46,7 +46,7 @@ fn item(value: &Value) -> Item<'_> {
     }
 }
 
-/// The value of the only key of an object, if that is `key`.
+/// Returns the value of `key` if `key` is the only field of the JSON object.
 fn single<'a>(map: &'a Map<String, Value>, key: &str) -> Option<&'a Value> {
     map.get(key).filter(|_| map.len() == 1)
 }
@@ -72,7 +72,8 @@ pub(super) fn pretty(value: &Value) -> String {
 fn write_pretty(text: &mut String, value: &Value, indent: usize) {
     match item(value) {
         Item::Nil => text.push_str("(nil)\n"),
-        // JSON cannot distinguish a status reply from a string, so treat OK as a status.
+        // The JSON reply does not distinguish RESP status replies from strings, so print the string
+        // `OK` as a status reply.
         Item::Bytes(bytes) if bytes == b"OK" => text.push_str("OK\n"),
         Item::Bytes(bytes) => text.push_str(&format!("{}\n", quoted(&bytes))),
         Item::Error(error) => text.push_str(&format!("(error) {}\n", entry(&error))),
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replies_look_as_in_redis_cli() {
+    fn replies_are_formatted_like_redis_cli_output() {
         let cases = [
             (json!("OK"), "OK\n"),
             (

@@ -1,4 +1,5 @@
-//! Formats errors (the problem, an `in:` line and a `next:` line) and maps them to exit codes.
+//! Formats errors and maps them to exit codes. An error is printed as its message, an `in:` line
+//! with its location, and a `next:` line with a suggested fix.
 
 use std::fmt;
 
@@ -57,7 +58,8 @@ impl Failure {
         }
     }
 
-    /// A refusal, such as for a missing confirmation, with exit code [`Exit::Refused`].
+    /// An error for a refused action, such as one that lacks a confirmation flag. Its exit code is
+    /// [`Exit::Refused`].
     pub fn refused(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Refused,
@@ -113,8 +115,9 @@ pub(super) struct Explanation {
     pub(super) next: Option<String>,
 }
 
-/// Splits an error into its parts. Any error in the chain may end its message with `in:` and
-/// `next:` lines; the innermost `in` and the outermost `next` are kept.
+/// Splits an error into its message, location and suggested next step. Each error in the cause
+/// chain may end with `in:` and `next:` lines. The innermost `in:` line and the outermost `next:`
+/// line are kept.
 pub(super) fn explain(error: &anyhow::Error) -> Explanation {
     let (mut what, mut place, mut next): (Vec<String>, _, _) = (Vec::new(), None, None);
     for cause in error.chain() {
@@ -131,7 +134,8 @@ pub(super) fn explain(error: &anyhow::Error) -> Explanation {
             }
         }
         let own = own.join("\n");
-        // Some libraries repeat their cause in their own message.
+        // Skip a cause whose text is already part of the outer error's message, as some libraries
+        // include it there.
         if !what.last().is_some_and(|outer| outer.contains(&own)) {
             what.push(own);
         }

@@ -12,7 +12,8 @@ use super::{args, vnode};
 
 /// Width of the banners, as in riak_core's output.
 const WIDTH: usize = 79;
-/// Partitions in one line of letters: sixteen groups of four.
+/// Number of partitions per line of the ring display, where each is shown as its owner's letter:
+/// sixteen groups of four.
 const LINE: usize = 64;
 
 /// Prints the owner of each partition.
@@ -28,7 +29,8 @@ pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Formats the legend, the partitions in groups of four, and the pending moves.
+/// Formats the ring: a legend with one letter per node, each partition's owner as a letter, and the
+/// pending ownership changes.
 pub(super) fn text(ring: &Ring) -> String {
     let letters = letters(ring);
     let letter = |owner: &String| letters.get(owner).map_or("?", String::as_str);
@@ -41,7 +43,7 @@ pub(super) fn text(ring: &Ring) -> String {
     let width = letters.values().map(String::len).max().unwrap_or(1);
     for (owner, letter) in &letters {
         let count = ring.owners.iter().filter(|other| *other == owner).count();
-        // Partitions are at most 4096, so the share is exact enough as a double.
+        // A ring has at most 4096 partitions, so converting the count to `f64` loses no precision.
         #[allow(clippy::cast_precision_loss, reason = "counts of partitions are small")]
         let share = percent(count as f64 / f64::from(ring.size.max(1)));
         text.push_str(&format!(
@@ -76,8 +78,8 @@ pub(super) fn text(ring: &Ring) -> String {
     text
 }
 
-/// Assigns a letter to each current and future owner: the one that the node reports, or else the
-/// next free one.
+/// Assigns a letter to each node that owns or will own a partition. Uses the letter from the API
+/// response if there is one, and otherwise the next free letter.
 fn letters(ring: &Ring) -> BTreeMap<String, String> {
     let next_owners = ring.pending.iter().map(|pending| &pending.to);
     let names: BTreeSet<&String> = ring.owners.iter().chain(next_owners).collect();
@@ -212,7 +214,8 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
 
 /// A partition's position on the 2^160 ring, in hexadecimal: `id * 2^160 / size`.
 fn index(id: usize, size: usize) -> String {
-    // The size is a power of two of at most 2^12, so everything below the top 128 bits is zero.
+    // The ring size is a power of two of at most 2^12, so the position's low 32 bits are always
+    // zero. Only its top 128 bits need computing.
     let bits = size.max(1).ilog2();
     let top = (id as u128).checked_shl(128 - bits).unwrap_or_default();
     format!("{top:032x}{:08x}", 0)
@@ -253,7 +256,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn one_node_owns_all_and_large_rings_wrap() {
+    fn large_single_node_ring_is_printed_on_several_lines() {
         let text = text(&ring(&"1".repeat(128)));
         assert!(
             text.contains("Node a: 128 (100.0%) rc_example1@127.0.0.1\n"),
@@ -264,7 +267,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn reported_letters_are_kept_and_future_owners_get_one() {
+    fn ring_display_keeps_reported_node_letters_and_assigns_one_to_a_new_owner() {
         let mut ring = ring("12121212");
         ring.letters = BTreeMap::from([("rc_example2@127.0.0.1".into(), "a".into())]);
         ring.pending = vec![PendingMove {
@@ -294,7 +297,8 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     #[test]
     fn partition_ring_positions_are_exact() {
         assert_eq!(index(0, 64), "0".repeat(40));
-        // riak_core's 1438665674247607560106752257205091097473808596992 is 63 * 2^154.
+        // The expected value is 63 * 2^154, which riak_core prints as
+        // 1438665674247607560106752257205091097473808596992.
         assert_eq!(index(63, 64), format!("fc{}", "0".repeat(38)));
         assert_eq!(index(1, 4096), format!("001{}", "0".repeat(37)));
         assert_eq!(index(0, 0), "0".repeat(40));

@@ -22,7 +22,7 @@ use super::report::{Exit, Failure};
 use super::writes;
 use crate::text::entry;
 
-/// Timeout for the node to compile a component, or for all nodes to apply a change.
+/// Timeout for slow requests, in which a node compiles a component or all nodes apply a change.
 const SLOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// The spinner's message during an upload.
 pub(super) const UPLOADING: &str = "uploading and compiling the component";
@@ -95,8 +95,9 @@ pub(super) fn act(
     Ok(Exit::Ok)
 }
 
-/// Returns the service with an open rollout, or else the only service. With `restore`, a
-/// rolled-back rollout also counts as open.
+/// Picks the service for a rollout command that has no `--service`: the service with an unfinished
+/// rollout, or else the node's only service. If `restore` is true, a service whose rollout was
+/// rolled back also qualifies.
 fn service_with_open_rollout(client: &Client, restore: bool) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     let open = body
@@ -137,7 +138,8 @@ pub(super) fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Sends the component in a file, to be planned or rolled out.
+/// Uploads the component in `file`. Requests only a rollout plan if `plan` is true, and starts the
+/// rollout otherwise.
 fn send_file(client: &Client, file: &Path, terms: &Terms, plan: bool) -> anyhow::Result<Value> {
     let bytes = component(file)?;
     let service = match &terms.service {
@@ -147,12 +149,12 @@ fn send_file(client: &Client, file: &Path, terms: &Terms, plan: bool) -> anyhow:
     Ok(send(client, &service, &bytes, terms, plan)?)
 }
 
-/// The bytes of a component, which may be a built-in one.
+/// Reads the bytes of a component file, or of the built-in guest with that name.
 pub(super) fn component(file: &Path) -> Result<Vec<u8>, GuestError> {
     node::component(&GuestSource::parse(&file.to_string_lossy()))
 }
 
-/// Sends a component, to be planned or rolled out for a service.
+/// Uploads a component for a service, either to get a rollout plan or to start the rollout.
 pub(super) fn send(
     client: &Client,
     service: &str,
@@ -191,8 +193,8 @@ fn print(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow::
     Ok(Exit::Ok)
 }
 
-/// Shows a rollout's progress until it is done or rolled back. Keeps waiting on a paused rollout,
-/// which an operator may resume.
+/// Shows a rollout's progress until it is done or rolled back. Keeps waiting while the rollout is
+/// paused, because an operator may resume it.
 pub(super) fn follow(
     session: &mut Session<'_>,
     client: &Client,
@@ -286,7 +288,7 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
         session.print_json(body)?;
     } else if rollout.state == RolloutState::Done {
         if rollout.guard == GuardState::On {
-            session.print("still guarded, until enough commands have been compared\n")?;
+            session.print("still guarded: both versions run each command until enough results have been compared\n")?;
         }
         let line =
             "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";
@@ -344,7 +346,7 @@ fn progress(rollout: &Rollout) -> String {
     }
 }
 
-/// The lines of `host guest show` about a rollout.
+/// Formats the rollout section of the output of `host guest show`.
 pub(super) fn rollout_text(rollout: &Rollout) -> String {
     let mut text = format!("rollout    {}   {}\n", progress(rollout), rollout.state);
     if let Some(gate) = &rollout.gate {
@@ -469,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_prints_each_stage_once_and_fails_on_rollback() {
+    fn upgrade_with_wait_prints_each_stage_once_and_fails_on_rollback() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut back = rollout("rolled-back", "rolled-back", 0);
         back["why"] = json!("canary: 1 of 5 commands trapped");

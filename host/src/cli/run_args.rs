@@ -20,7 +20,7 @@ const FILE: &str = "config";
 #[derive(Clone, Debug, Default)]
 pub struct RunArgs {
     file: Option<PathBuf>,
-    /// Whether the file came from the command line.
+    /// Whether the settings file was given with `--config` rather than with `VNODE_CONFIG`.
     file_flag: bool,
     flags: BTreeMap<&'static str, Vec<String>>,
     env: BTreeMap<&'static str, String>,
@@ -47,7 +47,8 @@ impl RunArgs {
         Ok(config)
     }
 
-    /// A flag that was given on the command line, if any was.
+    /// Returns the name of one node flag that was given on the command line, or `None` if none was
+    /// given.
     pub(super) fn first_flag(&self) -> Option<&'static str> {
         let given = |setting: &&Setting| self.flags.contains_key(setting.key);
         let setting = SETTINGS.iter().find(given).map(|setting| setting.flag);
@@ -62,7 +63,8 @@ impl Args for RunArgs {
             .env("VNODE_CONFIG")
             .hide_env_values(true)
             .value_name("FILE")
-            // Clap's path parser would reject an empty variable, which must count as unset.
+            // Parse the value as an `OsString`. Clap's path parser would reject an empty
+            // environment variable, which must be treated as unset.
             .value_parser(value_parser!(OsString))
             .value_hint(clap::ValueHint::FilePath)
             .help("TOML file with any of these settings; flags and VNODE_… variables override it")

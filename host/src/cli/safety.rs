@@ -1,15 +1,17 @@
-//! Formats a plan's safety: which replicas share a node or location, whether that is avoidable, and
-//! how to fix it.
+//! Formats the replica placement warnings of a cluster plan: which replicas share a node or
+//! location, whether that is avoidable, and how to fix it.
 
 use vnode_api::plan::{Safety, Spread};
 
 use super::output::Session;
 use super::table::count;
 
-/// Up to this many partitions are listed individually.
+/// Maximum number of partitions that a warning lists individually. Above it, only their count is
+/// shown.
 const LISTED_MAX: usize = 12;
 
-/// Formats the replica placement lines for a ring of `all` partitions.
+/// Formats the lines of a plan that report how replicas are spread over nodes and locations. `all`
+/// is the number of partitions.
 pub(super) fn text(safety: &Safety, session: &Session<'_>, all: usize) -> String {
     let good = all.saturating_sub(safety.nodes.bad.len());
     let mut text = format!(
@@ -37,8 +39,9 @@ pub(super) fn text(safety: &Safety, session: &Session<'_>, all: usize) -> String
     text
 }
 
-/// Whether the spread over locations adds to the spread over nodes. A node without a location
-/// counts as its own location, so the two are usually the same.
+/// Whether the spread of replicas over locations is worth printing, because it differs from their
+/// spread over nodes. The two are usually the same, since a node without a location counts as its
+/// own location.
 fn locations_matter(safety: &Safety) -> bool {
     let Spread { wanted, bad, .. } = &safety.locations;
     let fewer = (2..safety.nodes.wanted).contains(wanted);
@@ -97,7 +100,8 @@ mod tests {
     use super::super::Cli;
     use super::*;
 
-    /// Formats the safety lines for 64 partitions, with one unavoidable violation.
+    /// Formats the replica placement report for a ring of 64 partitions, in which one partition
+    /// unavoidably has co-located replicas.
     fn text(nodes: (usize, Vec<u16>), locations: (usize, Vec<u16>)) -> String {
         let spread = |(wanted, bad)| Spread {
             wanted,
@@ -116,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn unsafe_partitions_are_named_or_counted() {
+    fn partitions_with_colocated_replicas_are_listed_or_counted() {
         assert_eq!(
             text((3, (0..64).collect()), (1, vec![])),
             "  Replicas:  n=3 on distinct nodes for 0 of 64 partitions
@@ -153,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn avoidable_violation_is_not_called_unavoidable() {
+    fn avoidable_replica_colocation_is_not_reported_as_unavoidable() {
         let safety: Safety = serde_json::from_value(
             json!({"n": 3, "nodes": {"wanted": 3, "bad": [1], "unavoidable": 0}}),
         )

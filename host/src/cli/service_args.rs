@@ -14,7 +14,7 @@ use super::rollout::milliseconds;
 /// Subcommands of `host service`.
 #[derive(Debug, Subcommand)]
 pub enum Service {
-    /// Add a service, or bring a removed one back; returns when every node that is up serves it
+    /// Add a service, or redeploy a removed service; returns when every node that is up serves it
     Deploy {
         /// A .wasm component, or the name of a built-in guest
         file: PathBuf,
@@ -33,7 +33,7 @@ pub enum Service {
         #[arg(value_parser = name)]
         name: String,
     },
-    /// Change a service's settings or configuration while it serves
+    /// Change a service's settings or configuration without stopping it
     Set {
         /// Name of the service
         #[arg(value_parser = name)]
@@ -75,12 +75,13 @@ pub struct DeadLetterArgs {
 /// The settings of a service.
 #[derive(Args, Debug)]
 pub struct ServiceSettings {
-    /// How the service is replicated [default: as its guest declares]. Setting strong converts the
-    /// rows of a causal service, during which its commands wait, and cannot be undone
+    /// How the service is replicated [default: as its guest declares]. Changing a causal service to
+    /// strong converts its rows and cannot be undone; commands wait during the conversion
     #[arg(long, value_name = "MODE", value_parser = ["causal", "strong"])]
     consistency: Option<String>,
-    /// How a new strong service spreads its keys [default: sharded]. Single keeps all in one
-    /// replicated range, where any keys change atomically. It cannot change later
+    /// How a new strong service spreads its keys [default: sharded]. With single, all keys are in
+    /// one replicated range, so one command can change any keys atomically. The placement cannot be
+    /// changed later
     #[arg(long, value_parser = ["sharded", "single"])]
     placement: Option<String>,
     /// Set a key of the guest's configuration; repeatable
@@ -89,13 +90,14 @@ pub struct ServiceSettings {
     /// Delete a key of the guest's configuration; repeatable
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
-    /// Replicas of each key; a change fills or trims replicas in the background
+    /// Number of replicas of each key; after a change, replicas are added or removed in the
+    /// background
     #[arg(long)]
     n: Option<u32>,
-    /// Replicas that a read waits for
+    /// Number of replicas that a read waits for
     #[arg(long)]
     r: Option<u32>,
-    /// Replicas that a write waits for
+    /// Number of replicas that a write waits for
     #[arg(long)]
     w: Option<u32>,
     /// How many replicas of a read must be owners rather than fallbacks
@@ -104,31 +106,33 @@ pub struct ServiceSettings {
     /// How many replicas of a write must be owners rather than fallbacks
     #[arg(long)]
     pw: Option<u32>,
-    /// Replicas that must have a write on disk
+    /// Number of replicas that must have a write on disk before it is acknowledged
     #[arg(long)]
     dw: Option<u32>,
-    /// Distinct nodes among the replicas of a quorum
+    /// Minimum number of distinct nodes among the replicas that respond to a read or write
     #[arg(long, value_name = "N")]
     node_confirms: Option<u32>,
-    /// Time limit for a command's reply; 0s returns to the node's limit
+    /// Time limit for a command's reply; 0s resets it to the node's limit
     #[arg(long, value_name = "TIME", value_parser = duration)]
     request_timeout: Option<Duration>,
-    /// Time limit for one command inside the guest; 0s returns to the node's limit
+    /// Time limit for one command inside the guest; 0s resets it to the node's limit
     #[arg(long, value_name = "TIME", value_parser = duration)]
     command_budget: Option<Duration>,
-    /// Memory limit of one instance, such as 64MiB; 0 returns to the node's limit
+    /// Memory limit of one guest instance, such as 64MiB; 0 resets it to the node's limit
     #[arg(long, value_name = "SIZE")]
     memory_per_vnode: Option<ByteSize>,
-    /// How long deleted and expired keys leave a tombstone; 0s returns to the node's setting
+    /// How long the tombstones of deleted and expired keys are kept; 0s resets it to the node's
+    /// setting
     #[arg(long, value_name = "TIME", value_parser = duration)]
     tombstone_grace: Option<Duration>,
-    /// Failures that make a timer, message or HTTP request a dead letter; 0 returns to 12
+    /// Number of failed attempts after which a timer, message or HTTP request becomes a dead
+    /// letter; 0 resets it to the default of 12
     #[arg(long, value_name = "N")]
     delivery_attempts: Option<u64>,
     /// Let the guest call the URLs under this prefix, such as `https://example.com/v1`; repeatable
     #[arg(long, value_name = "URL")]
     allow_http: Vec<String>,
-    /// Remove a prefix that was allowed; repeatable
+    /// Remove a URL prefix that was added with --allow-http; repeatable
     #[arg(long, value_name = "URL")]
     deny_http: Vec<String>,
 }
@@ -136,7 +140,7 @@ pub struct ServiceSettings {
 impl ServiceSettings {
     /// Builds the request that applies these settings.
     pub(super) fn change(&self) -> ServiceChange {
-        // 0 resets a limit, so round a nonzero duration up to at least 1 ms.
+        // A value of 0 would reset the limit, so round a nonzero duration up to at least 1 ms.
         let limit = |time: Duration| milliseconds(time).max(u64::from(!time.is_zero()));
         ServiceChange {
             consistency: self.consistency.as_deref().map(Into::into),

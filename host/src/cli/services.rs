@@ -79,7 +79,7 @@ fn versions_text(client: &Client, service: &str, versions: &Versions) -> anyhow:
     Ok(text)
 }
 
-/// The replication of a service, and whichever of its other settings are set.
+/// Formats a service's replication settings, and any of its other settings that are set.
 pub(super) fn settings_text(service: &Service) -> String {
     let Service {
         name,
@@ -178,7 +178,8 @@ pub(super) fn commands(commands: &[Command]) -> Table {
     table
 }
 
-/// Formats key positions: `1`, `1..-1`, or `1..-1/2` when keys and values alternate.
+/// Formats which arguments of a command are keys: `1` for the first, `1..-1` for all, or `1..-1/2`
+/// when keys and values alternate.
 fn keys_text(keys: &KeyRange) -> String {
     let single = i64::from(keys.first) == i64::from(keys.last);
     match (single, keys.step) {

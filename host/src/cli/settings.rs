@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_file_gives_the_defaults_even_when_uncommented() {
+    fn default_settings_file_parses_to_the_defaults_even_when_uncommented() {
         let file = default_file();
         let parse = |text: &str| {
             let contents = FileContents::parse(Path::new("default.toml"), text).unwrap();
@@ -206,7 +206,8 @@ mod tests {
             .unwrap()
         };
         assert_eq!(parse(&file), Config::default());
-        // Uncomment every setting except those without a default, whose `""` is only a placeholder.
+        // Uncomment every setting that has a default. A setting without a default has only the
+        // placeholder `""`, and stays commented out.
         let live = |line: &str| {
             line.starts_with('#') && !line.starts_with("# ") && !line.ends_with(" = \"\"")
         };

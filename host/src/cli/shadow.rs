@@ -47,7 +47,7 @@ pub(super) fn shadow(session: &mut Session<'_>, options: &args::Shadow) -> anyho
     verdict(&report, options.file.is_some())
 }
 
-/// Uploads a component for a shadow run, and returns the final report.
+/// Uploads a component, starts a shadow run of it, and returns the run's final report.
 fn run_shadow(
     session: &mut Session<'_>,
     client: &Client,
@@ -104,8 +104,9 @@ fn path_of(service: &str) -> String {
     format!("/v1/services/{service}/shadow")
 }
 
-/// Chooses the exit code, for scripts. Any difference, trap or overrun fails, and so does a
-/// finished run that compared nothing.
+/// Returns the exit code for a shadow run's report. The run fails if the new version gave a
+/// different result, trapped or exceeded its time limit. A finished run that compared no commands
+/// also fails.
 fn verdict(report: &ShadowReport, is_over: bool) -> anyhow::Result<Exit> {
     let Tally {
         compared,
@@ -118,7 +119,7 @@ fn verdict(report: &ShadowReport, is_over: bool) -> anyhow::Result<Exit> {
         return Ok(Exit::Failed);
     }
     if compared == 0 && is_over {
-        // "0 differ" would read as a pass.
+        // Fail if no command was compared, because a report of "0 differ" would look like success.
         return Err(Failure::new("no command was compared")
             .next("choose partitions that receive commands (--partitions, --share), or a longer time (--for)")
             .into());
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn shadow_waits_for_the_report_and_fails_on_differences() {
+    fn shadow_command_waits_for_the_report_and_fails_if_results_differ() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut ended = report("ended", 4);
         ended["why"] = json!("its time is over");

@@ -1,6 +1,7 @@
-//! Shell completions and man pages, generated from the command tree.
+//! Shell completions and man pages, generated from the clap command definitions.
 //!
-//! Both use the name that the program was started with: the Debian package calls it `vnode-host`.
+//! Both use the name that the program was started with, because the Debian package installs it as
+//! `vnode-host`.
 
 use std::fs;
 use std::path::Path;
@@ -19,7 +20,8 @@ pub(super) fn completions(
     program: &str,
     shell: Shell,
 ) -> anyhow::Result<Exit> {
-    // Generate into memory first: the generator panics if its writer fails, as a closed pipe does.
+    // Generate the script into memory first, because the generator panics if a write fails, for
+    // example on a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), program, &mut script);
     session

@@ -36,14 +36,14 @@ impl Table {
         }
     }
 
-    /// Puts spaces before each line.
+    /// Indents each line of the table by `indent` spaces.
     pub(super) fn indented(self, indent: usize) -> Self {
         Self { indent, ..self }
     }
 
     /// Adds a row. Extra cells are dropped, and missing cells are empty.
     pub(super) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        // A line break in a cell would be two rows to awk.
+        // Replace line breaks in a cell, so that line-based tools such as awk see one line per row.
         let tidy = |cell: String| {
             if cell.is_empty() {
                 "-".into()
@@ -59,7 +59,7 @@ impl Table {
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let indent = " ".repeat(self.indent);
-        // A header without titles is a blank line.
+        // Skip the blank header line of a table whose columns have no titles.
         for line in self.table.lines().skip_while(|line| line.trim().is_empty()) {
             writeln!(f, "{indent}{}", line.trim_end())?;
         }
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_without_titles_has_no_first_line() {
+    fn table_without_column_titles_has_no_header_line() {
         let mut table = Table::new(&[">", ""]);
         table.row(["1".into(), "b".into()]);
         table.row(["10".into(), "c".into()]);

@@ -27,7 +27,7 @@ pub(super) struct File {
     pub(super) text: &'static str,
 }
 
-/// A list of files that `build.rs` has written.
+/// Includes a list of embedded files that `build.rs` generated.
 macro_rules! embedded {
     ($list:literal) => {
         include!(concat!(env!("OUT_DIR"), "/", $list, ".rs"))
@@ -46,10 +46,11 @@ pub(super) const TYPESCRIPT_SDK: &[File] = embedded!("typescript-sdk");
 macro_rules! files {
     ($template:literal) => {
         &[
-            // Stored under another name, because `cargo install --git` parses every Cargo.toml in
-            // the repository.
+            // The manifest is stored as `Cargo.toml.in`, because `cargo install --git` parses every
+            // Cargo.toml in the repository.
             files!($template, "Cargo.toml", "Cargo.toml.in"),
-            // Stored without the dot, so that it does not apply to this repository.
+            // The template's `.gitignore` is stored without the dot, so that Git does not apply it
+            // to this repository.
             files!($template, ".gitignore", "gitignore"),
             files!($template, "README.md", "README.md"),
             files!($template, "rustfmt.toml", "rustfmt.toml"),
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sdk_needs_nothing_from_outside_the_project() {
+    fn embedded_sdk_copy_refers_to_no_files_outside_the_new_project() {
         let text = |path: &str| SDK.iter().find(|file| file.path == path).unwrap().text;
         assert!(text("guest-sdk/src/lib.rs").contains("macro_rules! export"));
         assert!(text("wit/world.wit").contains("world guest"));

@@ -54,13 +54,14 @@ impl FakeNode {
         &self.url
     }
 
-    /// Waits until all responses are used, and returns each request's method and path, and its
-    /// body.
+    /// Waits until the fake node has sent all its canned responses. Returns the requests that it
+    /// received, each as its method and path, and its body.
     pub(super) fn requests(self) -> Vec<(String, String)> {
         self.thread.join().unwrap()
     }
 
-    /// Runs a command against the node: exit code, output, and the requests that it made.
+    /// Runs a command line against the fake node. Returns the exit code, the output, and the
+    /// requests that the node received.
     pub(super) fn run(self, line: &str) -> (anyhow::Result<Exit>, String, Vec<(String, String)>) {
         let (exit, output) = execute(&line.replacen("host", &format!("host -e {}", self.url), 1));
         (exit, output, self.requests())

@@ -1,4 +1,5 @@
-//! Tests of whole command lines: parsing, errors, and the output for a node's responses.
+//! Tests that run complete command lines, covering parsing, errors, and the output for canned node
+//! responses.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -62,7 +63,7 @@ fn every_documented_flag_parses() {
 }
 
 #[test]
-fn a_node_needs_a_guest() {
+fn starting_a_node_without_a_guest_is_an_error() {
     let error = parse_line("host run --port 1").unwrap().node().unwrap_err();
     assert_eq!(exit_of(&error), Exit::Usage);
     assert!(
@@ -220,7 +221,7 @@ fn short_help_omits_limits_and_long_help_lists_every_setting() {
     assert!(!short.contains("--stack-bytes-max"), "{short}");
     let long = help("host run --help");
     for setting in SETTINGS {
-        // A switch's value is optional.
+        // A boolean flag has an optional value, so the help shows it as `--flag[=<BOOL>]`.
         let flag = |end: &str| long.contains(&format!("--{}{end}", setting.flag));
         assert!(flag(" ") || flag("[=<"), "{}", setting.flag);
     }
@@ -235,7 +236,7 @@ fn short_help_omits_limits_and_long_help_lists_every_setting() {
 }
 
 #[test]
-fn completions_are_written() {
+fn shell_completions_include_subcommands_and_flags() {
     for shell in ["bash", "zsh", "fish"] {
         let (exit, output) = execute(&format!("host completions {shell}"));
         assert_eq!(exit.unwrap(), Exit::Ok);
@@ -276,7 +277,7 @@ fn status_exit_code_reflects_node_health() {
 }
 
 #[test]
-fn call_posts_to_the_service_that_has_the_command() {
+fn host_call_sends_a_command_to_the_service_that_defines_it() {
     let services = json!({"services": [{"name": "kv", "commands": [{"name": "SET"}]}]});
     let node = FakeNode::with(&[services.clone(), json!({"value": "OK"})]);
     let (exit, output, requests) = node.run("host --format json call kv.set k -v");
@@ -307,7 +308,7 @@ fn call_posts_to_the_service_that_has_the_command() {
 }
 
 #[test]
-fn preflist_partition_and_vnode_are_printed_as_tables() {
+fn preference_list_partition_and_vnode_details_are_printed_as_tables() {
     let body = json!({"key": "user:42", "service": "kv", "hash": "3b9f00112233445566778899aabbccddeeff0011", "partition": 14,
         "replicas": [{"partition": 14, "node": "b", "kind": "primary", "up": true},
                      {"partition": 15, "node": "c", "kind": "primary", "up": false}]});
@@ -358,7 +359,7 @@ fn preflist_partition_and_vnode_are_printed_as_tables() {
 }
 
 #[test]
-fn refusal_is_printed_as_json_under_format_json() {
+fn node_error_response_is_printed_as_json_with_format_json() {
     let problem = json!({"status": 409, "detail": "the plan is stale", "hint": "plan again"});
     let (exit, output, _) =
         FakeNode::answering(vec![(409, problem.to_string())]).run("host --format json node drain");
@@ -387,7 +388,7 @@ fn refusal_is_printed_as_json_under_format_json() {
 }
 
 #[test]
-fn refusal_shows_the_nodes_detail_code_and_hint() {
+fn node_error_response_is_printed_with_its_detail_code_and_hint() {
     let problem = json!({"title": "Conflict", "status": 409, "detail": "the plan is stale", "hint": "plan again"});
     let (exit, _, requests) =
         FakeNode::answering(vec![(409, problem.to_string())]).run("host node drain");
@@ -432,7 +433,7 @@ fn connection_refused_error_suggests_starting_a_node() {
 }
 
 #[test]
-fn timeout_and_non_node_server_give_distinct_errors() {
+fn timeout_and_response_from_an_unrelated_server_give_different_errors() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let (exit, _) = execute(&format!("host status -e {address} --timeout 50ms"));
@@ -469,7 +470,7 @@ fn timeout_and_non_node_server_give_distinct_errors() {
 }
 
 #[test]
-fn in_and_next_lines_follow_the_whole_error_chain() {
+fn error_location_and_hint_are_printed_after_the_full_chain_of_causes() {
     let inner = anyhow::anyhow!("inner\n  in: file.wasm\n  next: rebuild it");
     let error = inner
         .context("middle")

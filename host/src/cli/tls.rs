@@ -24,13 +24,14 @@ use super::args::TlsDev;
 use super::output::Session;
 use super::report::{Exit, Failure};
 
-/// The key of the CA. No node needs it.
+/// File name of the CA's private key. Nodes do not need this file.
 const CA_KEY_FILE: &str = "ca-key.pem";
 
-/// The fixed subject name of the test CA, so that the issuer can be rebuilt from its key alone.
+/// The subject name of the test CA. It is fixed, so that a later run can issue more certificates
+/// using only the CA's key.
 const CA_NAME: &str = "vnode host: CA to try TLS";
 
-/// The validity of a new CA, which is also the maximum for a certificate.
+/// How long a new CA is valid. No certificate may be valid for longer.
 const CA_VALID: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 
 /// Host names that every client-facing certificate includes.
@@ -164,7 +165,8 @@ struct Ca {
 }
 
 impl Ca {
-    /// Opens the CA in `dir`, or creates one. The flag is true if the CA was created.
+    /// Opens the CA in `dir`, or creates a new CA. The returned `bool` is true if the CA was
+    /// created.
     fn open(dir: &Path) -> anyhow::Result<(Ca, bool)> {
         let (path, key_path) = (dir.join(CA_FILE), dir.join(CA_KEY_FILE));
         let found = found(&path)?.zip(found(&key_path)?);
@@ -197,7 +199,8 @@ impl Ca {
         Ok((Ca { issuer, pem }, made))
     }
 
-    /// Writes a new key and certificate for one node, or for any node, and checks that they load.
+    /// Writes a new key and peer certificate for `node`, which may be a wildcard for all nodes, and
+    /// checks that they can be loaded.
     fn certify(&self, directory: &Path, node: &str, valid: Duration) -> anyhow::Result<()> {
         let mut params = params(&format!("vnode {node}"), valid)?;
         params.subject_alt_names = vec![SanType::URI(format!("{URI_SCHEME}{node}").try_into()?)];
@@ -212,8 +215,8 @@ impl Ca {
         Ok(())
     }
 
-    /// Writes the client-facing certificate. It is separate because peers would treat its DNS names
-    /// as node names.
+    /// Writes the certificate that the node presents to clients. It is separate from the peer
+    /// certificate, because other nodes would interpret its DNS names as node names.
     fn certify_hosts(
         &self,
         directory: &Path,
@@ -354,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_or_incomplete_ca_is_rejected_and_not_overwritten() {
+    fn mismatched_or_incomplete_ca_files_are_rejected_and_not_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path();
         fs::write(dir.join(CA_FILE), "existing").unwrap();
@@ -366,7 +369,7 @@ mod tests {
         assert_eq!(fs::read(dir.join(CA_FILE)).unwrap(), b"existing");
         fs::write(dir.join(CA_KEY_FILE), "no key").unwrap();
         assert!(refusal(dir, "").contains("ca-key.pem is not a valid signing key"));
-        // A valid CA key that belongs to a different CA certificate.
+        // Set up a valid CA key that does not match the CA certificate next to it.
         let other = dir.join("other");
         make(&other, "");
         fs::copy(other.join(CA_KEY_FILE), dir.join(CA_KEY_FILE)).unwrap();

@@ -24,14 +24,15 @@ fn limits_text(limits: &Limits) -> String {
     format!("limit {} in, {} out{rate}", limits.r#in, limits.out)
 }
 
-/// Lists the transfers. With `watch`, prints the list again on every change until none is left.
+/// Lists the transfers. With `watch`, prints the list again on every change until no transfer is
+/// left.
 pub(super) fn transfers(session: &mut Session<'_>, watch: bool) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let mut shown = None;
     loop {
         let body = client.get("/v1/transfers")?;
         let list: Transfers = client.view(&body)?;
-        // A node that does not respond may still have transfers.
+        // Count unresponsive nodes as unfinished, because they may still have transfers.
         let left = list.transfers.len() + list.silent.len();
         if shown.as_ref() != Some(&body) {
             if session.wants_json() {
@@ -174,7 +175,7 @@ fn text(list: &Transfers) -> String {
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the rate is at least 1 and only for display"
+    reason = "the rate is at least 1, and the cast value is only displayed"
 )]
 fn whole(rate: f64) -> u64 {
     rate as u64
@@ -215,7 +216,7 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
 ";
 
     #[test]
-    fn control_commands_are_sent_and_their_result_is_printed() {
+    fn transfer_control_commands_are_sent_to_the_node_and_their_result_is_printed() {
         let limits = json!({"limits": {"in": 4, "out": 2, "bytes_per_second": 0, "paused": false}});
         let node = FakeNode::with(std::slice::from_ref(&limits));
         let (exit, output, requests) = node.run("host transfers limit --in 4 --rate 0 --here");

@@ -1,4 +1,4 @@
-//! `--ca-cert`: which CAs the command line trusts for a node's certificate.
+//! `--ca-cert`: selects the CAs that the CLI uses to verify a node's TLS certificate.
 
 mod members;
 
@@ -14,8 +14,8 @@ pub(super) use self::members::resp_tls;
 
 const ARG: &str = "ca_cert";
 
-/// Defines `--ca-cert`. It is not a field of `Global`, because that struct is released and cannot
-/// gain fields.
+/// Defines `--ca-cert`. It is not a field of `Global`, because adding a field to that public struct
+/// would break the released API.
 pub(super) fn arg() -> Arg {
     Arg::new(ARG)
         .long("ca-cert")
@@ -23,7 +23,8 @@ pub(super) fn arg() -> Arg {
         .env("VNODE_CA_CERT")
         .hide_env_values(true)
         .value_name("FILE")
-        // Clap's path parser would reject an empty variable, which must count as unset.
+        // Parse the value as an `OsString`. Clap's path parser would reject an empty environment
+        // variable, which must be treated as unset.
         .value_parser(value_parser!(OsString))
         .value_hint(ValueHint::FilePath)
         .help("PEM file with the CA of an https:// endpoint [default: the public CAs]")
@@ -38,7 +39,8 @@ pub(super) fn ca_file(matches: &ArgMatches) -> Option<PathBuf> {
     file.map(PathBuf::from)
 }
 
-/// Trusts only the CAs in `file`, or the public ones if there is none.
+/// Returns a TLS configuration that trusts only the CAs in `file`, or the public CAs if `file` is
+/// `None`.
 pub(super) fn tls_config(file: Option<&Path>) -> Result<TlsConfig, ClientError> {
     let roots = match file {
         None => RootCerts::WebPki,
@@ -58,7 +60,8 @@ fn read_ca(file: &Path) -> Result<Vec<Certificate<'static>>, ClientError> {
 
 fn read_pem(file: &Path) -> Result<Vec<Certificate<'static>>, String> {
     let text = vnode_config::text_file::read(file).map_err(|error| error.to_string())?;
-    // A bundle of concatenated files may have byte order marks inside.
+    // Remove byte order marks everywhere, because a CA bundle made by concatenating files may have
+    // them in the middle.
     let text = text.replace('\u{feff}', "");
     let mut certificates = Vec::new();
     for item in ureq::tls::parse_pem(text.as_bytes()) {
@@ -93,7 +96,7 @@ pub(super) fn advice(error: &rustls::Error) -> &'static str {
             "name the CA of the node's certificate with --ca-cert FILE or VNODE_CA_CERT"
         }
         rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
-            "use a name that is in the node's certificate, or add this one to it"
+            "use a name that is in the node's certificate, or reissue it for this host name"
         }
         rustls::Error::InvalidCertificate(_) => {
             "replace the certificate in the node's --client-tls-dir"

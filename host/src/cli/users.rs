@@ -1,4 +1,4 @@
-//! `host user`.
+//! `host user`: manages users and their tokens.
 
 use std::io::{BufRead, IsTerminal, Read};
 
@@ -18,13 +18,14 @@ use super::table::Table;
 /// Subcommands of `host user`.
 #[derive(Debug, Subcommand)]
 pub enum User {
-    /// Add a user; the first one must be an admin and turns access control on
+    /// Add a user; the first user must be an admin, and adding it turns access control on
     #[command(mut_arg("role", |arg| arg.required(true)))]
     #[command(mut_arg("password_stdin", |arg| arg.required(true)))]
     Add(UserArgs),
     /// List the users
     List,
-    /// Change a user's password, or replace its role and all its limits
+    /// Change a user's password, or replace its role and all its service, key and channel
+    /// restrictions
     #[command(group = ArgGroup::new("change").args(["role", "password_stdin"]).required(true).multiple(true))]
     Set(UserArgs),
     /// Remove a user and close its connections
@@ -59,7 +60,7 @@ pub struct UserArgs {
     /// Name of the user
     #[arg(value_parser = name)]
     name: String,
-    /// Role of the user; each role includes the ones before it
+    /// Role of the user; each listed role includes the rights of the roles before it
     #[arg(long, value_parser = PossibleValuesParser::new(Role::ALL.map(Role::name)))]
     role: Option<String>,
     /// Limit the user to this service; repeatable
@@ -141,7 +142,8 @@ fn read_password() -> anyhow::Result<Secret> {
             .next(r#"pipe it in: read -rs PASSWORD; echo "$PASSWORD" | host user …"#)
             .into());
     }
-    // Room for a line ending, and for the node to see that a password is too long.
+    // Read a few bytes past the limit, to allow for a line ending and so that the node rejects an
+    // overlong password instead of storing a truncated one.
     let (mut input, mut line) = (input.take(PASSWORD_BYTES_MAX as u64 + 3), String::new());
     input
         .read_line(&mut line)
@@ -152,7 +154,8 @@ fn read_password() -> anyhow::Result<Secret> {
     Ok(Secret(password.to_owned()))
 }
 
-/// Prints the outcome of a change. A token is printed alone, so that a script can capture it.
+/// Prints the outcome of a user change. A new token is printed without other text, so that a script
+/// can capture it.
 fn report(
     session: &mut Session<'_>,
     client: &Client,

@@ -53,7 +53,7 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
     if found.is_empty() {
         return Err(Failure::new(format!("this node has no vnode {id}"))
             .next(
-                "`host vnode list` shows its vnodes; `host ring partition ID` shows a partition's \
+                "`host vnode list` shows the node's vnodes; `host ring partition ID` shows a partition's \
                  owner",
             )
             .into());
@@ -73,7 +73,7 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
     Ok(Exit::Ok)
 }
 
-/// One line for each vnode.
+/// Builds a table with one row for each vnode.
 pub(super) fn table(vnodes: &[Value]) -> Table {
     let mut table = Table::new(&[
         "SERVICE",
@@ -105,7 +105,7 @@ pub(super) fn table(vnodes: &[Value]) -> Table {
     table
 }
 
-/// A JSON value as a cell.
+/// Formats a JSON value for a table cell.
 fn plain(value: &Value) -> String {
     match value {
         Value::Null => String::new(),

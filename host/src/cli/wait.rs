@@ -18,17 +18,18 @@ use super::report::{Exit, Failure};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The default time limit of `cluster wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(60);
-/// The minimum timeout of one request, even if the wait's limit is shorter.
+/// The minimum timeout of one polling request, even if the overall time limit is shorter.
 const REQUEST_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// Without a progress bar, a line that differs only in its numbers is printed at most this often.
+/// Minimum interval between status lines that differ only in their numbers. It applies when there
+/// is no progress bar.
 const REPRINT_AFTER: Duration = Duration::from_secs(5);
 
 /// The result of one poll.
 enum Check {
-    /// The goal is reached. Holds the node's response.
+    /// The awaited condition is met. Contains the node's response.
     Done(Value),
-    /// The goal is not reached. Holds the reason, the number of partitions still moving, and the
-    /// addresses to poll instead if this node leaves the cluster.
+    /// The awaited condition is not met yet. Contains the reason, the number of partitions still
+    /// moving, and the addresses of other members to poll if the polled node leaves the cluster.
     Open {
         why: String,
         moving: usize,
@@ -49,7 +50,7 @@ pub(super) fn wait(session: &mut Session<'_>, goal: Goal) -> anyhow::Result<Exit
     Ok(Exit::Ok)
 }
 
-/// Polls until the goal is reached. Shows progress unless the output is JSON.
+/// Polls the node until the condition `goal` is met. Shows progress unless the output is JSON.
 pub(super) fn until(
     session: &mut Session<'_>,
     mut client: Client,
@@ -166,9 +167,9 @@ fn ready(client: &Client) -> Result<Check, ClientError> {
     })
 }
 
-/// Checks that no data is moving, no member is leaving and all intended voters vote. The operator's
-/// next step, even stopping a node, then finds the expected majority and replicas. Ignores staged
-/// changes and members marked as down.
+/// Checks whether the cluster is settled: no data is moving, no member is leaving, and every member
+/// that should be a Raft voter is one. It is then safe to stop a node. Staged changes and members
+/// marked as down are ignored.
 fn settled(client: &Client) -> Result<Check, ClientError> {
     let body = client.get("/v1/cluster")?;
     let view: Cluster = client.view(&body)?;
@@ -248,7 +249,7 @@ fn is_up(view: &Cluster, node: &str) -> bool {
         .any(|one| one.name == node && one.is_up())
 }
 
-/// If the polled node is leaving, returns the HTTP addresses of the members that stay.
+/// If the polled node is leaving the cluster, returns the HTTP addresses of the remaining members.
 fn others(view: &Cluster) -> Vec<String> {
     let mut members = view.members.iter();
     if !members
@@ -263,8 +264,9 @@ fn others(view: &Cluster) -> Vec<String> {
     others.map(|member| member.addresses.http.clone()).collect()
 }
 
-/// Names the valid, reachable members that are not voters yet, unless there are already
-/// `VOTERS_MAX` voters. An unreachable voter keeps its vote for a while.
+/// Returns a message that names the reachable members that have yet to become Raft voters. Returns
+/// `None` if there are no such members, or if the cluster already has `VOTERS_MAX` voters, counting
+/// unreachable voters.
 fn pending_voters(members: &[Member]) -> Option<String> {
     let valid = || {
         members
@@ -300,16 +302,18 @@ fn pairs(moves: &[&Transfer]) -> String {
     pairs.join(", ")
 }
 
-/// An error's message without its `in:` and `next:` lines, since the wait's error adds its own.
+/// Returns an error's message without its `in:` and `next:` lines, because the timeout error that
+/// quotes it has its own.
 fn first_line(error: &ClientError) -> String {
     let text = error.to_string();
     text.lines().next().unwrap_or_default().to_owned()
 }
 
-/// Shows the progress of a wait: a bar on a terminal, or else a line whenever the status changes.
+/// Shows progress while waiting. Uses a progress bar on a terminal, and otherwise prints a line
+/// whenever the status changes.
 struct Progress {
     bar: Bar,
-    /// The most partitions that moved at once.
+    /// The highest number of moving partitions seen so far, used as the progress bar's total.
     most: usize,
     /// The last line that was printed, and when.
     printed: Option<(String, Instant)>,
@@ -342,7 +346,8 @@ impl Progress {
         self.bar.println(session, why)
     }
 
-    /// Whether `line` repeats the last printed line, or changes only its numbers too soon after it.
+    /// Whether to skip printing `line`. It is skipped if it equals the last printed line, or if it
+    /// differs only in its numbers and `REPRINT_AFTER` has not passed.
     fn repeats(&self, line: &str) -> bool {
         self.printed.as_ref().is_some_and(|(last, when)| {
             line == last

@@ -1,14 +1,14 @@
-//! Prints the keys that a rolled-back version wrote.
+//! Prints the keys that a new guest version wrote before it was rolled back.
 
 use vnode_api::rollout::{Key, Writes};
 
 use super::table::count;
 
-/// Maximum keys per list in text output; `--format json` has all.
+/// Maximum number of keys per list in text output. `--format json` lists all keys.
 const SHOWN_MAX: usize = 50;
 
-/// Formats the written keys and how to restore them; empty if there are none. `restored` is true if
-/// a restore has just run.
+/// Formats the keys that a rolled-back guest version wrote, and how to restore them. Returns an
+/// empty string if there are no such keys. `restored` is true if `--restore` has just run.
 pub(super) fn text(writes: &Writes, restored: bool) -> String {
     let kept = match restored {
         true => "not restored; they were written since, or have moved to another node",

@@ -13,22 +13,25 @@ use super::Verdict;
 use super::rig::{Plan, Rig, StepResult, Values};
 use super::script::{Commands, Step, preview};
 
-/// Part of the host's error when a command that is declared read-only tries to write.
+/// A fragment of the error that the host returns when a command that is declared read-only tries to
+/// write.
 const READ_ONLY: &[u8] = b"declared as one that does not write";
-/// Number of rows in the many-rows check; more than one page of any built-in guest.
+/// Number of rows for testing coverage commands on many rows. It is more than any built-in guest
+/// returns in one page.
 const MANY_ROWS: usize = 2500;
-/// Number of rows in the large-rows check.
+/// Number of rows for testing coverage commands on large values.
 const LARGE_ROWS: usize = 12;
-/// Maximum reads that the handoff check compares, over all writes.
+/// Maximum total number of reads whose replies the handoff check compares.
 const HANDOFF_READS_MAX: usize = 6000;
-/// Number of hash seeds tried. A map with two entries has the same order under half of all seeds.
+/// Number of hash seeds used to vary the iteration order of the guest's hash maps. Several are
+/// needed, because half of all seeds give a two-entry map the same order.
 const HASH_SEEDS: u64 = 4;
 
 /// A conformance run for one guest.
 pub(super) struct Run<'a> {
     guest: &'a Arc<Guest>,
     none_left_out: BTreeSet<u16>,
-    /// Commands that the later checks leave out, because they fail on their own.
+    /// Commands that failed the arguments check. The later checks skip them.
     broken: RefCell<BTreeSet<u16>>,
 }
 
@@ -49,7 +52,8 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Whether no command is left for the other checks.
+    /// Whether every command failed the arguments check, so that the later checks have nothing to
+    /// run.
     pub(super) fn all_commands_broken(&self) -> bool {
         self.broken.borrow().len() == self.guest.descriptor().commands.len()
     }
@@ -59,7 +63,8 @@ impl<'a> Run<'a> {
         self.broken.borrow().clone()
     }
 
-    /// Validates the descriptor, and notes command names that clash with built-in commands or HTTP.
+    /// Validates the guest's descriptor, and reports command names that clash with built-in
+    /// commands or look like HTTP requests.
     pub(super) fn descriptor(&self) -> Verdict {
         let descriptor = self.guest.descriptor();
         let writes = descriptor
@@ -143,7 +148,8 @@ impl<'a> Run<'a> {
         Err(failed)
     }
 
-    /// Checks that replies which the host aggregates have the type that their aggregate requires.
+    /// Checks commands whose replies the host combines across vnodes, for example by summing them.
+    /// Each reply must have the type that the declared aggregate needs.
     pub(super) fn aggregates(&self) -> Verdict {
         verdict(self.play(Plan::USUAL, |commands, rig| {
             let mut calls = 0;
@@ -165,7 +171,7 @@ impl<'a> Run<'a> {
                 let fits = heard.reply.starts_with(wanted) || heard.reply.starts_with(b"-");
                 if !fits {
                     return Err(format!(
-                        "{} answered {}, which the aggregate {:?} cannot join",
+                        "{} answered {}, which the aggregate {:?} cannot combine",
                         commands.show(&step),
                         preview(&heard.reply),
                         spec.aggregate
@@ -199,8 +205,8 @@ impl<'a> Run<'a> {
             let names = ["the typed interface", "the batch interface"];
             same_replies(commands, &steps, &one_by_one, &again, names)?;
             same_values(&typed.values()?, &other.values()?, names)?;
-            // Batching changes the sequence numbers of writes, so skip replies that expose them in
-            // a causal context.
+            // Find the commands whose replies expose write sequence numbers in a causal context.
+            // Batching changes those numbers, so those replies are not compared.
             let (_, renumbered) = alone(Plan {
                 writes_from: 7,
                 ..Plan::USUAL
@@ -223,7 +229,7 @@ impl<'a> Run<'a> {
             Ok(match count {
                 0 => Verdict::Skipped("the batch interface defers every command".into()),
                 _ => Verdict::Passed(format!(
-                    "{count} commands batched, {} calls each way",
+                    "{count} commands batched, {} calls through each interface",
                     steps.len()
                 )),
             })
@@ -244,12 +250,12 @@ impl<'a> Run<'a> {
             }
             self.hash_map_orders(commands, &steps).map_err(|why| {
                 format!(
-                    "{why}; that depends on the order of a hash map, so a rollout cannot compare \
-                     it: use a BTreeMap, or sort"
+                    "{why}; the result depends on the order of a hash map, so a rollout cannot \
+                     compare it between versions; use a BTreeMap, or sort the items"
                 )
             })?;
             Ok(Verdict::Passed(format!(
-                "{} calls twice, and in {HASH_SEEDS} orders of hash maps; {} rows",
+                "{} calls run twice, and with {HASH_SEEDS} hash map orders; {} rows",
                 steps.len(),
                 rows.len()
             )))
@@ -260,7 +266,8 @@ impl<'a> Run<'a> {
     /// maps.
     fn hash_map_orders(&self, commands: &Commands<'_>, steps: &[Step]) -> Result<(), String> {
         let play = |hash_seed| -> Result<(Vec<StepResult>, Values), String> {
-            // The seed applies to a vnode's own instance, which runs only typed commands.
+            // Use the typed interface, because the hash seed applies only to a vnode's own guest
+            // instance, which does not run batch calls.
             let plan = Plan {
                 hash_seed,
                 typed: true,
@@ -278,8 +285,8 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Checks that results do not depend on an instance's memory, by restarting it before every
-    /// call.
+    /// Checks that results do not depend on the guest's in-memory state, by restarting the guest
+    /// instance before every call.
     pub(super) fn restart(&self) -> Verdict {
         verdict(self.play(Plan::USUAL, |commands, lasting| {
             let mut fresh = Rig::new(
@@ -293,8 +300,8 @@ impl<'a> Run<'a> {
             let once: Vec<StepResult> = steps.iter().map(|step| lasting.play(step)).collect();
             let again: Vec<StepResult> = steps.iter().map(|step| fresh.play(step)).collect();
             let names = ["one instance", "an instance for each call"];
-            // An `any` command is not tied to a partition, so its reply may depend on the instance
-            // that ran it.
+            // Skip commands of kind `Any`. They are not tied to a partition, so their replies may
+            // depend on which instance ran them.
             let placed = |step: &Step| {
                 commands
                     .spec(step.command)
@@ -303,7 +310,7 @@ impl<'a> Run<'a> {
             same_replies_where(placed, commands, &steps, &once, &again, names)?;
             same_values(&lasting.values()?, &fresh.values()?, names)?;
             Ok(Verdict::Passed(format!(
-                "an instance for each of {} calls",
+                "a fresh instance for each of {} calls",
                 steps.len()
             )))
         }))
@@ -333,7 +340,8 @@ impl<'a> Run<'a> {
                     ..Plan::USUAL
                 };
                 let mut to = from.handed_over(other)?;
-                // With many commands, each write is followed by a different sample of the reads.
+                // If the guest has many commands, compare only a sample of the read commands, and
+                // use a different sample after each write.
                 let share = reads.iter().skip(nth % every).step_by(every);
                 let reads: Vec<Step> = share.cloned().collect();
                 let here: Vec<StepResult> = reads.iter().map(|step| from.play(step)).collect();
@@ -344,7 +352,7 @@ impl<'a> Run<'a> {
             }
             Ok(match rows {
                 0 => Verdict::Skipped("no command stored a row".into()),
-                _ => Verdict::Passed(format!("{rows} rows, {compared} reads before and after")),
+                _ => Verdict::Passed(format!("{rows} rows, {compared} reads compared after handoff")),
             })
         }))
     }
@@ -407,14 +415,15 @@ impl<'a> Run<'a> {
             Ok(match most {
                 0 => Verdict::Skipped("no command takes a key and a value".into()),
                 _ => Verdict::Passed(format!(
-                    "{} commands on {most} rows, and on {large} bytes a value",
+                    "{} commands on {most} rows, and on values of {large} bytes",
                     covers.len()
                 )),
             })
         }))
     }
 
-    /// Runs a check with the working commands and a fresh node.
+    /// Runs `check` on a fresh in-memory node, with only the commands that passed the arguments
+    /// check.
     fn play(&self, plan: Plan, check: impl FnOnce(&Commands<'_>, &mut Rig) -> Checked) -> Checked {
         let broken = self.broken.borrow();
         let commands = Commands::new(self.guest.descriptor(), self.guest.limits(), &broken);

@@ -1,4 +1,4 @@
-//! Patterns that the contract allows, but that lose data or fail in a cluster.
+//! Detects guest behaviour that is allowed, but that loses data or fails in a cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use vnode_wasm::Guest;
 use super::rig::{Plan, Rig};
 use super::script::{Commands, Step};
 
-/// Part of the error for a key in another partition.
+/// A fragment of the error that the host returns when a command uses a key in another partition.
 const MISPLACED: &str = "belongs to partition";
 
-/// One line for each hazard that the guest's write commands show.
+/// Runs the guest's write commands, and returns one warning for each unsafe pattern that they show.
 pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
     let (descriptor, nothing) = (guest.descriptor(), BTreeSet::new());
     let commands = Commands::new(descriptor, guest.limits(), &nothing);
@@ -54,7 +54,8 @@ pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
         .collect()
 }
 
-/// Whether the values that `step` leaves differ if `earlier` ran before it.
+/// Whether the values that `step` stores depend on whether `earlier` ran before it, which indicates
+/// a read-modify-write.
 fn depends_on(guest: &Arc<Guest>, earlier: &Step, step: &Step) -> Result<bool, String> {
     let (mut alone, mut second) = (Rig::new(guest, Plan::USUAL)?, Rig::new(guest, Plan::USUAL)?);
     alone.play(step);

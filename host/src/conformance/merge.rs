@@ -1,4 +1,5 @@
-//! Checks the algebraic laws of `merge`, on values that the guest wrote under different actors.
+//! Checks that a guest's `merge` is commutative, associative and idempotent, using values that the
+//! guest wrote on different simulated nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,7 +46,8 @@ fn samples(
         steps.rotate_left(middle);
         for (nth, step) in steps.iter().enumerate() {
             rig.play(step);
-            // Sample every state of the first writer, and every other state of the rest.
+            // Sample the stored values after every step of the first writer, but only after every
+            // second step and the last step of the other writers.
             if nth % 2 == 0 || writer == 0 || nth + 1 == steps.len() {
                 for ((_, key), values) in rig.values()? {
                     let known = samples.entry(key).or_default();
@@ -61,7 +63,8 @@ fn samples(
     Ok(samples)
 }
 
-/// The cumulative quota of samples for this writer and the earlier ones.
+/// Returns the maximum number of sample values per key that writers 0 to `writer` may contribute in
+/// total.
 fn per_writer(writer: u64) -> usize {
     VALUES_MAX * usize::try_from(writer + 1).unwrap_or(1) / 3
 }
@@ -99,7 +102,7 @@ fn check(guest: &Guest, samples: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>) -> Result<Ver
                         &left,
                         &three,
                         &[a, b, c],
-                        "merging three at once differs from one by one",
+                        "merging three values at once differs from merging them in pairs",
                     )?;
                     laws += 2;
                 }

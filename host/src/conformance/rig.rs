@@ -1,8 +1,8 @@
-//! An in-memory node for one guest, with one vnode per partition and rows that outlive the
-//! instances.
+//! An in-memory test node for one guest, with one vnode per partition. Its rows survive restarts of
+//! the guest instances.
 //!
-//! The actor, the clock and the command ids are fixed. Two rigs that run the same steps therefore
-//! store the same bytes, unless the guest is nondeterministic.
+//! The actor id, the clock and the command ids are fixed. Two such nodes that run the same commands
+//! therefore store the same bytes, unless the guest is nondeterministic.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -24,25 +24,28 @@ use super::script::Step;
 
 /// The ring size.
 const RING_SIZE: u32 = 8;
-/// The timestamp of step 0, in Unix milliseconds.
+/// The timestamp of the first command in a script, in Unix milliseconds.
 const START_MS: u64 = 1_700_000_000_000;
-/// Maximum pages of one coverage command on one vnode; no script writes enough rows to reach it.
+/// Maximum number of pages that one coverage command may return from one vnode. The checks never
+/// write enough rows for a correct guest to reach it.
 const PAGES_MAX: usize = 4096;
-/// Multiplies the command budget, so that a busy machine is not mistaken for a slow guest.
+/// Factor by which the checks extend the command time limit, so that a busy machine is not mistaken
+/// for a slow guest.
 const BUDGET_FACTOR: u32 = 10;
 
-/// The configuration of a rig.
+/// The configuration of an in-memory test node.
 #[derive(Clone, Copy)]
 pub(super) struct Plan {
-    /// The base actor id; each vnode adds its partition number.
+    /// The actor id of partition 0. Each vnode's actor id is this number plus its partition number.
     pub(super) actor: u64,
     /// Name of the node.
     pub(super) node: &'static str,
     /// Whether to use only the typed interface, and never the batch interface.
     pub(super) typed: bool,
-    /// Whether every step runs in a fresh instance.
+    /// Whether the guest instance is restarted before every command.
     pub(super) restarts: bool,
-    /// The offset of write sequence numbers, which guests see only in causal contexts.
+    /// An offset that is added to all write sequence numbers. A guest can observe it only in causal
+    /// contexts.
     pub(super) writes_from: u64,
     /// Selects the iteration order of hash maps in the guest.
     pub(super) hash_seed: u64,
@@ -60,15 +63,15 @@ impl Plan {
     };
 }
 
-/// The result of one step.
+/// The result of one command call in a conformance script.
 pub(super) struct StepResult {
-    /// The reply: one RESP3 value, or for coverage the items of all pages.
+    /// The reply as one RESP3 value. For a coverage command, it is the items of all pages.
     pub(super) reply: Vec<u8>,
     /// The contract violation, such as a trap or timeout, if there was one.
     pub(super) trouble: Option<String>,
 }
 
-/// Values under a key, latest first, by partition and key.
+/// The stored values of each key, newest first, indexed by partition and key.
 pub(super) type Values = BTreeMap<(PartitionId, Vec<u8>), Vec<Vec<u8>>>;
 
 /// An in-memory node that runs one guest.
@@ -135,7 +138,7 @@ impl Rig {
         Ok(rig)
     }
 
-    /// Another node with the same rows, as after a handoff.
+    /// Creates a second node with the same rows, to simulate a handoff.
     pub(super) fn handed_over(&self, plan: Plan) -> Result<Rig, String> {
         let mut rig = Rig::new(&self.service.first().guest, plan)?;
         for (partition, cell) in &mut rig.cells {
@@ -157,7 +160,7 @@ impl Rig {
         Ok(rig)
     }
 
-    /// Runs one step.
+    /// Runs one command call and returns its result.
     pub(super) fn play(&mut self, step: &Step) -> StepResult {
         let heard = self.play_together(std::slice::from_ref(step));
         heard.into_iter().next().unwrap_or_else(|| StepResult {
@@ -166,8 +169,8 @@ impl Rig {
         })
     }
 
-    /// Queues all steps before running them, so that the batch interface gets several per guest
-    /// call.
+    /// Runs several command calls. They are all queued first, so that the batch interface receives
+    /// several commands in one guest call.
     pub(super) fn play_together(&mut self, steps: &[Step]) -> Vec<StepResult> {
         let mut heard: Vec<Option<StepResult>> = steps.iter().map(|_| None).collect();
         let mut waiting: BTreeMap<PartitionId, VecDeque<Box<Request>>> = BTreeMap::new();
@@ -224,7 +227,8 @@ impl Rig {
             .collect()
     }
 
-    /// The number of commands that still run through the batch interface.
+    /// Returns the number of commands that run through the batch interface, excluding those that
+    /// the guest has deferred to the typed interface.
     pub(super) fn packed(&self) -> usize {
         let commands = self
             .service
@@ -395,7 +399,7 @@ impl Rig {
                             break;
                         }
                         if page > PAGES_MAX || covered.next == cursor {
-                            let trouble = Some("its pagination does not terminate".into());
+                            let trouble = Some("the command's pagination does not terminate".into());
                             return StepResult { reply, trouble };
                         }
                         cursor = covered.next;
@@ -415,8 +419,8 @@ impl Rig {
         }
     }
 
-    /// Derives a step's write sequence numbers from its number, so that they do not depend on
-    /// earlier writes.
+    /// Sets the write sequence numbers for a step from the step's number, so that they do not
+    /// depend on how many writes earlier steps made.
     fn number_writes(&mut self, partition: PartitionId, step: u64) {
         if let Some(cell) = self.cells.get(&partition) {
             cell.rows.number_from(self.plan.writes_from + (step << 20));
@@ -435,7 +439,7 @@ impl Rig {
     }
 }
 
-/// Stores each reply at the index of its step.
+/// Drains `replies`, and stores each reply in `heard` at the index of the step that caused it.
 fn collect(replies: &mut Replies, heard: &mut [Option<StepResult>], failed: Option<&String>) {
     replies.drain(|reply, bytes| {
         let trouble = trouble(bytes).or_else(|| failed.cloned());
@@ -468,7 +472,7 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Converts a command's position to `u16`, which is ample for any descriptor.
+/// Converts a command's index in the descriptor to `u16`, which is large enough for any descriptor.
 pub(super) fn number(position: usize) -> u16 {
     u16::try_from(position).unwrap_or(u16::MAX)
 }

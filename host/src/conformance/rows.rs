@@ -1,4 +1,5 @@
-//! Rows that outlive their vnodes, with deterministic write identities.
+//! A row store for conformance checks. It survives vnode restarts, and gives writes deterministic
+//! actor ids and sequence numbers.
 
 use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use vnode_store::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, S
 /// Hash and key of a row, and its encoded object.
 pub(super) type Stored = ((u64, Vec<u8>), Vec<u8>);
 
-/// The rows of one partition, shared by its successive vnodes.
+/// The rows of one partition. They are shared, so that a restarted vnode sees the same rows.
 #[derive(Clone)]
 pub(super) struct Rows {
     inner: Arc<Mutex<Inner>>,
@@ -50,7 +51,8 @@ impl Rows {
             max_bytes: usize::MAX,
         };
         let visited = self.lock().store.scan(&scan, &mut |row, object| {
-            // The rows of timers and messages have keys that differ from run to run.
+            // Skip the internal rows of timers and messages, because their keys differ from run to
+            // run.
             if !vnode_replica::is_internal_key(row.key) {
                 rows.push(((row.hash, row.key.to_vec()), object.to_vec()));
             }

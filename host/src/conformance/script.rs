@@ -7,11 +7,13 @@ use vnode_wasm::Limits;
 
 use super::rig::number;
 
-/// Maximum steps per script. A guest with many commands gets only a sample of its command pairs.
+/// Maximum number of calls in one script. For a guest with many commands, only a sample of all
+/// command pairs is therefore tested.
 const STEPS_MAX: usize = 6000;
-/// Maximum calls with maximum-size arguments per script, since each holds megabytes.
+/// Maximum number of calls with maximum-size arguments in one script, since each such call takes
+/// megabytes of memory.
 const HUGE_CALLS_MAX: usize = 24;
-/// Maximum commands that write each row in [`Commands::rows`].
+/// Maximum number of different commands that [`Commands::rows`] uses to write the same row.
 const ROW_WRITERS_MAX: usize = 4;
 
 /// One command call in a script.
@@ -72,7 +74,7 @@ impl<'a> Commands<'a> {
         }
     }
 
-    /// The commands and their positions.
+    /// Iterates over the guest's commands, each with its index in the descriptor.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u16, &'a CommandSpec)> {
         let commands = self.descriptor.commands.iter().enumerate();
         let left_out = self.left_out;
@@ -81,8 +83,9 @@ impl<'a> Commands<'a> {
             .filter(move |(position, _)| !left_out.contains(position))
     }
 
-    /// Calls each command with several argument counts, every kind of argument, and the keywords in
-    /// its syntax. A guest with many commands gets only a sample of the maximum-size calls.
+    /// Generates calls of each command with varying argument counts, argument kinds and option
+    /// keywords. For a guest with many commands, only a sample of the calls with maximum-size
+    /// arguments is generated.
     pub(super) fn shapes(&self) -> Vec<Step> {
         let huge_calls: usize = self.iter().map(|(_, spec)| counts(spec).count()).sum();
         let every = huge_calls.div_ceil(HUGE_CALLS_MAX).max(1);
@@ -105,7 +108,8 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
-    /// Lazily generates the shortest call of every command with maximum-size arguments.
+    /// Lazily generates one call per command, with the minimum number of arguments, each of maximum
+    /// size.
     pub(super) fn huge(&self) -> impl Iterator<Item = Step> {
         (1..)
             .zip(self.iter())
@@ -118,8 +122,8 @@ impl<'a> Commands<'a> {
             })
     }
 
-    /// Calls every command after every write command on the same key, followed by all of
-    /// [`Self::shapes`].
+    /// Generates a call of every command after every write command on the same key. The calls of
+    /// [`Self::shapes`] are appended.
     pub(super) fn pairs(&self) -> Vec<Step> {
         let (mut firsts, mut seconds) = (Vec::new(), Vec::new());
         for (command, spec) in self.iter() {
@@ -190,8 +194,9 @@ impl<'a> Commands<'a> {
         steps
     }
 
-    /// Writes of `count` rows with values of `bytes`, by each command that takes a key and a value.
-    /// If there are many such commands, they share the rows.
+    /// Generates calls that write `count` rows with values of `bytes` bytes, using each command
+    /// that takes a key and a value. If there are many such commands, each writes only some of the
+    /// rows.
     pub(super) fn rows(&self, count: usize, bytes: usize) -> Vec<Step> {
         let mut writers = Vec::new();
         for (command, spec) in self
@@ -223,7 +228,7 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
-    /// One call of each coverage command; those that write come last.
+    /// Generates one call of each coverage command. Coverage commands that write come last.
     pub(super) fn coverage(&self) -> Vec<Step> {
         let of = |kind| self.iter().filter(move |(_, spec)| spec.kind == kind);
         let both = of(CommandKind::Coverage).chain(of(CommandKind::CoverageWrite));
@@ -255,7 +260,8 @@ impl<'a> Commands<'a> {
         let keys: Vec<usize> = spec.key_positions(count).collect();
         let word = |position: usize| match keys.iter().position(|key| *key == position) {
             Some(nth) => self.key(words, nth),
-            // A client's cursor never reaches a guest unless it is a number.
+            // Always pass a numeric cursor, because the host rejects other cursors before they
+            // reach a guest.
             None if position == 1 && spec.aggregate == Aggregate::Cursor => b"0".to_vec(),
             None => self.value(words),
         };
@@ -310,7 +316,8 @@ impl<'a> Commands<'a> {
     }
 }
 
-/// The argument counts to call a command with, including its name, smallest first.
+/// Returns the argument counts to test a command with, in ascending order. The counts include the
+/// command name.
 fn counts(spec: &CommandSpec) -> impl Iterator<Item = usize> {
     let least = spec.arity.unsigned_abs() as usize;
     let more: &[usize] = if spec.arity < 0 { &[0, 1, 2, 6] } else { &[0] };
@@ -321,8 +328,8 @@ fn counts(spec: &CommandSpec) -> impl Iterator<Item = usize> {
         .into_iter()
 }
 
-/// Whether a call with `count` arguments reaches one vnode unsplit. A multi-key call with an
-/// aggregate is split by key.
+/// Whether a call with `count` arguments is sent to one vnode as a whole. It is not if it has
+/// several keys and an aggregate, because the host then splits it by key.
 fn is_one_call(spec: &CommandSpec, count: usize) -> bool {
     spec.aggregate == Aggregate::Single || spec.key_positions(count).nth(1).is_none()
 }

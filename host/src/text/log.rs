@@ -21,8 +21,8 @@ impl<'a> FormatFields<'a> for TextFields {
     }
 }
 
-/// Escapes the control characters that JSON encoding leaves in a log line. Each write must be one
-/// whole line.
+/// A writer for JSON log lines. It escapes the control characters that JSON encoding leaves
+/// unescaped. Each write must be one whole line.
 pub struct JsonLog<W>(pub W);
 
 impl<W: Write> Write for JsonLog<W> {
@@ -45,8 +45,8 @@ mod tests {
 
     const HOSTILE: &str = "needle\x1b[2J\u{9b}\x07\r\nFORGED";
 
-    /// Returns what a subscriber logs for an event with hostile input in its span, field and
-    /// message.
+    /// Logs an event that has control characters in its span, field and message, and returns the
+    /// subscriber's output.
     fn logged(subscriber: impl FnOnce(std::fs::File) -> tracing::Dispatch) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         tracing::dispatcher::with_default(&subscriber(file.reopen().unwrap()), || {
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn no_part_of_a_line_controls_the_terminal_or_forges_another() {
+    fn log_spans_fields_and_messages_cannot_control_the_terminal_or_fake_a_line() {
         let lines = || tracing_subscriber::fmt().with_ansi(false);
         logged(|file| lines().fmt_fields(TextFields).with_writer(file).into());
         let json = logged(|file| lines().json().with_writer(Mutex::new(JsonLog(file))).into());

@@ -7,7 +7,8 @@ use plotters::coord::types::RangedCoordf64;
 
 use crate::figures::{compact, latency, short};
 
-/// An axis in mapped units: seconds, operations, log10 of microseconds, nines.
+/// A chart axis. Its coordinates are seconds, operation counts, the base-10 logarithm of a latency
+/// in microseconds, or the number of nines in a percentile.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Axis {
     pub(crate) label: String,
@@ -45,8 +46,8 @@ impl Axis {
         }
     }
 
-    /// A logarithmic latency axis between round bounds that enclose `smallest` and `largest`
-    /// microseconds.
+    /// Creates a logarithmic latency axis that covers `smallest` to `largest` microseconds,
+    /// extended to round numbers.
     pub(crate) fn latency(smallest: f64, largest: f64) -> Self {
         let round = |log: f64, up: bool| {
             let (decade, rest) = (log.floor(), log - log.floor());
@@ -62,7 +63,8 @@ impl Axis {
             round(smallest, false),
             round(log(largest.max(1.0)).max(smallest + 0.01), true),
         );
-        // Also label the multiples 2 and 5 if the axis spans about three decades or fewer.
+        // If the axis spans at most about three powers of ten, also add ticks at 2 and 5 times each
+        // power of ten.
         let fine = to - from < 3.1;
         let mut ticks = Vec::new();
         let mut decade = from.floor();
@@ -87,7 +89,8 @@ impl Axis {
         }
     }
 
-    /// A percentile axis scaled by nines, as in HdrHistogram: 90%, 99% and 99.9% are evenly spaced.
+    /// Creates a logarithmic percentile axis, on which 90%, 99% and 99.9% are evenly spaced, as in
+    /// HdrHistogram's plots.
     pub(crate) fn percentiles(operations: u64) -> Self {
         let to = nines_of(operations).max(1.0);
         let mut ticks: Vec<(f64, String)> = [0.0, 50.0]
@@ -155,13 +158,14 @@ pub(crate) fn log(micros: f64) -> f64 {
     micros.max(1.0).log10()
 }
 
-/// Maps a percentile to the axis of nines: 0 gives 0, 90 gives 1, 99 gives 2, and 100 gives
-/// infinity.
+/// Converts a percentile to its number of nines, which is its position on the percentile axis: 0
+/// gives 0, 90 gives 1, 99 gives 2, and 100 gives infinity.
 pub(crate) fn nines(percentile: f64) -> f64 {
     -((100.0 - percentile).max(0.0) / 100.0).log10()
 }
 
-/// The position of the slowest of `operations` samples on the axis of nines.
+/// Returns the position on the percentile axis of the slowest sample, if there are `operations`
+/// samples.
 pub(crate) fn nines_of(operations: u64) -> f64 {
     (operations.max(1) as f64).log10()
 }
@@ -181,7 +185,8 @@ fn name(at: f64) -> String {
     }
 }
 
-/// The smallest step of 1, 2 or 5 times a power of ten that is at least `least`.
+/// Returns the smallest tick spacing that is at least `least` and is 1, 2 or 5 times a power of
+/// ten.
 fn step(least: f64) -> f64 {
     let decade = 10_f64.powf(least.log10().floor());
     let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * decade);
@@ -237,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn percentile_nines_are_evenly_spaced() {
+    fn percentiles_90_99_and_99_9_are_evenly_spaced_on_the_axis() {
         for (percentile, place) in [
             (0.0, 0.0),
             (90.0, 1.0),
@@ -258,7 +263,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn axis_contains_its_values_in_order(low in 1.0..1e7_f64, more in 0.0..1e7_f64, third in 0.0..1.0_f64) {
+        fn axis_covers_its_value_range_and_preserves_the_order_of_values(low in 1.0..1e7_f64, more in 0.0..1e7_f64, third in 0.0..1.0_f64) {
             let high = low + more;
             let middle = low + third * more;
             let axis = Axis::latency(low, high);

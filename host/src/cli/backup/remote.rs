@@ -22,7 +22,8 @@ const LEASES: &str = "/v1/backups/leases";
 pub(in crate::cli) struct Remote {
     client: Client,
     retry_for: Duration,
-    /// Before the first response, an unreachable node means a wrong address and is not retried.
+    /// Whether the node has responded at least once. Until then, connection failures are not
+    /// retried, because the address is probably wrong.
     has_answered: AtomicBool,
     /// Whether a restore leaves timers, messages and HTTP requests paused.
     pauses_effects: bool,
@@ -38,7 +39,8 @@ impl Remote {
         })
     }
 
-    /// Makes restores leave effects paused. Fails on an older node, which would ignore the option.
+    /// Requests that restored services keep their timers, messages and HTTP requests paused. Fails
+    /// if the node is too old to support this, because it would ignore the request.
     pub(in crate::cli) fn pause_effects(&mut self) -> Result<(), ClientError> {
         self.client.get(crate::cli::effects::PATH)?;
         self.pauses_effects = true;
@@ -55,7 +57,7 @@ impl Remote {
         self.retry(|| self.client.fetch("/v1/backups/catalog"))
     }
 
-    /// An encoded page of the rows of a service.
+    /// Fetches one page of a service's rows, in encoded form.
     pub(in crate::cli) fn page(
         &self,
         service: &str,
@@ -66,8 +68,8 @@ impl Remote {
         self.retry(|| self.client.download(&path, query, Some(position)))
     }
 
-    /// Runs an import under a lease on its service. Runs it without a lease if the cluster is not
-    /// fully upgraded or the user lacks the admin role.
+    /// Runs `import` while holding a lease on `service`. If the cluster is not fully upgraded or
+    /// the user lacks the admin role, runs `import` without a lease.
     pub(in crate::cli) fn while_importing<T>(
         &self,
         service: &str,
@@ -120,7 +122,8 @@ impl Remote {
     }
 }
 
-/// `service` needs no escaping, because it comes from a node or a validated manifest.
+/// Returns the URL path of a backup action. `service` needs no escaping, because it comes from a
+/// node or a validated manifest.
 fn route(service: &str, action: &str) -> String {
     format!("/v1/backups/services/{service}/{action}")
 }

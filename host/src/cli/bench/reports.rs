@@ -11,7 +11,7 @@ use super::super::output::Session;
 use super::super::report::{Exit, Failure};
 use super::super::table::Table;
 
-/// The report file from which all other files can be regenerated.
+/// Name of the JSON report. All other files in a report directory can be regenerated from it.
 const REPORT: &str = "report.json";
 
 /// The report directory. If this run created it, it is removed on drop unless `keep` was called.
@@ -39,7 +39,8 @@ impl Folder {
         Ok(Self { path, made })
     }
 
-    /// Keeps the directory once the report is written, and returns its path.
+    /// Prevents the directory from being removed on drop, and returns its path. Call it once the
+    /// report is written.
     pub(super) fn keep(mut self) -> PathBuf {
         self.made = false;
         self.path.clone()
@@ -135,8 +136,8 @@ pub(super) fn compare(session: &mut Session<'_>, a: &Path, b: &Path) -> anyhow::
     Ok(Exit::Ok)
 }
 
-/// Redraws the graphs of a report or of one operation's CSV file. An operation's graphs get its
-/// name as a file name prefix.
+/// Redraws the graphs of a report or of one operation's CSV file. The file names of an operation's
+/// graphs start with the operation's name.
 pub(super) fn plot(
     session: &mut Session<'_>,
     file: &Path,

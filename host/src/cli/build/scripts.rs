@@ -1,5 +1,5 @@
-//! Builds Python and TypeScript projects with the script of their SDK, which writes
-//! `target/NAME.wasm`. Tools are installed under the project.
+//! Builds Python and TypeScript projects by running their SDK's build script, which writes
+//! `target/NAME.wasm`. Build tools are installed inside the project directory.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

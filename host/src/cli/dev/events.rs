@@ -14,12 +14,14 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// Watches directories and not files, because many editors save by replacing the file.
+    /// Subscribes to changes of `source`. It watches directories rather than files, because many
+    /// editors save by replacing the file.
     pub(super) fn subscribe(source: &Source) -> notify::Result<Self> {
         let (sender, received) = mpsc::channel();
         let filter = source.clone();
         let forward = move |event: notify::Result<Event>| {
-            // After an error or a queue overflow, anything may have changed.
+            // An error or a queue overflow becomes an event without paths, which means that any
+            // file may have changed.
             let event = event.unwrap_or_default();
             if event.paths.is_empty() || event.paths.iter().any(|path| filter.depends_on(path)) {
                 drop(sender.send(event));
@@ -27,8 +29,8 @@ impl Events {
         };
         let config = Config::default().with_event_kinds(EventKindMask::CORE);
         let mut watcher = RecommendedWatcher::new(forward, config)?;
-        // `cargo clean` removes a component's directory, so watch the nearest existing ancestor to
-        // see it recreated.
+        // Watch the nearest directory that exists. `cargo clean` may have removed the component's
+        // directory, and its recreation must be noticed.
         if let Some(folder) = source.path().ancestors().find(|path| path.is_dir()) {
             watcher.watch(folder, RecursiveMode::NonRecursive)?;
         }
@@ -67,7 +69,7 @@ mod tests {
         (folder, root)
     }
 
-    /// The paths of the first event that `change` causes.
+    /// Runs `change` and returns the paths in the first file system event that it causes.
     fn first_event(source: &Source, change: impl FnOnce()) -> Vec<PathBuf> {
         let events = Events::subscribe(source).unwrap();
         change();
@@ -81,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn saving_by_rename_is_noticed_and_build_output_is_not() {
+    fn watcher_reports_a_save_by_rename_and_ignores_build_output() {
         for name in ["Cargo.toml", "src/lib.rs"] {
             let (_folder, root) = project();
             let paths = first_event(&Source::of(&root).unwrap(), || {
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_subfolder_and_its_files_are_noticed() {
+    fn watcher_reports_a_new_subdirectory_and_files_in_it() {
         let (_folder, root) = project();
         let source = Source::of(&root).unwrap();
         let (deep, file) = (root.join("src/deep"), root.join("src/deep/more.rs"));
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_component_is_followed_when_its_directory_is_recreated() {
+    fn component_is_still_watched_after_its_directory_is_recreated() {
         let (_folder, root) = project();
         let (target, file) = (root.join("target"), root.join("target/made.wasm"));
         let source = Source::of(&file).unwrap();

@@ -1,6 +1,6 @@
 //! The nodes of `host dev`: child processes of this program, with a temporary data directory.
 //!
-//! No node outlives [`Fleet::end`], even if another thread is about to start it.
+//! After [`Fleet::end`], no node is running and no other thread can start one.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;
@@ -61,8 +61,8 @@ impl Started {
         self.resp.rsplit(':').next().unwrap_or_default()
     }
 
-    /// Records the address on one line of the node's startup banner. Returns true for the final
-    /// `ready` line.
+    /// Parses one line of the node's startup banner and stores any address in it. Returns true for
+    /// the final `ready` line.
     fn parse_banner_line(&mut self, line: &str) -> bool {
         let mut words = line.split_whitespace();
         let place = match words.next() {
@@ -130,8 +130,8 @@ impl Fleet {
             .arg(data.path().join(&name))
             .arg("--vnode")
             .arg(file)
-            // A separate process group shields the nodes from the terminal's Ctrl-C; `end` stops
-            // them.
+            // Use a separate process group, so that the terminal's Ctrl-C does not reach the nodes.
+            // `Fleet::end` stops them instead.
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -174,8 +174,8 @@ impl Fleet {
         })
     }
 
-    /// Kills all nodes and deletes their data. If `gone` names a node that has exited, forwards the
-    /// rest of its log first and returns its exit status.
+    /// Kills all nodes and deletes their data. `gone` may name a node that has exited by itself. In
+    /// that case, forwards the rest of that node's log first and returns its exit status.
     pub(super) fn end(&self, gone: Option<&str>) -> Option<ExitStatus> {
         let mut state = self.state();
         let mut nodes = std::mem::take(&mut state.nodes);
@@ -229,8 +229,8 @@ fn watch_stdout(
                 drop(ready.send(node.clone()));
             }
         }
-        // Send this before dropping `ready`, so that the user sees the exit rather than a readiness
-        // error.
+        // Report the node's exit before dropping the `ready` channel. Otherwise the user would see
+        // a "not ready" error instead of the exit.
         drop(notices.send(Notice::Ended(node.name)));
     });
 }

@@ -1,7 +1,7 @@
 //! Detects changes to a guest's source files.
 //!
-//! File system events trigger a scan. Files are then compared by modification time and size, so the
-//! several events of one save cause one build.
+//! A file system event triggers a scan, which compares files by modification time and size. A save
+//! therefore causes only one build, even if it produces several events.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -76,7 +76,8 @@ impl Source {
             || (inside.starts_with("src") && !inside.iter().any(scratch))
     }
 
-    /// Lists the source files. Skips unreadable ones, which the compiler reports more clearly.
+    /// Lists the source files. Skips unreadable files, because the compiler gives a clearer error
+    /// for them.
     pub(super) fn scan(&self) -> Snapshot {
         let mut snapshot = Snapshot::new();
         match self {
@@ -118,7 +119,7 @@ impl Source {
     }
 }
 
-/// Files that editors and Python put beside the sources.
+/// Whether `name` is a hidden file, an editor's temporary file or Python's cache directory.
 fn is_scratch(name: &str) -> bool {
     name.starts_with(['.', '#']) || name.ends_with('~') || name == "__pycache__"
 }
@@ -135,37 +136,39 @@ fn record_file(snapshot: &mut Snapshot, path: PathBuf) {
     }
 }
 
-/// The files as of the last build and as of the last scan.
+/// Tracks the state of the source files at the last build and at the last scan.
 pub(super) struct Watch {
     made: Snapshot,
     last: Snapshot,
 }
 
 impl Watch {
-    /// Starts from the files that are being built.
+    /// Creates a watch. `made` is the state of the source files that the first build uses.
     pub(super) fn new(made: Snapshot) -> Watch {
         let last = made.clone();
         Watch { made, last }
     }
 
-    /// Blocks until files have been saved, and returns them.
+    /// Blocks until source files change, and returns their paths.
     pub(super) fn next_change(&mut self, source: &Source) -> Vec<PathBuf> {
         loop {
-            // Subscribing before each scan misses no save and covers replaced directories.
+            // Subscribe before scanning, so that no save is missed. Subscribe anew each time, in
+            // case a watched directory was replaced.
             let events = Events::subscribe(source);
             if let Some(changed) = self.settled_changes(source.scan()) {
                 return changed;
             }
             match events {
                 Ok(events) if self.last == self.made => drop(events.next(RESCAN)),
-                // Poll: a save is in progress, or the system has run out of watches.
+                // Fall back to polling while a save is in progress, or if the operating system has
+                // run out of file watches.
                 _ => std::thread::sleep(SETTLE),
             }
         }
     }
 
-    /// Returns the files changed since the last build, and marks them as built. Waits for two
-    /// identical scans in a row, so that a save of several files can finish.
+    /// Returns the files changed since the last build, and records them as built. Returns `None`
+    /// until two scans in a row are identical, so that a save of several files can finish.
     fn settled_changes(&mut self, now: Snapshot) -> Option<Vec<PathBuf>> {
         let still = now == self.last;
         self.last = now;

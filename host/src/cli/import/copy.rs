@@ -11,14 +11,16 @@ use super::{Import, Interrupt, wire};
 use crate::cli::reply::quoted;
 use crate::cli::report::Failure;
 
-/// Receives the counts so far, and a few words about the current step.
+/// A progress callback. It receives the import's counts so far and a short description of the
+/// current step.
 type Progress<'a> = dyn FnMut(&Summary, &str) + 'a;
 
 /// Why an import ends early.
 enum Stop {
-    /// Every write has been answered, so half-copied keys can be removed.
+    /// No write is in flight, so the import can remove its partly copied keys before it exits.
     Orderly(Failure),
-    /// Writes may still take effect. Half-copied keys stay in the ledger for the next import.
+    /// The target failed, and writes in flight may still take effect. Partly copied keys stay
+    /// recorded, so that the next import removes them.
     Target(Failure),
 }
 
@@ -28,14 +30,17 @@ impl From<Failure> for Stop {
     }
 }
 
-/// The state of one key's copy.
+/// The progress of copying one key.
 struct Job {
     reader: Reader,
-    /// Where a collection is written while the target still has an older value.
+    /// The temporary key that a collection is written to, if it replaces an existing key in the
+    /// target.
     staging: Option<Vec<u8>>,
-    /// Whether the ledger lists the key. A collection is listed before its first write.
+    /// Whether the key is on the import's list of unfinished keys. A collection is added to that
+    /// list before its first write.
     is_recorded: bool,
-    /// Whether a client has since written a value of another type to the key, which must be kept.
+    /// Whether a client wrote a value of another type to the key during the import. The import must
+    /// not delete that value.
     is_taken: bool,
     elements: usize,
     outcome: Option<Result<(), Skip>>,
@@ -46,7 +51,8 @@ impl Job {
         &self.reader.entry.key
     }
 
-    /// The key in the target that gets the writes.
+    /// Returns the key that the import writes to: the temporary staging key if there is one, or
+    /// else the real key.
     fn destination(&self) -> &Vec<u8> {
         self.staging.as_ref().unwrap_or(self.key())
     }
@@ -56,7 +62,8 @@ impl Job {
     }
 }
 
-/// The writes for one page. A step starts when the one before has been answered.
+/// The write commands for one page of a value, grouped into steps. Each step is sent only after all
+/// replies to the previous step have arrived.
 type Steps = std::vec::IntoIter<Vec<Cmd>>;
 
 pub(super) struct Copier {
@@ -96,7 +103,7 @@ impl Copier {
         let result = self.copy_all(&mut ledger, progress);
         self.summary.finish(result.is_ok());
         if !matches!(result, Err(Stop::Target(_))) {
-            // If this fails, the lease expires anyway.
+            // Ignore a failure to release the import's lease, because the lease expires by itself.
             drop(ledger.close(&mut self.target));
         }
         let result = result.map_err(|(Stop::Orderly(failure) | Stop::Target(failure))| failure);
@@ -138,8 +145,8 @@ impl Copier {
         }
     }
 
-    /// Takes sorted keys. Returns the entries to copy, and which of them already exist in the
-    /// target.
+    /// Decides which of the sorted `keys` to copy. Returns the entries to copy, and the keys among
+    /// them that already exist in the target.
     fn choose(&mut self, keys: Vec<Vec<u8>>) -> Result<(Vec<Entry>, Vec<Vec<u8>>), Stop> {
         let surveyed = self.source.survey(&keys).map_err(Stop::Orderly)?;
         let mut candidates = Vec::new();
@@ -168,7 +175,7 @@ impl Copier {
 
     fn admit(&self, entry: Entry) -> Result<Entry, Skip> {
         if ledger::is_reserved(&entry.key) {
-            return Err(Reason::Refused.because("the import itself uses this name"));
+            return Err(Reason::Refused.because("this key name is reserved for the import"));
         }
         fits("a key", entry.key.len(), self.limits.key_bytes)?;
         if entry.kind == Kind::String {
@@ -177,7 +184,8 @@ impl Copier {
         Ok(entry)
     }
 
-    /// Copies a page of every open job in each round.
+    /// Copies a group of keys in rounds. Each round copies one page of every key that is not
+    /// finished yet.
     fn copy_group(
         &mut self,
         ledger: &mut Ledger,
@@ -239,14 +247,15 @@ impl Copier {
         let chunks = self.limits.chunks(&page.words, kind.width()).into_iter();
         let name = kind.write_command();
         if *kind == Kind::List {
-            // If a chunk were refused while the next one ran, its retry would be out of order.
+            // Send a list's chunks one at a time. If they were pipelined, retrying a rejected chunk
+            // would append its items out of order.
             steps.extend(chunks.map(|chunk| vec![self.target.once(name, key).arg(chunk).take()]));
         } else {
             let add = |chunk| self.target.repeatable(name, key).arg(chunk).take();
             steps.push(chunks.map(add).collect());
         }
-        // Set the expiry last. Otherwise the first pages could expire and leave the rest without a
-        // TTL.
+        // Set the expiry after the last page. Otherwise the key could expire during the copy, and
+        // the remaining pages would recreate it without a TTL.
         if let Some(time) = page.expires_at.filter(|_| page.is_last) {
             let expire = self.target.repeatable("PEXPIREAT", key).arg(time).take();
             steps.push(vec![expire]);
@@ -257,7 +266,8 @@ impl Copier {
         Ok(steps.into_iter())
     }
 
-    /// Runs the next step of all jobs in one pipeline, until none is left.
+    /// Sends the pending writes of all keys in rounds. Each round pipelines the next step of every
+    /// key.
     fn write(
         &mut self,
         ledger: &mut Ledger,
@@ -287,7 +297,8 @@ impl Copier {
         Ok(())
     }
 
-    /// Counts a group's outcomes, and removes or reports its half-copied keys.
+    /// Adds the results for a group of keys to the summary. Deletes partly copied keys, or lists
+    /// them in the summary if the target has failed.
     fn conclude(
         &mut self,
         ledger: &mut Ledger,
@@ -326,9 +337,9 @@ fn refusal(error: &Value) -> Skip {
     let reason = match wire::error_code(error) {
         Some("TOOBIG") => Reason::TooLarge,
         Some("CROSSSLOT") => {
-            return Reason::Refused.because("it cannot be replaced in one step; delete it first");
+            return Reason::Refused.because("the existing key cannot be replaced in one step; delete it first");
         }
-        // The staged copy has expired before its RENAME.
+        // The temporary key expired before it could be renamed to the real key.
         Some("ERR") if wire::describe(error).contains("no such key") => Reason::Vanished,
         _ => Reason::Refused,
     };

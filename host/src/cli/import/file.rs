@@ -1,5 +1,5 @@
-//! `host import FILE`: writes the rows of an export into a service. The CLI and then the node check
-//! the whole file, so that a bad line is found before anything is written.
+//! `host import FILE`: writes the rows of an export into a service. Both the CLI and the node
+//! validate the whole file first, so that an invalid line is found before anything is written.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -20,7 +20,8 @@ use crate::cli::progress::Bar;
 use crate::cli::report::{Exit, Failure};
 use crate::cli::table::count;
 
-/// Room for the largest value, even if JSON escapes every byte of it.
+/// Maximum length of a line. It fits the largest value, even if JSON escapes every byte of that
+/// value.
 const LINE_BYTES_MAX: u64 = 7 * OBJECT_BYTES_MAX as u64;
 const REQUEST_BYTES: usize = 1024 * 1024;
 const UNCHANGED: &str = "nothing was imported; correct or remove that line";
@@ -72,7 +73,7 @@ struct Counts {
     private: usize,
 }
 
-/// Writes the rows of a checked file.
+/// Writes the rows of an already validated export file to the service.
 fn write(
     session: &Session<'_>,
     (remote, service, lease): (&Remote, &str, Option<u64>),
@@ -83,7 +84,8 @@ fn write(
     let send = |rows: &Batch, dry_run| {
         remote.import(service, ImportQuery { lease, dry_run }, rows.as_bytes())
     };
-    // A node that grants no lease may be too old to support dry runs, and would write the rows.
+    // Do a dry run only if the node granted a lease. Otherwise the node may be an old version,
+    // which would ignore `dry_run` and write the rows.
     if lease.is_some() {
         bar.spin("checking the rows");
         for_each_batch(
@@ -101,14 +103,16 @@ fn write(
         bar.count(done, counts.total, "rows");
         Ok(())
     };
-    // A key refers to its private rows, so they must be there before it replaces an older key.
+    // Import the guest's private rows first. A key's value refers to them, so they must exist
+    // before the key is written.
     if counts.private > 0 {
         for_each_batch(path, is_private, &mut store)?;
     }
     for_each_batch(path, |key| !is_private(key), store)
 }
 
-/// Reads the rows whose keys are `wanted`, in batches of the size of a request.
+/// Reads the rows whose key satisfies the predicate `wanted`, and passes them to `visit` in batches
+/// that each fill one request.
 fn for_each_batch(
     path: &Path,
     wanted: fn(&[u8]) -> bool,
@@ -119,7 +123,7 @@ fn for_each_batch(
         if let Line::Row(key, object) = &line
             && wanted(key)
         {
-            // The node hashes the key.
+            // The hash is a placeholder; the node computes the real hash from the key.
             rows.pass_on(RowKey { hash: 0, key }, object);
         }
         if rows.as_bytes().len() >= REQUEST_BYTES {
@@ -157,7 +161,7 @@ fn check(
             let why = "a private row can be imported only with the service name, placement and hash of its export";
             return Err(lines
                 .bad(why)
-                .next("nothing was imported; deploy the service as it was"));
+                .next("nothing was imported; deploy the service as it was when exported"));
         }
         let versions = ObjectRef::parse(&object)
             .into_iter()
@@ -187,7 +191,7 @@ fn check_empty(remote: &Remote, target: &CatalogEntry) -> anyhow::Result<()> {
     match has_keys {
         true => Err(
             Failure::refused(format!("{} has keys already", target.definition.name))
-                .next("nothing was imported; add --replace to overwrite those that the file has")
+                .next("nothing was imported; add --replace to overwrite existing keys")
                 .into(),
         ),
         false => Ok(()),

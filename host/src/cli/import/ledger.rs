@@ -1,10 +1,12 @@
-//! The two keys that an import keeps in the target while it runs.
+//! The two bookkeeping keys that a running import stores in the target service: a list of
+//! unfinished keys, and a lease.
 //!
-//! Writing a collection takes several commands. Its name stays on a list throughout, so the next
-//! import can remove what a killed import left behind. A lease stops concurrent imports from
-//! mistaking each other's keys for such leftovers.
+//! Writing a collection takes several commands. The collection's key stays on the list until it is
+//! complete, so if the import is killed, the next import can remove the partial data. The lease
+//! prevents concurrent imports, which would remove each other's unfinished keys.
 //!
-//! A collection that replaces a key is written under a staging name, and renamed once complete.
+//! A collection that replaces an existing key is written under a temporary staging name, and
+//! renamed once complete.
 
 use std::time::{Duration, Instant};
 
@@ -19,8 +21,8 @@ use crate::cli::report::Failure;
 const UNFINISHED: &[u8] = b"vnode-import:unfinished";
 const LEASE: &[u8] = b"vnode-import:lease";
 const STAGING_SUFFIX: &[u8] = b":vnode-import:new";
-/// Suffix for a key that gets wrapped in braces. With a single suffix, `foo` and `{foo}` would
-/// share a staging name.
+/// Suffix of a staging name that is formed by wrapping the key in braces. It differs from
+/// `STAGING_SUFFIX`, because otherwise `foo` and `{foo}` would get the same staging name.
 const WRAPPED_SUFFIX: &[u8] = b":vnode-import:wrapped";
 const LEASE_MS: u64 = 10_000;
 const RENEW_AFTER: Duration = Duration::from_secs(1);
@@ -33,7 +35,8 @@ pub(super) fn is_reserved(key: &[u8]) -> bool {
         || key.ends_with(WRAPPED_SUFFIX)
 }
 
-/// Returns a key's staging name, which has the same hash tag as the key whenever that is possible.
+/// Returns the temporary name under which `key` is written before it is renamed. The name has the
+/// same hash tag as `key` whenever possible.
 pub(super) fn staging_name(key: &[u8]) -> Vec<u8> {
     match key.contains(&b'}') {
         true => [key, STAGING_SUFFIX].concat(),
@@ -47,8 +50,8 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Takes the lease. Waits for an abandoned lease to expire, and fails if another import is
-    /// renewing it.
+    /// Acquires the lease that allows only one import at a time. Waits for an abandoned lease to
+    /// expire, and fails if another import keeps renewing the lease.
     pub(super) fn open(target: &mut Target, interrupt: &Interrupt) -> Result<Self, Failure> {
         let mut remaining_before = None;
         loop {
@@ -74,7 +77,7 @@ impl Ledger {
         }
     }
 
-    /// Extends the lease if that is due. Call it before every write.
+    /// Renews the import's lease if the renewal interval has passed. Call it before every write.
     pub(super) fn renew(&mut self, target: &mut Target) -> Result<(), Failure> {
         if self.renewed.elapsed() < RENEW_AFTER {
             return Ok(());
@@ -89,7 +92,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns the keys on the unfinished list. They all belong to one group.
+    /// Returns the keys that are recorded as partly copied. The list never covers more than one
+    /// group of keys, so it is read in one command.
     pub(super) fn unfinished(&self, target: &mut Target) -> Result<Vec<Vec<u8>>, Failure> {
         let command = target
             .repeatable("LRANGE", UNFINISHED)
@@ -110,7 +114,7 @@ impl Ledger {
         target.must_all(&commands).map(drop)
     }
 
-    /// Deletes these keys, and then empties the list.
+    /// Deletes the partly copied `keys`, and then clears the list of unfinished keys.
     pub(super) fn settle(&mut self, target: &mut Target, keys: &[Vec<u8>]) -> Result<(), Failure> {
         self.renew(target)?;
         let commands: Vec<_> = keys.iter().map(|key| target.once("DEL", key)).collect();
@@ -143,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn staging_names_are_distinct_and_reserved_and_keep_the_tag() {
+    fn staging_key_names_are_unique_reserved_and_keep_the_hash_tag() {
         let keys = ["foo", "{foo}", "{foo}:1", "a{b"].map(str::as_bytes);
         let names = keys.map(staging_name);
         assert_eq!(

@@ -10,8 +10,8 @@ use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use super::wire;
 
-/// TLS uses rustls directly, because the `redis` crate's TLS can only verify the address that it
-/// connects to.
+/// A RESP connection to a node. TLS connections use rustls directly, because the `redis` crate can
+/// verify a certificate only against the address that it connects to.
 pub(super) enum Link {
     Plain(Box<Connection>),
     Tls(Box<(StreamOwned<ClientConnection, TcpStream>, Parser)>),

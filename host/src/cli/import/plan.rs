@@ -1,22 +1,25 @@
-//! The sizes of an import's steps, which bound its memory and each command. No I/O.
+//! Chooses the batch sizes of an import, which limit its memory use and the size of each command.
+//! This module does no I/O.
 
 use bytesize::ByteSize;
 
-/// Estimated bytes to read from the source in one round trip.
+/// Approximate number of bytes to read from the source Redis in one round trip.
 const ROUND_BYTES: usize = 4 << 20;
-/// The elements of one collection to read in one round trip.
+/// Maximum number of elements to read from one collection in one round trip.
 const PAGE_ELEMENTS_MAX: usize = 1000;
-/// The elements of all collections to read in one round trip.
+/// Maximum number of elements to read in one round trip, summed over all collections.
 const ROUND_ELEMENTS: usize = 5000;
 /// The assumed size of an element if the source does not support MEMORY USAGE.
 const ELEMENT_BYTES_GUESS: usize = 16 << 10;
-/// Keeps one write well within a guest's time budget.
+/// Maximum number of element arguments in one write command. It keeps the command well within the
+/// guest's time limit.
 const CHUNK_WORDS_MAX: usize = 500;
 const CHUNK_BYTES: usize = 256 << 10;
-/// The arguments before the elements: `VNODE.WITH ID token -- COMMAND key`.
+/// Number of arguments that precede the elements in a write command:
+/// `VNODE.WITH ID token -- COMMAND key`.
 const HEAD_WORDS: usize = 6;
 
-/// The types that can be copied.
+/// The Redis data types that an import can copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     String,
@@ -69,14 +72,14 @@ impl Kind {
     }
 }
 
-/// A key of the source, before its value is read.
+/// The name, type and size of a key in the source Redis.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) key: Vec<u8>,
     pub(super) kind: Kind,
-    /// The bytes of a string, or the elements of a collection.
+    /// Length in bytes for a string, or number of elements for a collection.
     pub(super) length: usize,
-    /// The source's estimate of a collection's bytes.
+    /// A collection's size in bytes, as estimated by the source's `MEMORY USAGE`.
     pub(super) memory: Option<usize>,
 }
 
@@ -92,8 +95,8 @@ impl Entry {
         (ROUND_BYTES / self.element_bytes()).clamp(2, PAGE_ELEMENTS_MAX)
     }
 
-    /// The bytes and elements that this key adds to a round. A multi-page collection fills a whole
-    /// round.
+    /// Returns how many bytes and elements this key counts for in one round trip. A collection that
+    /// needs several pages counts as a whole round trip.
     fn weight(&self) -> (usize, usize) {
         match self.kind {
             Kind::String => (self.length, 1),
@@ -103,7 +106,7 @@ impl Entry {
     }
 }
 
-/// Splits keys into groups that are each copied together.
+/// Splits keys into groups that are each small enough to be copied together.
 pub(super) fn groups(entries: Vec<Entry>) -> Vec<Vec<Entry>> {
     let mut groups: Vec<Vec<Entry>> = Vec::new();
     let (mut bytes, mut elements) = (0_usize, 0_usize);
@@ -148,8 +151,8 @@ impl Limits {
         })
     }
 
-    /// Splits `words` into the arguments of several commands, keeping each element's `width`
-    /// arguments together.
+    /// Splits a collection's arguments into chunks that each fit one command. The `width` arguments
+    /// of one element always stay in the same chunk.
     pub(super) fn chunks<'a>(&self, words: &'a [Vec<u8>], width: usize) -> Vec<&'a [Vec<u8>]> {
         let words_max = self.words.saturating_sub(HEAD_WORDS).min(CHUNK_WORDS_MAX);
         let (mut chunks, mut rest) = (Vec::new(), words);
@@ -184,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_keep_pairs_and_order_within_the_limits() {
+    fn argument_chunks_fit_the_limits_keep_their_order_and_do_not_split_pairs() {
         let limits = Limits {
             key_bytes: 0,
             value_bytes: 0,
@@ -199,13 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn pages_shrink_as_elements_grow() {
+    fn collection_with_larger_elements_is_read_in_pages_of_fewer_elements() {
         let page = |bytes: usize| entry(Kind::List, 100, 100 * bytes).page_elements();
         assert_eq!([0, 10, 1 << 20, 1 << 29].map(page), [1000, 1000, 4, 2]);
     }
 
     #[test]
-    fn groups_are_bounded_and_a_large_collection_is_alone() {
+    fn key_groups_are_limited_in_size_and_a_large_collection_gets_its_own_group() {
         let mut entries = vec![entry(Kind::String, 1 << 20, 0); 5];
         entries.push(entry(Kind::Hash, 1_000_000, 50_000_000));
         entries.extend(vec![entry(Kind::Set, 900, 9000); 6]);

@@ -15,7 +15,7 @@ const SCAN_COUNT: usize = 500;
 const FORM: &str = "write it as redis://[USER:PASSWORD@]HOST:PORT[/DB], and percent-encode \
                     / ? # @ and % in the password";
 
-/// The URL as it was typed. It is never shown, since it may hold a password.
+/// The source URL as the user typed it. It is never printed, since it may contain a password.
 #[derive(Clone)]
 pub(super) struct SourceUrl(String);
 
@@ -37,20 +37,21 @@ impl SourceUrl {
         Some(std::path::Path::new(&self.0)).filter(|path| path.is_file())
     }
 
-    /// `password` applies if the URL has none.
+    /// Parses the URL into connection settings. Uses `password` if the URL contains no password.
     pub(super) fn parse(&self, password: Option<String>) -> Result<ConnectionInfo, Failure> {
         let scheme = self.0.split_once("://").map(|(scheme, _)| scheme);
         if scheme.is_none() && !self.0.contains([':', '@']) {
             let failure = Failure::usage(format!("{:?} is not a regular file", self.0));
             return Err(
-                failure.next("name a file, which is read more than once, or a redis:// URL")
+                failure.next("give a redis:// URL or a regular file; a pipe cannot be read twice")
             );
         }
         if matches!(scheme, Some("rediss" | "valkeys")) {
             return Err(Failure::usage("a source with TLS is not supported")
-                .next("forward a local port to it, with stunnel for example, and import that"));
+                .next("import from a local port that forwards to the source, such as with stunnel"));
         }
-        // An unescaped `?` or `#` would turn the start of a password into the port.
+        // Reject an unescaped `?` or `#`. Inside a password, it would make the parser read the
+        // start of the password as the port.
         let is_plain = matches!(scheme, Some("redis" | "valkey")) && !self.0.contains(['?', '#']);
         let url = self.0.parse::<ConnectionInfo>().ok().filter(|_| is_plain);
         let url = url.ok_or_else(|| {
@@ -66,16 +67,16 @@ impl SourceUrl {
     }
 }
 
-/// A key that is being read.
+/// The progress of reading one key's value from the source, page by page.
 pub(super) struct Reader {
     pub(super) entry: Entry,
-    /// The cursor of a scan, or the index in a list.
+    /// Where the next page starts: a scan cursor, or an index for a list.
     position: u64,
     /// The last item that was read from a list.
     last_item: Option<Vec<u8>>,
 }
 
-/// Part of a value.
+/// One part of a key's value, read from the source in one round trip.
 pub(super) struct Page {
     /// The elements, as arguments for the command that writes them.
     pub(super) words: Vec<Vec<u8>>,
@@ -122,7 +123,8 @@ impl Reader {
             (Kind::List, reply) => {
                 let mut items = wire::strings(reply).ok_or_else(malformed)?;
                 let is_last = items.len() < self.entry.page_elements();
-                // Pages overlap by one item. If it differs, the indexes have shifted.
+                // Consecutive pages of a list overlap by one item. If that item differs between the
+                // pages, the list was modified during the import.
                 let overlap = self.last_item.take();
                 if overlap.is_some() && items.first() != overlap.as_ref() {
                     return Err(Reason::Changed.because("its items moved"));
@@ -136,7 +138,8 @@ impl Reader {
                 let (cursor, mut words) = wire::scan_page(reply).ok_or_else(malformed)?;
                 self.position = cursor;
                 if kind == Kind::Zset {
-                    // ZADD takes the score first. It stays text, so it is never rounded.
+                    // Swap each pair, because ZADD takes the score before the member. The score
+                    // stays a string, so it is never rounded.
                     words.chunks_mut(2).for_each(<[_]>::reverse);
                 }
                 Ok((words, cursor == 0))
@@ -154,7 +157,7 @@ pub(super) struct Source {
     pub(super) name: String,
     pub(super) database: i64,
     info: Info,
-    /// PEXPIRETIME came with Redis 7.0.
+    /// Whether the source supports PEXPIRETIME, which was added in Redis 7.0.
     has_expire_time: bool,
 }
 
@@ -177,13 +180,14 @@ impl Source {
             Value::BulkString(text) => source.info = Info::parse(&text),
             other => return Err(source.refusal("INFO", &other)),
         }
-        // vnode hosts report a cluster under `--hash slots`, but each node serves all keys.
+        // Reject a Redis Cluster node, but accept a node of this program. With `--hash slots`, such
+        // a node also reports cluster mode, but it serves all keys.
         if source.info.get("cluster_enabled") == Some("1") && source.info.node().is_none() {
             return Err(Failure::refused(
                 "the source is a node of a Redis Cluster, and has only some of its keys",
             )
             .place(&source.name)
-            .next("merge it into a standalone Redis, and import that"));
+            .next("copy the cluster's keys into a standalone Redis, and import from there"));
         }
         let probe = source.query(&[cmd("PEXPIRETIME").arg("").take()])?;
         source.has_expire_time = matches!(probe.as_slice(), [Value::Int(_)]);
@@ -205,7 +209,7 @@ impl Source {
         Ok((cursor, keys))
     }
 
-    /// The type and size of each key, in their order.
+    /// Fetches the type and size of each key. The results are in the order of `keys`.
     pub(super) fn survey(&mut self, keys: &[Vec<u8>]) -> Result<Vec<Result<Entry, Skip>>, Failure> {
         let types: Vec<Cmd> = keys.iter().map(|key| cmd("TYPE").arg(key).take()).collect();
         let (mut kinds, mut sizes) = (Vec::new(), Vec::new());
@@ -241,7 +245,7 @@ impl Source {
         keys.iter().zip(kinds).map(measure).collect()
     }
 
-    /// The next page of each key, in their order.
+    /// Reads the next page of each reader's key. The results are in the order of `readers`.
     pub(super) fn read(
         &mut self,
         readers: Vec<&mut Reader>,
@@ -250,8 +254,8 @@ impl Source {
             true => ("PEXPIRETIME", 0),
             false => ("PTTL", now_ms()),
         };
-        // The expiry is read last, so it also shows whether the key still existed after the page
-        // was read.
+        // Read each key's expiry after its page. The expiry reply then also shows whether the key
+        // still existed after the page was read.
         let commands = readers.iter().flat_map(|reader| {
             let expiry = cmd(expiry).arg(&reader.entry.key).take();
             [reader.command(), expiry]
@@ -288,7 +292,8 @@ impl Source {
         })
     }
 
-    /// All commands only read, so they can be repeated on a new connection.
+    /// Sends commands and returns their replies. The commands are read-only, so it is safe to retry
+    /// them on a new connection.
     fn exchange(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, RedisError> {
         loop {
             wire::send(&mut self.connection, commands)?;
@@ -301,7 +306,8 @@ impl Source {
         }
     }
 
-    /// Separates errors that concern one key from those that end the import.
+    /// Classifies a reply. An error that affects only one key becomes `Ok(Err(skip))`; any other
+    /// error aborts the import.
     fn about_key(&self, reply: Value) -> Result<Result<Value, Skip>, Failure> {
         Ok(match wire::error_code(&reply) {
             None => Ok(reply),
@@ -317,7 +323,7 @@ impl Source {
         let next = match wire::error_code(reply) {
             Some("NOAUTH") => "give its password in the URL or in REDISCLI_AUTH",
             Some("NOPERM") => "use a user with the permissions `~* +@read +info +select`",
-            _ => "check that it is a Redis or Valkey that serves data, and run the import again",
+            _ => "check that the source is a working Redis or Valkey, and run the import again",
         };
         let what = format!("the source answers {what} with {}", wire::describe(reply));
         Failure::new(what).place(&self.name).next(next)
@@ -357,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_url_is_refused_without_showing_it() {
+    fn invalid_source_url_is_rejected_without_printing_its_password() {
         for text in [
             "localhost:6379",
             "dump.rdb",
@@ -374,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_a_list_overlap_and_reveal_a_shift() {
+    fn overlapping_list_pages_detect_a_list_that_changed_during_the_import() {
         let reader = || {
             Reader::new(Entry {
                 key: b"list".into(),

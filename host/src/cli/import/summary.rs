@@ -10,7 +10,8 @@ use super::plan::Kind;
 use super::wire::Info;
 use crate::cli::reply::{encode, quoted};
 
-/// Maximum keys listed by name for each reason. All keys are counted.
+/// Maximum number of key names that the summary lists for each skip reason. Further keys are only
+/// counted.
 const NAMES_MAX: usize = 1000;
 const NAMES_IN_TEXT_MAX: usize = 10;
 const NAME_BYTES_IN_TEXT_MAX: usize = 120;
@@ -124,16 +125,17 @@ pub(super) struct Summary {
     /// Whether the whole database was scanned.
     finished: bool,
     elapsed_ms: u128,
-    /// The size of the database at the start.
+    /// Number of keys in the source database when the import started.
     source_keys: usize,
     copied: usize,
     copied_by_type: BTreeMap<&'static str, usize>,
     skipped: BTreeMap<Reason, Keys>,
-    /// Half-copied keys that are still in the service.
+    /// Keys that were only partly copied and could not be removed from the service.
     incomplete: Keys,
-    /// Keys that an earlier import had not finished.
+    /// Keys that an earlier import left partly copied, and that this import removed.
     leftovers_removed: Keys,
-    /// Always empty. Scripts written for earlier releases read it.
+    /// Always empty. The field is kept because scripts written for earlier releases read it from
+    /// the JSON output.
     old_values_lost: Keys,
     /// The number of keys in each of the source's other databases.
     other_databases: BTreeMap<i64, usize>,
@@ -145,7 +147,8 @@ pub(super) struct Summary {
 impl Summary {
     pub(super) fn new(source: &str, database: i64, info: &Info, service: &str) -> Self {
         let mut databases = info.per_database("keys");
-        // Redis and Valkey name this figure differently.
+        // Count the hashes that have field TTLs. Redis and Valkey report that count under different
+        // names in INFO.
         let field_ttls = ["subexpiry", "keys_with_volatile_items"].into_iter();
         let field_ttls = field_ttls.filter_map(|name| info.per_database(name).remove(&database));
         Self {
@@ -218,7 +221,8 @@ impl fmt::Display for Summary {
         if !types.is_empty() {
             writeln!(f, "  {}", types.join(", "))?;
         }
-        let why = "an earlier import had not finished them; copied anew if the source has them";
+        let why = "an earlier import had not finished these keys; they are copied again if the \
+                   source still has them";
         self.leftovers_removed.write(f, "removed", why)?;
         for (reason, keys) in &self.skipped {
             keys.write(f, "skipped", reason.text())?;

@@ -1,4 +1,5 @@
-//! Writes to the service over RESP, and retries through failovers on any node that answers.
+//! Writes imported keys to the service over RESP. After a failure, it retries on any other node
+//! that is reachable.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -16,14 +17,15 @@ use crate::cli::client::Client;
 use crate::cli::report::Failure;
 use crate::cli::trust;
 
-/// The commands in flight at once.
+/// Maximum number of commands in flight at once.
 const WINDOW: usize = 512;
-/// A node runs a connection's commands with tokens one at a time, so a window is spread over many.
+/// Number of connections that commands are spread over. Many are needed, because a node runs
+/// commands with idempotency tokens one at a time on each connection.
 const CONNECTIONS: usize = 32;
-/// The import gives up after this many timeouts in which no command was answered.
+/// The import gives up if no command gets a reply for this many times the request timeout.
 const PATIENCE_TIMEOUTS: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The errors after which the same command may succeed.
+/// Error codes that indicate a temporary failure, so that the command can be retried.
 const TRANSIENT: [&str; 6] = [
     "TIMEOUT",
     "TRYAGAIN",
@@ -35,11 +37,12 @@ const TRANSIENT: [&str; 6] = [
 
 /// The service that receives the keys.
 pub(super) struct Target {
-    /// Unique to this import.
+    /// An id that is unique to this import. It is used in idempotency tokens and as the lease's
+    /// value.
     pub(super) run_id: String,
     service: String,
     members: Vec<String>,
-    /// The nodes' RESP addresses. The first is in use.
+    /// The nodes' RESP addresses. The import currently connects to the first address.
     addresses: Vec<SocketAddr>,
     tls: Option<Arc<ClientConfig>>,
     login: Option<Cmd>,
@@ -108,9 +111,9 @@ impl Target {
         Ok(target)
     }
 
-    /// Whether `server` is a member of the target cluster. Another cluster may use the same node
-    /// names, so a matching name counts unless the member of that name responds with a different
-    /// run id.
+    /// Whether `server` is a member of the target cluster, judged by its node name. Another cluster
+    /// may use the same names, so this returns false if the member with that name reports a
+    /// different `run_id` than `server`.
     fn includes(&self, server: &Info) -> bool {
         let is_other_node_with_same_name = |address: &SocketAddr| {
             self.connect(*address).is_ok_and(|(_, info)| {
@@ -134,8 +137,9 @@ impl Target {
         Ok((connection, Info::parse(&info)))
     }
 
-    /// Connects to the first address at which a member answers. Behind a port mapping, a reported
-    /// address may lead to another server, even the source.
+    /// Connects to the first address that leads to a member of the target cluster. The server's
+    /// identity is checked, because with port mapping a member's reported address may lead to
+    /// another server, even to the source Redis.
     fn reconnect(&mut self) -> Result<Link, String> {
         let mut why = "no member has an address that this machine can reach".to_owned();
         for _ in 0..self.addresses.len() {
@@ -172,13 +176,14 @@ impl Target {
             })
     }
 
-    /// Starts a command that may run more than once.
+    /// Builds a command without an idempotency token. Use it only for commands that are safe to run
+    /// more than once.
     pub(super) fn repeatable(&self, name: &str, key: &[u8]) -> Cmd {
         cmd(&format!("{}.{name}", self.service)).arg(key).take()
     }
 
-    /// Starts a command with an idempotency token. An attempt that timed out cannot then undo or
-    /// repeat anything after its retry has succeeded.
+    /// Builds a command with an idempotency token, so that it takes effect at most once, even if an
+    /// attempt that timed out arrives after its retry.
     pub(super) fn once(&mut self, name: &str, key: &[u8]) -> Cmd {
         self.tokens += 1;
         let token = format!("{}-{}", self.run_id, self.tokens);
@@ -248,7 +253,8 @@ impl Target {
                 let what = format!("{} did not answer for {patience}: {why}", self.service);
                 return Err(Failure::new(what).next(format!("see `host status`, then {RUN_AGAIN}")));
             }
-            // This node may be draining, or cut off from the others.
+            // Retry on the next node, because the current node may be draining or partitioned from
+            // the cluster.
             if !self.connections.is_empty() {
                 self.connections.clear();
                 self.addresses.rotate_left(1);
@@ -271,7 +277,8 @@ impl Target {
         let mut replies = Vec::with_capacity(commands.len());
         for (connection, share) in self.connections.iter_mut().zip(shares) {
             match connection.receive(share.len()) {
-                // The node is not at fault, and an import that is being cancelled must clean up.
+                // A signal interrupted the read, so retry on the same node. Even a cancelled import
+                // needs these replies to clean up its partly copied keys.
                 Err(error) if wire::is_interrupted(&error) => {
                     self.connections.clear();
                     return self.attempt(commands);
@@ -288,19 +295,21 @@ impl Target {
             self.service,
             wire::describe(reply)
         ))
-        .next(format!("remove the cause, then {RUN_AGAIN}"))
+        .next(format!("fix this error, then {RUN_AGAIN}"))
     }
 }
 
 fn resolve(address: &str) -> Option<SocketAddr> {
     let with_port = address.to_socket_addrs();
     let mut all = with_port.or_else(|_| format!("{address}:80").to_socket_addrs());
-    // Nodes listen on IPv4 by default, and `localhost` may resolve to `::1` first.
+    // Prefer IPv4, because nodes listen on IPv4 by default and `localhost` may resolve to `::1`
+    // first.
     all.as_mut().ok()?.min_by_key(SocketAddr::is_ipv6)
 }
 
-/// Returns the address at which this machine reaches a member that listens on `resp`. A wildcard is
-/// replaced by the member's peer or endpoint IP. Another machine's loopback is unreachable.
+/// Returns the address that this machine can use to reach a member that listens on `resp`. A
+/// wildcard IP is replaced by the member's peer IP or the endpoint's IP. Returns `None` if `resp`
+/// is a loopback address on another machine.
 fn reachable(
     resp: SocketAddr,
     peer: Option<IpAddr>,

@@ -1,4 +1,5 @@
-//! RESP connections and replies, for both the source and the target.
+//! Helpers for RESP connections and replies, used for both the source Redis and the target service
+//! of an import.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -31,13 +32,14 @@ pub(super) fn send<'a>(
 
 /// Reads `count` replies. Error replies are returned as values.
 ///
-/// The `redis` crate's pipeline keeps reading after a timeout, so it would wait once per command.
+/// This avoids the `redis` crate's pipeline, which keeps reading after a timeout and so would time
+/// out once for every command.
 pub(super) fn receive(connection: &mut Connection, count: usize) -> RedisResult<Vec<Value>> {
     (0..count).map(|_| connection.recv_response()).collect()
 }
 
-/// A read with a timeout fails with `EINTR` when a stopped process continues, as after Ctrl-Z. The
-/// connection is then unusable, because the crate discards the next reply.
+/// Whether a read failed with `EINTR`, which happens when the process is resumed after Ctrl-Z. The
+/// connection is then unusable, because the `redis` crate discards the next reply.
 pub(super) fn is_interrupted(error: &RedisError) -> bool {
     let source = error.source();
     source
@@ -77,7 +79,7 @@ pub(super) fn strings(reply: Value) -> Option<Vec<Vec<u8>>> {
     items.into_iter().map(bytes).collect()
 }
 
-/// The cursor and the items of a reply to SCAN or one of its relatives.
+/// Parses a reply to SCAN, HSCAN, SSCAN or ZSCAN into its cursor and its items.
 pub(super) fn scan_page(reply: Value) -> Option<(u64, Vec<Vec<u8>>)> {
     let Value::Array(parts) = reply else {
         return None;
@@ -112,7 +114,8 @@ impl Info {
         self.get("vnode_host_version").and(self.get("node"))
     }
 
-    /// One figure of each database's keyspace line, such as `keys`, where it is not zero.
+    /// Returns the value of the field `figure`, such as `keys`, for each database in the keyspace
+    /// section of INFO. Omits databases for which the value is zero.
     pub(super) fn per_database(&self, figure: &str) -> BTreeMap<i64, usize> {
         let read = |(name, line): (&String, &String)| {
             let mut figures = line.split(',').filter_map(|part| part.split_once('='));

@@ -1,4 +1,5 @@
-//! TLS for the commands that speak RESP to the members behind an endpoint.
+//! TLS settings for CLI commands, such as `host import`, that open RESP connections to cluster
+//! members.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, Signatur
 
 use crate::cli::client::Client;
 
-/// The configuration for RESP connections, if the endpoint uses TLS.
+/// Returns the TLS configuration for RESP connections, or `None` if the HTTP endpoint does not use
+/// TLS.
 pub(in crate::cli) fn resp_tls(client: &Client) -> anyhow::Result<Option<Arc<ClientConfig>>> {
     if !client.uses_tls() {
         return Ok(None);
@@ -46,8 +48,9 @@ fn roots(ca_file: Option<&Path>) -> anyhow::Result<RootCertStore> {
     Ok(roots)
 }
 
-/// Accepts a certificate that is valid for the member's address or the endpoint's host. Members are
-/// reached by IP address, but their certificates often list only a shared DNS name.
+/// Accepts a certificate that is valid for either the member's IP address or the host name of
+/// `--endpoint`. The CLI connects to members by IP address, but their certificates often list only
+/// a shared DNS name.
 #[derive(Debug)]
 struct MemberVerifier {
     standard: Arc<WebPkiServerVerifier>,

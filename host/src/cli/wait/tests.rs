@@ -22,7 +22,7 @@ fn moves(pairs: &[(&str, &str, usize)]) -> Value {
 const VALID: &[(&str, &str)] = &[("a", "valid"), ("b", "valid")];
 
 #[test]
-fn wait_blocks_until_all_eligible_members_vote() {
+fn cluster_wait_blocks_until_all_eligible_members_are_raft_voters() {
     let view = |voters: usize, members: usize, up: bool| {
         let member = |n| json!({"name": format!("n{n}"), "status": "valid", "up": up || n < voters, "votes": n < voters});
         let members: Vec<Value> = (0..members).map(member).collect();
@@ -33,7 +33,7 @@ fn wait_blocks_until_all_eligible_members_vote() {
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(output, "n1, n2 do not vote on changes yet\nsettled\n");
-    // There are at most five voters.
+    // With seven members and five voters the wait ends, because a cluster has at most five voters.
     let (_, output, _) = FakeNode::with(&[view(5, 7, true), moves(&[])]).run("host cluster wait");
     assert_eq!(output, "settled\n");
     // An unreachable member blocks the wait, because stopping another node would be unsafe.
@@ -99,7 +99,7 @@ fn wait_blocks_while_a_node_does_not_report_its_transfers() {
 }
 
 #[test]
-fn wait_names_members_not_yet_heard_from() {
+fn cluster_wait_lists_the_members_that_have_not_been_heard_from_yet() {
     let view = |heard: bool| {
         let member = json!({"name": "b", "status": "valid", "up": heard, "heard": heard});
         json!({"ready": heard, "members": [member]})
@@ -110,7 +110,7 @@ fn wait_names_members_not_yet_heard_from() {
 }
 
 #[test]
-fn wait_polls_another_member_after_the_node_leaves() {
+fn cluster_wait_polls_another_member_after_the_polled_node_leaves() {
     let leaving = |other: &str| {
         let member = |name: &str, status: &str, http: &str| json!({"name": name, "status": status, "up": true, "votes": true, "addresses": {"http": http}});
         let members = [member("a", "leaving", ""), member("b", "valid", other)];
@@ -129,7 +129,7 @@ fn wait_polls_another_member_after_the_node_leaves() {
 }
 
 #[test]
-fn json_output_is_the_final_response() {
+fn cluster_wait_with_format_json_prints_only_the_final_response() {
     let node = FakeNode::with(&[
         cluster(false, VALID),
         moves(&[("a", "b", 1)]),
