@@ -292,7 +292,9 @@ impl Report {
         }
         let Format { format } = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if format > FORMAT {
-            return Err(format!("the report's format is {format}, newer than {FORMAT}"));
+            return Err(format!(
+                "the report's format is {format}, newer than {FORMAT}"
+            ));
         }
         serde_json::from_str(text).map_err(|error| error.to_string())
     }

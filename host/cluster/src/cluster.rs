@@ -123,7 +123,11 @@ pub trait Vnodes: Send + Sync + 'static {
         _node: &NodeName,
         _credentials: JoinCredentials,
     ) -> impl Future<Output = Result<(), NotAdmitted>> + Send {
-        async { Err(NotAdmitted::Denied("this node cannot check credentials".into())) }
+        async {
+            Err(NotAdmitted::Denied(
+                "this node cannot check credentials".into(),
+            ))
+        }
     }
 
     /// Serves another node's request to the local vnodes.

@@ -357,7 +357,10 @@ impl Cluster {
             return Membership::Member;
         }
         self.learn_from_peer(about.map);
-        let text = format!("{} has rejoined its cluster after a forced recovery", self.name);
+        let text = format!(
+            "{} has rejoined its cluster after a forced recovery",
+            self.name
+        );
         self.feed
             .add("member", Some(self.name.as_str()), epoch, text);
         Membership::Member

@@ -48,7 +48,10 @@ impl Default for Feed {
 
 impl Feed {
     /// Appends an event and logs it.
-    #[allow(clippy::disallowed_methods, reason = "the wall-clock time is only for display")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the wall-clock time is only for display"
+    )]
     pub fn add(&self, kind: &'static str, node: Option<&str>, epoch: u64, text: String) {
         tracing::info!(kind, epoch, "{text}");
         let mut kept = self.kept.lock();

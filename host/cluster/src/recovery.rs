@@ -52,7 +52,10 @@ pub enum Recovered {
 ///
 /// # Errors
 /// After an error, the recovery must be repeated before the node starts.
-#[allow(clippy::disallowed_methods, reason = "runs offline, outside any simulated node")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "runs offline, outside any simulated node"
+)]
 pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recovered, RecoveryError> {
     let nothing = || RecoveryError::Nothing {
         directory: directory.display().to_string(),

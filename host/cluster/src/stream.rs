@@ -303,7 +303,9 @@ impl From<io::Error> for HandshakeError {
 impl From<HandshakeError> for io::Error {
     fn from(error: HandshakeError) -> io::Error {
         match error {
-            HandshakeError::Plain(_) => io::Error::new(ErrorKind::InvalidData, "the peer does not use TLS"),
+            HandshakeError::Plain(_) => {
+                io::Error::new(ErrorKind::InvalidData, "the peer does not use TLS")
+            }
             HandshakeError::Broken(kind) => kind.into(),
             HandshakeError::Tls(error) => io::Error::new(ErrorKind::InvalidData, error),
         }

@@ -147,7 +147,9 @@ async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
     let (runtime, state) = (&*handoff.runtime, &handoff.runtime.replica_state);
     let (era, size) = (state.era(), state.view().ring().size());
     if runtime.ring_size() != size || runtime.scheduler.cells().closed().any(|ring| ring != size) {
-        return Err(Stop::Held("rows are still being moved to the resized ring".into()));
+        return Err(Stop::Held(
+            "rows are still being moved to the resized ring".into(),
+        ));
     }
     let bytes = size
         .partitions()

@@ -200,8 +200,12 @@ impl Transfers {
     /// If transfers are paused, a message that says where and how to resume them.
     pub fn paused(&self) -> Option<&'static str> {
         match (self.own.paused, self.cluster.paused) {
-            (_, true) => Some("transfers are paused in the whole cluster; run `host transfers resume`"),
-            (true, _) => Some("transfers are paused on this node; run `host transfers resume --here`"),
+            (_, true) => {
+                Some("transfers are paused in the whole cluster; run `host transfers resume`")
+            }
+            (true, _) => {
+                Some("transfers are paused on this node; run `host transfers resume --here`")
+            }
             _ => None,
         }
     }

@@ -6,7 +6,10 @@ use tokio::task::{JoinError, spawn_blocking};
 ///
 /// # Errors
 /// Fails if `work` panics.
-#[allow(clippy::disallowed_methods, reason = "the simulator never spawns a thread")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the simulator never spawns a thread"
+)]
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {

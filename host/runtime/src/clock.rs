@@ -147,7 +147,10 @@ impl Clock {
         self.is_trusted.send_replace(is_trusted);
         if !discipline::agree(before, now) {
             let by_ms = now.saturating_sub(before);
-            tracing::warn!(by_ms, "this node's time has jumped to follow a clock change");
+            tracing::warn!(
+                by_ms,
+                "this node's time has jumped to follow a clock change"
+            );
         }
     }
 }

@@ -30,7 +30,9 @@ pub(crate) async fn admit(
         .log_in(&credentials, Ipv4Addr::UNSPECIFIED.into())
         .await;
     let caller = caller.map_err(|error| match error {
-        LoginError::Wrong => NotAdmitted::Denied("the user name, password or token is wrong".into()),
+        LoginError::Wrong => {
+            NotAdmitted::Denied("the user name, password or token is wrong".into())
+        }
         LoginError::Throttled { .. } => NotAdmitted::NotYet(error.to_string()),
     })?;
     let allowed = access.authorize(&caller, Role::Admin, Resource::Cluster);

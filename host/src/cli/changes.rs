@@ -246,7 +246,8 @@ mod tests {
         assert_eq!(requests, json!({"action": "down", "node": "b"}));
         assert_eq!(
             output,
-            "b is down, ring v9: it keeps its partitions, and only transfers to or from it are delayed\n"
+            "b is down, ring v9: it keeps its partitions, and only transfers to or from it are \
+             delayed\n"
         );
     }
 

@@ -244,7 +244,8 @@ fn startup_text(
         ));
     }
     text.push_str(&format!(
-        "{}     watching {}: saving reloads the guest; Ctrl-C stops the nodes and deletes their data\n",
+        "{}     watching {}: saving reloads the guest; Ctrl-C stops the nodes and deletes their \
+         data\n",
         session.good("ready"),
         source.path().display()
     ));

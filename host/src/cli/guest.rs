@@ -119,7 +119,9 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
         return Err(
             Failure::new("nothing was checked; this build has no conformance checks")
                 .place(file.display())
-                .next("use a host build with the checks; `host inspect` shows what the component is")
+                .next(
+                    "use a host build with the checks; `host inspect` shows what the component is",
+                )
                 .into(),
         );
     }

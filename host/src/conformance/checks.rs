@@ -352,7 +352,9 @@ impl<'a> Run<'a> {
             }
             Ok(match rows {
                 0 => Verdict::Skipped("no command stored a row".into()),
-                _ => Verdict::Passed(format!("{rows} rows, {compared} reads compared after handoff")),
+                _ => Verdict::Passed(format!(
+                    "{rows} rows, {compared} reads compared after handoff"
+                )),
             })
         }))
     }

@@ -399,7 +399,8 @@ impl Rig {
                             break;
                         }
                         if page > PAGES_MAX || covered.next == cursor {
-                            let trouble = Some("the command's pagination does not terminate".into());
+                            let trouble =
+                                Some("the command's pagination does not terminate".into());
                             return StepResult { reply, trouble };
                         }
                         cursor = covered.next;

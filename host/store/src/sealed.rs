@@ -67,7 +67,10 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
 pub(super) fn checksum(seed: u64, bytes: &[u8]) -> u64 {
     let fold = |state: u64, word: u64| {
         let wide = u128::from(state ^ word ^ 0x9e37_79b9_7f4a_7c15) * 0xd6e8_feb8_6659_fd93;
-        #[expect(clippy::cast_possible_truncation, reason = "the casts split the u128 in two")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "the casts split the u128 in two"
+        )]
         let (low, high) = (wide as u64, (wide >> 64) as u64);
         low ^ high.rotate_left(32)
     };

@@ -133,7 +133,10 @@ impl GuestLog {
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "log timestamps are only shown to operators")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "log timestamps are only shown to operators"
+)]
 fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(0)

@@ -127,7 +127,10 @@ impl Cluster {
 
     /// Writes on the blocking pool: a slow disk must not stall the control runtime, which would
     /// make the node seem dead.
-    #[allow(clippy::disallowed_methods, reason = "the simulator never spawns a thread here")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the simulator never spawns a thread here"
+    )]
     async fn store_marks(&self, record: Record) {
         let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
         let store = move || match file::write(&directory, &record) {

@@ -1,5 +1,8 @@
 //! The part of tokio's TCP API that nodes use, on either the real or the simulated network.
-#![allow(missing_docs, reason = "each method mirrors the tokio method of that name")]
+#![allow(
+    missing_docs,
+    reason = "each method mirrors the tokio method of that name"
+)]
 
 use std::future::{pending, poll_fn};
 use std::io::{ErrorKind, Result};

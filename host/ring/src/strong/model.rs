@@ -650,6 +650,9 @@ fn disabling_any_protocol_rule_makes_the_model_check_fail() {
             .iter()
             .any(|one| checked.discovery(one).is_some());
         println!("{rule:?}: {} states", checked.state_count());
-        assert!(found, "the model check found no violation with {rule:?} disabled");
+        assert!(
+            found,
+            "the model check found no violation with {rule:?} disabled"
+        );
     }
 }

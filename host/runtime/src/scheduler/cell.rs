@@ -698,6 +698,10 @@ pub(crate) mod tests {
         cell.enqueue_commands(&mut VecDeque::from([of(RequestWork::Merge)]), 10);
         assert_eq!(cell.kept_until(), None);
         cell.keep_until(later);
-        assert_eq!(cell.kept_until(), None, "a queued merge must prevent retention");
+        assert_eq!(
+            cell.kept_until(),
+            None,
+            "a queued merge must prevent retention"
+        );
     }
 }

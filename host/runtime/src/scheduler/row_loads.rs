@@ -19,7 +19,10 @@ const SIMULATED_LOAD: Duration = Duration::from_millis(1);
 
 /// Loads rows from disk, and then wakes the executor to run the requests in `cell` that waited for
 /// them.
-#[allow(clippy::disallowed_methods, reason = "the simulator never spawns a thread")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the simulator never spawns a thread"
+)]
 pub(super) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), load: Load) {
     let runtime = Arc::clone(runtime);
     let run = move || {

@@ -29,9 +29,11 @@ const OF_SERVICE: [Gauge; 2] = [
 ];
 
 const OF_PARTITION: [Gauge; 4] = [
-    ("partition_keys", "Number of live rows of the vnode", |cell| {
-        int(cell.figures.store.live)
-    }),
+    (
+        "partition_keys",
+        "Number of live rows of the vnode",
+        |cell| int(cell.figures.store.live),
+    ),
     ("partition_bytes", "Size of the vnode's rows", |cell| {
         int(cell.figures.store.bytes)
     }),

@@ -57,7 +57,10 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
 ///
 /// # Errors
 /// As for [`run`].
-#[allow(clippy::disallowed_methods, reason = "the real clock is used only to display uptime")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the real clock is used only to display uptime"
+)]
 pub async fn run_with(
     setup: Setup,
     deployable: Vec<Arc<Guest>>,

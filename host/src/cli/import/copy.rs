@@ -337,7 +337,8 @@ fn refusal(error: &Value) -> Skip {
     let reason = match wire::error_code(error) {
         Some("TOOBIG") => Reason::TooLarge,
         Some("CROSSSLOT") => {
-            return Reason::Refused.because("the existing key cannot be replaced in one step; delete it first");
+            return Reason::Refused
+                .because("the existing key cannot be replaced in one step; delete it first");
         }
         // The temporary key expired before it could be renamed to the real key.
         Some("ERR") if wire::describe(error).contains("no such key") => Reason::Vanished,

@@ -47,8 +47,9 @@ impl SourceUrl {
             );
         }
         if matches!(scheme, Some("rediss" | "valkeys")) {
-            return Err(Failure::usage("a source with TLS is not supported")
-                .next("import from a local port that forwards to the source, such as with stunnel"));
+            return Err(Failure::usage("a source with TLS is not supported").next(
+                "import from a local port that forwards to the source, such as with stunnel",
+            ));
         }
         // Reject an unescaped `?` or `#`. Inside a password, it would make the parser read the
         // start of the password as the port.

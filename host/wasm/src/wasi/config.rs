@@ -13,7 +13,10 @@ enum ConfigError {
     #[component(name = "upstream")]
     Upstream(String),
     #[component(name = "io")]
-    #[allow(dead_code, reason = "never constructed, but the WIT type has this case")]
+    #[allow(
+        dead_code,
+        reason = "never constructed, but the WIT type has this case"
+    )]
     Io(String),
 }
 

@@ -15,7 +15,10 @@ const CANNOT_SLEEP: &str =
 #[component(variant)]
 enum StreamError {
     #[component(name = "last-operation-failed")]
-    #[allow(dead_code, reason = "never constructed, but the WIT type has this case")]
+    #[allow(
+        dead_code,
+        reason = "never constructed, but the WIT type has this case"
+    )]
     LastOperationFailed(Handle),
     #[component(name = "closed")]
     Closed,
