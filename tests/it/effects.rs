@@ -17,7 +17,7 @@ use crate::strong::{await_in_sync, deploy, in_memory, retry};
 const MODES: [&str; 2] = ["strong", "causal"];
 
 /// Starts an in-memory cluster and deploys the `courier` guest with these settings.
-fn couriers(nodes: usize, settings: &[&str]) -> Cluster {
+pub(crate) fn couriers(nodes: usize, settings: &[&str]) -> Cluster {
     let cluster = Cluster::of(nodes, &in_memory());
     cluster.seated();
     let guest = tests::guest("courier");

@@ -5,10 +5,10 @@ use serde::{Deserialize, Deserializer};
 /// Defines an enum that is a string in JSON and keeps values that this version does not know.
 macro_rules! string_enum {
     (
-        #[doc = $doc:literal]
+        $(#[doc = $doc:literal])+
         $name:ident { $($(#[$meta:meta])* $variant:ident = $text:literal,)+ }
     ) => {
-        #[doc = $doc]
+        $(#[doc = $doc])+
         #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
         #[serde(from = "String", into = "String")]
         pub enum $name {

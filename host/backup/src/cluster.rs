@@ -16,6 +16,11 @@ pub type Progress<'a> = dyn FnMut(&str, u64) -> ControlFlow<()> + 'a;
 pub trait Cluster: Sync {
     /// Lists the cluster's services.
     fn catalog(&self) -> Result<Catalog, ClusterError>;
+    /// Whether the cluster has feature level 3 or later.
+    #[doc(hidden)]
+    fn is_at_level_3(&self) -> Result<bool, ClusterError> {
+        Ok(true)
+    }
     /// Downloads the component of a service.
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError>;
     /// Reads an encoded [`Page`](crate::format::Page). Returns `None` if the scan must restart.

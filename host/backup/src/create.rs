@@ -84,7 +84,11 @@ pub fn create(
         written_bytes: copier.written_bytes,
         shortfalls: shortfalls.into_iter().collect(),
     };
-    repository.finish(&manifest)?;
+    let version = match !senders.is_empty() && cluster.is_at_level_3()? {
+        true => crate::format::LEVEL_3_VERSION,
+        false => crate::format::VERSION,
+    };
+    repository.finish(&manifest, version)?;
     Ok(manifest)
 }
 

@@ -1,7 +1,7 @@
 //! The backup file format. All functions are pure, and safe on untrusted input.
 //!
 //! ```text
-//! manifest  "vnode-backup 1 " SHA-256 of the JSON in hex "\n" JSON
+//! manifest  "vnode-backup " version " " SHA-256 of the JSON in hex "\n" JSON
 //! chunk     "VNBK" 1:u8 zstd(content)         named by the SHA-256 of its content
 //! rows      (hash:u64 flags:u8 key length:u16 object length:u32 key object)*     big-endian
 //! page      length:u32 position  length:u32 corrections  rows                    little-endian
@@ -19,8 +19,11 @@ use vnode_api::backup::ServiceDefinition;
 use vnode_ring::{HashId, ObjectRef};
 use vnode_store::{Change, Changes, KEY_BYTES_MAX, OBJECT_BYTES_MAX};
 
-/// The version of the backup format. No other version is written or read.
+/// The version of the backup format.
 pub const VERSION: u8 = 1;
+/// The manifest version of a backup whose timers and messages need feature level 3. It has the same
+/// layout as [`VERSION`]; the number stops older hosts from restoring rows that they would ignore.
+pub(crate) const LEVEL_3_VERSION: u8 = 2;
 /// Size limit for a chunk's content, large enough for a full segment plus one row of the maximum
 /// size.
 pub const CHUNK_BYTES_MAX: usize = OBJECT_BYTES_MAX + 8 * 1024 * 1024;
@@ -37,7 +40,7 @@ const ZSTD_LEVEL: i32 = 1;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// The data has an unsupported format version.
-    #[error("its format is {0}, and this host reads {VERSION}; use a newer host")]
+    #[error("its format is {0}, and this host reads up to {LEVEL_3_VERSION}; use a newer host")]
     Version(u8),
     /// The checksum does not match.
     #[error("its checksum does not match")]
@@ -133,9 +136,13 @@ pub fn digest(bytes: &[u8]) -> String {
 
 /// Encodes a manifest as a file.
 pub fn encode_manifest(manifest: &Manifest) -> Result<Vec<u8>, FormatError> {
+    encode_versioned(manifest, VERSION)
+}
+
+pub(crate) fn encode_versioned(manifest: &Manifest, version: u8) -> Result<Vec<u8>, FormatError> {
     let json = serde_json::to_string(manifest).map_err(malformed)? + "\n";
     let file = format!(
-        "{MANIFEST_MAGIC} {VERSION} {}\n{json}",
+        "{MANIFEST_MAGIC} {version} {}\n{json}",
         digest(json.as_bytes())
     );
     match file.len() <= MANIFEST_BYTES_MAX {
@@ -146,19 +153,25 @@ pub fn encode_manifest(manifest: &Manifest) -> Result<Vec<u8>, FormatError> {
 
 /// The inverse of [`encode_manifest`].
 pub fn decode_manifest(file: &[u8]) -> Result<Manifest, FormatError> {
+    decode_versioned(file).map(|(manifest, _)| manifest)
+}
+
+pub(crate) fn decode_versioned(file: &[u8]) -> Result<(Manifest, u8), FormatError> {
     let foreign = || malformed("it is not a manifest");
     let text = std::str::from_utf8(file).map_err(|_| foreign())?;
     let (head, json) = text.split_once('\n').ok_or_else(foreign)?;
     let mut words = head.splitn(3, ' ');
     let version = (words.next() == Some(MANIFEST_MAGIC)).then(|| words.next()?.parse::<u8>().ok());
-    match version.flatten().ok_or_else(foreign)? {
-        VERSION if words.next() == Some(digest(json.as_bytes()).as_str()) => {}
-        VERSION => return Err(FormatError::Checksum),
-        other => return Err(FormatError::Version(other)),
+    let version = version.flatten().ok_or_else(foreign)?;
+    if !(VERSION..=LEVEL_3_VERSION).contains(&version) {
+        return Err(FormatError::Version(version));
+    }
+    if words.next() != Some(digest(json.as_bytes()).as_str()) {
+        return Err(FormatError::Checksum);
     }
     let manifest: Manifest = serde_json::from_str(json).map_err(malformed)?;
     manifest.services.iter().try_for_each(check_service)?;
-    Ok(manifest)
+    Ok((manifest, version))
 }
 
 fn check_service(service: &ServiceBackup) -> Result<(), FormatError> {

@@ -127,10 +127,15 @@ impl Repository {
 
     /// The manifest of a finished backup.
     pub fn manifest(&self, id: &str) -> Result<Manifest, Error> {
+        self.versioned_manifest(id).map(|(manifest, _)| manifest)
+    }
+
+    /// The manifest of a backup, and its format version.
+    pub(crate) fn versioned_manifest(&self, id: &str) -> Result<(Manifest, u8), Error> {
         let file = format!("backups/{id}.{MANIFEST}");
-        let manifest = format::decode_manifest(&self.get(&file, MANIFEST_BYTES_MAX)?);
-        let manifest = manifest.and_then(|manifest| match manifest.id == id {
-            true => Ok(manifest),
+        let manifest = format::decode_versioned(&self.get(&file, MANIFEST_BYTES_MAX)?);
+        let manifest = manifest.and_then(|(manifest, version)| match manifest.id == id {
+            true => Ok((manifest, version)),
             false => Err(FormatError::Malformed(
                 "the manifest belongs to another backup".into(),
             )),
@@ -142,9 +147,10 @@ impl Repository {
         self.put(&format!("backups/{id}.{UNFINISHED}"), Vec::new())
     }
 
-    pub(crate) fn finish(&self, manifest: &Manifest) -> Result<(), Error> {
+    pub(crate) fn finish(&self, manifest: &Manifest, version: u8) -> Result<(), Error> {
         let file = format!("backups/{}.{MANIFEST}", manifest.id);
-        let bytes = format::encode_manifest(manifest).map_err(|why| self.failed(&file, &why))?;
+        let bytes =
+            format::encode_versioned(manifest, version).map_err(|why| self.failed(&file, &why))?;
         self.put(&file, bytes)?;
         // Ignore a failure to delete the marker file. The manifest alone marks a backup as
         // finished, so backups work without delete permission.

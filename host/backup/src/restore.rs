@@ -2,7 +2,7 @@
 
 use vnode_api::backup::{Catalog, LoadQuery, RestoreRequest};
 
-use crate::format::Manifest;
+use crate::format::{LEVEL_3_VERSION, Manifest};
 use crate::pace::Pacer;
 use crate::segments::fold;
 use crate::{Cluster, Error, Progress, Repository, with_lease};
@@ -41,6 +41,7 @@ pub fn restore(
     progress: [&mut Progress<'_>; 2],
 ) -> Result<(), Error> {
     let [verifying, loading] = progress;
+    check_level(cluster, repository, manifest)?;
     if !options.replace {
         check_unused(&cluster.catalog()?, manifest)?;
     }
@@ -86,6 +87,25 @@ fn load(
         }
     }
     Ok(())
+}
+
+/// Fails if some members of the cluster might not be able to read the backup's rows.
+fn check_level(
+    cluster: &dyn Cluster,
+    repository: &Repository,
+    manifest: &Manifest,
+) -> Result<(), Error> {
+    let (_, version) = repository.versioned_manifest(&manifest.id)?;
+    if version < LEVEL_3_VERSION || cluster.is_at_level_3()? {
+        return Ok(());
+    }
+    Err(Error::Refused {
+        why: format!(
+            "the timers and messages in {} need feature level 3",
+            manifest.id
+        ),
+        next: "nothing was changed; upgrade every member of this cluster first",
+    })
 }
 
 /// Fails if the restore would replace an existing service. Services left over from an interrupted

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::discipline::{Discipline, Sample, TOLERANCE_MS};
+use self::discipline::{Basis, Discipline, Sample, TOLERANCE_MS};
 
 /// The time of a node, and a monotonic clock on the same scale.
 pub struct Clock {
@@ -25,7 +25,7 @@ pub struct Clock {
     /// How far the node's time is ahead of [`Clock::steady_ms`]. It is copied from `discipline`, so
     /// that readers need no lock.
     offset_ms: AtomicI64,
-    is_trusted: watch::Sender<bool>,
+    basis: watch::Sender<Basis>,
 }
 
 /// The clocks that a node reports to peers, in milliseconds since 1970. Field order is wire format.
@@ -46,7 +46,7 @@ impl Clock {
             system,
             discipline: Mutex::default(),
             offset_ms: AtomicI64::new(0),
-            is_trusted: watch::Sender::new(false),
+            basis: watch::Sender::new(Basis::Unchecked),
         }
     }
 
@@ -85,18 +85,39 @@ impl Clock {
         self.started_ms.saturating_add_signed(offset_ms)
     }
 
-    /// Waits until the node's time has been checked against the other members.
+    /// Waits until [`Clock::is_trusted`].
     pub(crate) async fn trusted(&self) {
-        drop(self.is_trusted.subscribe().wait_for(|is| *is).await);
+        drop(
+            self.basis
+                .subscribe()
+                .wait_for(|basis| basis.is_trusted())
+                .await,
+        );
+    }
+
+    /// Waits until [`Clock::is_verified`].
+    pub(crate) async fn verified(&self) {
+        drop(
+            self.basis
+                .subscribe()
+                .wait_for(|basis| basis.is_verified())
+                .await,
+        );
     }
 }
 
 #[doc(hidden)]
 impl Clock {
-    /// Whether the node's time has been checked against the other members. Until then, no timer
-    /// fires and no expired row is freed.
+    /// Whether the node's time is verified, or the node has stopped waiting for that. Until then,
+    /// no timer fires.
     pub fn is_trusted(&self) -> bool {
-        *self.is_trusted.borrow()
+        self.basis.borrow().is_trusted()
+    }
+
+    /// Whether a majority of the members' clocks has confirmed the node's time, directly or through
+    /// a peer. Until then, no expired row or tombstone is removed.
+    pub fn is_verified(&self) -> bool {
+        self.basis.borrow().is_verified()
     }
 
     /// How far the system clock is ahead of the node's time; 0 while the node follows it.
@@ -109,7 +130,7 @@ impl Clock {
     pub fn report(&self) -> ClockReport {
         ClockReport {
             system_ms: (self.system)(),
-            time_ms: self.is_trusted().then(|| self.now_ms()),
+            time_ms: self.is_verified().then(|| self.now_ms()),
         }
     }
 
@@ -142,9 +163,9 @@ impl Clock {
     fn change(&self, change: impl FnOnce(&mut Discipline)) {
         let mut discipline = self.discipline.lock();
         change(&mut discipline);
-        let (now, is_trusted) = (discipline.time(), discipline.is_trusted());
+        let now = discipline.time();
         let before = self.offset_ms.swap(now, Ordering::Relaxed);
-        self.is_trusted.send_replace(is_trusted);
+        self.basis.send_replace(discipline.basis());
         if !discipline::agree(before, now) {
             let by_ms = now.saturating_sub(before);
             tracing::warn!(

@@ -31,7 +31,7 @@ pub async fn sweep(runtime: Arc<Runtime>) {
     let mut surveyed = BTreeSet::new();
     loop {
         sleep(CHECK_EVERY).await;
-        runtime.clock.trusted().await;
+        runtime.clock.verified().await;
         for service in runtime.services() {
             if !surveyed.contains(&service.index) && uses_expiry(&runtime, service) {
                 surveyed.insert(service.index);

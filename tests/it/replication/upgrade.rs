@@ -286,3 +286,26 @@ fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
     found.sort();
     assert_eq!(found, keys);
 }
+
+#[test]
+#[ignore = "needs the released host: make upgrade-test"]
+fn a_backup_with_level_3_timers_is_not_restored_into_the_second_release() {
+    let (release, folder) = (Release::second(), tempfile::tempdir().unwrap());
+    let source = crate::effects::couriers(1, &[]);
+    let timer = "TIMER k t 3600000 0 TIMER k t 0 0";
+    assert_eq!(source.node(1).client().run(timer), Reply::ok());
+    let at = folder.path().to_str().unwrap();
+    source.node(1).must(&["backup", "create", at]);
+
+    let old = released_cluster(&release, 1);
+    let restore = ["backup", "restore", at, "--yes"];
+    old.node(1).refuses(&restore, &["need feature level 3"]);
+    let endpoint = old.node(1).http.to_string();
+    let mut old_cli = Command::new(&release.program);
+    let refused = old_cli
+        .args(restore)
+        .args(["-e", &endpoint])
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("use a newer host"));
+}

@@ -42,6 +42,8 @@ fn any_damage_to_a_manifest_is_noticed() {
     let manifest = golden().find(None).unwrap();
     let file = encode_manifest(&manifest).unwrap();
     assert_eq!(decode_manifest(&file).unwrap(), manifest);
+    let later = encode_versioned(&manifest, LEVEL_3_VERSION).unwrap();
+    assert_eq!(decode_versioned(&later).unwrap(), (manifest, 2));
     for at in 0..file.len() {
         let mut flipped = file.clone();
         flipped[at] ^= 1 << (at % 8);
@@ -49,8 +51,8 @@ fn any_damage_to_a_manifest_is_noticed() {
         assert!(decode_manifest(&file[..at]).is_err(), "{at} bytes");
     }
     assert_eq!(
-        decode_manifest(b"vnode-backup 2 x\n"),
-        Err(FormatError::Version(2))
+        decode_manifest(b"vnode-backup 3 x\n"),
+        Err(FormatError::Version(3))
     );
 }
 

@@ -18,21 +18,35 @@ const PROBATION_MS: u64 = 60_000;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) system: i64,
-    /// The time that the member uses; `None` if the member does not trust its time yet.
+    /// The time that the member uses; `None` if that time is not verified.
     pub(super) time: Option<i64>,
 }
 
-/// The evidence for a node's time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Basis {
+/// The evidence for a node's time, from weakest to strongest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Basis {
     /// Nothing is known but the system clock.
     #[default]
     Unchecked,
-    /// No majority agrees on a time. The node adopted a peer's time, or kept its own time after a
-    /// timeout.
+    /// No majority agrees on a time, and the node has kept its own time after a timeout.
     Assumed,
+    /// No majority agrees on a time now, and the node has adopted a peer's verified time.
+    Adopted,
     /// A majority of system clocks agreed on this time.
     Confirmed,
+}
+
+impl Basis {
+    /// Whether timers may fire. They must do so eventually, even on a node that is cut off.
+    pub(super) fn is_trusted(self) -> bool {
+        self >= Basis::Assumed
+    }
+
+    /// Whether the time goes back to a majority of clocks. Only then may the node delete data by it,
+    /// or pass it on to peers.
+    pub(super) fn is_verified(self) -> bool {
+        self >= Basis::Adopted
+    }
 }
 
 #[derive(Debug, Default)]
@@ -57,8 +71,8 @@ impl Discipline {
         self.time
     }
 
-    pub(super) fn is_trusted(&self) -> bool {
-        self.basis != Basis::Unchecked
+    pub(super) fn basis(&self) -> Basis {
+        self.basis
     }
 
     /// Marks the time as unchecked after the node has changed clusters, since only the previous
@@ -125,16 +139,16 @@ impl Discipline {
         }
     }
 
-    /// Chooses a time when no majority of clocks agrees. The node keeps its time if it already
-    /// trusts it. Otherwise it adopts a peer's time, or trusts its own after a timeout.
+    /// Chooses a time when no majority of clocks agrees. The node keeps a verified time. Otherwise
+    /// it adopts a peer's time, or assumes after a timeout that its own is right.
     fn assume(&mut self, uptime_ms: u64, peers: &[Sample]) {
-        if self.is_trusted() {
+        if self.basis.is_verified() {
             return;
         }
-        let has_waited = uptime_ms.saturating_sub(self.since_ms) >= PROBATION_MS;
-        let theirs = peers.iter().find_map(|peer| peer.time);
-        if let Some(time) = theirs.or(has_waited.then_some(self.time)) {
-            (self.time, self.basis) = (time, Basis::Assumed);
+        if let Some(time) = peers.iter().find_map(|peer| peer.time) {
+            (self.time, self.basis) = (time, Basis::Adopted);
+        } else if uptime_ms.saturating_sub(self.since_ms) >= PROBATION_MS {
+            self.basis = Basis::Assumed;
         }
     }
 }
@@ -175,7 +189,7 @@ mod tests {
                         .zip(systems)
                         .map(|(node, &system)| Sample {
                             system,
-                            time: node.is_trusted().then_some(node.time),
+                            time: node.basis.is_verified().then_some(node.time),
                         });
                     let mut peers = Vec::from_iter(all);
                     peers.remove(at);
@@ -210,15 +224,27 @@ mod tests {
         let mut node = Discipline::default();
         let peer = |time| [Sample { system: YEAR, time }];
         node.update(1000, 0, &peer(None), 2);
-        assert!(!node.is_trusted());
+        assert_eq!(node.basis, Basis::Unchecked);
         node.update(2000, 0, &peer(Some(YEAR)), 2);
-        assert_eq!((node.time(), node.is_trusted()), (YEAR, true));
+        assert_eq!((node.time(), node.basis), (YEAR, Basis::Adopted));
 
         node.distrust(3000);
         node.update(PROBATION_MS, 0, &[], 2);
-        assert!(!node.is_trusted());
+        assert_eq!(node.basis, Basis::Unchecked);
         node.update(3000 + PROBATION_MS, 0, &[], 2);
-        assert!(node.is_trusted());
+        assert_eq!(node.basis, Basis::Assumed);
+    }
+
+    #[test]
+    fn time_assumed_in_isolation_is_not_verified_and_yields_to_a_peers_time() {
+        let mut node = Discipline::default();
+        node.update(0, 0, &[], 2);
+        node.update(10 * PROBATION_MS, 0, &[], 2);
+        assert!(node.basis.is_trusted() && !node.basis.is_verified());
+
+        let (system, time) = (-YEAR, Some(-YEAR));
+        node.update(11 * PROBATION_MS, 0, &[Sample { system, time }], 2);
+        assert_eq!((node.time(), node.basis), (-YEAR, Basis::Adopted));
     }
 
     #[test]

@@ -54,7 +54,7 @@ pub async fn reap(runtime: Arc<Runtime>) {
     loop {
         let most = runtime.limits.tombstone_grace;
         tokio::time::sleep(pause(most).min(CHECK_EVERY)).await;
-        runtime.clock.trusted().await;
+        runtime.clock.verified().await;
         for service in runtime.causal_services() {
             let own = service.settings().limits.tombstone_grace_ms;
             let grace = own.map_or(most, |ms| most.min(Duration::from_millis(ms)));

@@ -112,7 +112,7 @@ pub(crate) async fn keep_time(health: Arc<HealthReport>) {
         if std::mem::replace(&mut cluster, current) != current {
             clock.distrust();
         }
-        if !clock.is_trusted() || clock.error_ms() != 0 {
+        if !clock.is_verified() || clock.error_ms() != 0 {
             check(&health).await;
         }
         let problem = own_problem(&health.runtime);

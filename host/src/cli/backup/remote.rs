@@ -133,6 +133,14 @@ impl Cluster for Remote {
         Ok(self.fetch_catalog()?)
     }
 
+    fn is_at_level_3(&self) -> Result<bool, ClusterError> {
+        let fetch = || {
+            self.client
+                .fetch::<vnode_api::cluster::Cluster>("/v1/cluster")
+        };
+        Ok(self.retry(fetch)?.feature_level >= Some(3))
+    }
+
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError> {
         let path = route(service, "component");
         Ok(self.retry(|| self.client.download(&path, &(), None))?)
