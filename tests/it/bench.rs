@@ -82,7 +82,7 @@ fn kinds(report: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn every_workload_runs_without_a_failure_and_all_counts_agree() {
+fn every_bench_workload_succeeds_and_its_counts_match_the_nodes_metrics() {
     let node = Node::in_memory();
     let table: [(&str, &[(&str, &str)]); 6] = [
         ("rkv", &[("kv", "PUT"), ("kv", "GET")]),
@@ -154,7 +154,7 @@ fn every_workload_runs_without_a_failure_and_all_counts_agree() {
 }
 
 #[test]
-fn the_default_workload_matches_the_benchmark_in_the_riak_core_tutorial() {
+fn the_default_bench_workload_matches_the_benchmark_in_the_riak_core_tutorial() {
     let node = Node::in_memory();
     let (_folder, out) = folder();
     let report = bench_without_failures(&node, &out, &["--duration", "300ms"]);
@@ -196,7 +196,7 @@ fn the_default_workload_matches_the_benchmark_in_the_riak_core_tutorial() {
 }
 
 #[test]
-fn custom_commands_are_sent_as_written() {
+fn bench_sends_custom_commands_and_reports_those_that_are_rejected() {
     let node = Node::in_memory();
     let (_folder, out) = folder();
     let args = [
@@ -233,7 +233,7 @@ fn custom_commands_are_sent_as_written() {
 }
 
 #[test]
-fn an_open_loop_schedules_exactly_rate_times_duration_requests() {
+fn an_open_loop_benchmark_schedules_exactly_rate_times_duration_requests() {
     let node = Node::in_memory();
     for threads in ["1", "2"] {
         let (_folder, out) = folder();
@@ -255,7 +255,7 @@ fn an_open_loop_schedules_exactly_rate_times_duration_requests() {
 }
 
 #[test]
-fn lost_acknowledged_keys_and_unexpected_values_are_detected() {
+fn bench_detects_lost_acknowledged_keys_and_unexpected_values() {
     let node = Node::in_memory();
     for (harm, kind) in [("CLEAR", "missing"), ("SET 1 something", "wrong")] {
         let (_folder, out) = folder();
@@ -285,7 +285,7 @@ fn lost_acknowledged_keys_and_unexpected_values_are_detected() {
 }
 
 #[test]
-fn killing_a_node_during_a_run_loses_no_acknowledged_write() {
+fn killing_a_node_during_a_benchmark_loses_no_acknowledged_write() {
     let mut cluster = Cluster::of(3, &["--storage", "memory"]);
     let (_folder, out) = folder();
     let fault = "500ms:kill node3";
@@ -329,7 +329,7 @@ fn killing_a_node_during_a_run_loses_no_acknowledged_write() {
 }
 
 #[test]
-fn ctrl_c_stops_the_run_and_writes_the_report() {
+fn ctrl_c_stops_a_benchmark_and_writes_its_report() {
     let node = Node::in_memory();
     let (_folder, out) = folder();
     let endpoint = format!("http://{}", node.http);
@@ -370,7 +370,7 @@ fn ctrl_c_stops_the_run_and_writes_the_report() {
 }
 
 #[test]
-fn reports_can_be_compared_and_plotted_again() {
+fn saved_benchmark_reports_can_be_compared_and_plotted() {
     let node = Node::in_memory();
     let (_one, a) = folder();
     let (_two, b) = folder();
@@ -428,7 +428,7 @@ fn reports_can_be_compared_and_plotted_again() {
 }
 
 #[test]
-fn invalid_runs_are_refused_before_any_report_is_written() {
+fn invalid_benchmark_runs_are_refused_before_any_report_is_written() {
     let node = Starter::new(&["--vnode", "kv", "--storage", "memory"]).start();
     let http = node.http.to_string();
     let table: [(&[&str], i32, &str); 9] = [

@@ -43,7 +43,7 @@ fn texts(messages: Reply) -> Vec<String> {
 }
 
 #[test]
-fn subscribers_and_polls_on_every_node_receive_a_post() {
+fn a_chat_message_reaches_subscribers_and_polling_clients_on_every_node() {
     let cluster = chat_cluster();
     let listen = |node: &Node| {
         let mut subscriber = node.client();
@@ -70,7 +70,7 @@ fn subscribers_and_polls_on_every_node_receive_a_post() {
 }
 
 #[test]
-fn bounded_history_survives_a_killed_node() {
+fn chat_rooms_keep_their_latest_messages_when_a_node_is_killed() {
     let mut cluster = chat_cluster();
     for room in 0..ROOMS {
         for id in 1..=4 {

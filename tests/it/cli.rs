@@ -47,7 +47,7 @@ fn status_of_a_healthy_node_prints_ok_and_exits_with_zero() {
 }
 
 #[test]
-fn json_output_equals_the_http_response_body() {
+fn the_clis_json_output_equals_the_http_response_body() {
     let node = Node::in_memory();
     let table: [(&[&str], &str); 6] = [
         (&["cluster", "status"], "/v1/cluster"),
@@ -69,7 +69,7 @@ fn json_output_equals_the_http_response_body() {
 }
 
 #[test]
-fn call_prints_raw_replies_when_piped() {
+fn host_call_prints_raw_replies_when_its_output_is_piped() {
     let node = Node::in_memory();
     let table: [(&[&str], &str); 10] = [
         (&["set", "k", "v"], "OK\n"),
@@ -212,7 +212,7 @@ fn the_ring_is_printed_as_one_letter_per_partition_owner_with_a_legend() {
 }
 
 #[test]
-fn members_vnodes_and_guests_print_as_tables() {
+fn the_cli_prints_members_vnodes_and_guests_as_tables() {
     let node = Node::in_memory();
     let said = expect_success(&node.cli(&["cluster", "status"]));
     for word in [
@@ -322,7 +322,7 @@ fn a_project_can_be_created_from_every_template() {
 }
 
 #[test]
-fn help_and_version_exit_successfully() {
+fn the_help_and_version_flags_exit_successfully() {
     for args in [
         &["--help"][..],
         &["-h"],
@@ -341,7 +341,7 @@ fn help_and_version_exit_successfully() {
 }
 
 #[test]
-fn stable_subcommands_still_exist() {
+fn every_stable_cli_subcommand_accepts_the_help_flag() {
     let table: [&[&str]; 22] = [
         &["run"],
         &["new"],

@@ -7,7 +7,8 @@ use tests::{Cluster, eventually};
 use crate::redis::shown;
 use crate::strong::{await_in_sync, deploy};
 
-/// One executor for all clients, and few enough vnodes that each has several of the test's keys.
+/// Flags that give the node one executor for all clients, and so few vnodes that each stores
+/// several of the test's keys.
 const FLAGS: &[&str] = &["--n", "1", "--executors", "1", "--ring-size", "8"];
 const KEYS: usize = 64;
 

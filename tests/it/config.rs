@@ -29,7 +29,7 @@ fn file(folder: &Path, contents: &str) -> String {
 }
 
 #[test]
-fn precedence_is_flag_then_environment_then_file_then_default() {
+fn flags_override_the_environment_which_overrides_the_config_file_and_the_defaults() {
     let folder = tempfile::tempdir().unwrap();
     let path = file(folder.path(), "# a comment\nring_size = 128\n");
     let config = ["--config", path.as_str()];
@@ -165,7 +165,7 @@ fn an_invalid_config_file_is_refused_with_its_line_number() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_refused() {
+fn an_unreadable_config_file_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let missing = folder.path().join("missing.toml");
     for path in [missing.as_path(), folder.path()] {

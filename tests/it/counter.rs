@@ -30,7 +30,7 @@ fn every_counter_command_returns_the_current_sum() {
 }
 
 #[test]
-fn a_thousand_increments_in_a_pipeline_count_to_a_thousand_in_order() {
+fn a_thousand_pipelined_increments_return_consecutive_values() {
     let node = Node::in_memory();
     let mut client = node.client();
     let replies = client.pipeline(&vec![line("INCR hits"); 1000]);
@@ -96,7 +96,7 @@ fn executors_competing_for_one_vnode_preserve_each_clients_order() {
 }
 
 #[test]
-fn a_sum_out_of_range_is_refused_and_changes_nothing() {
+fn an_increment_that_overflows_the_counter_is_refused_and_changes_nothing() {
     let node = Node::in_memory();
     let mut client = node.client();
     let overflow = Reply::Error("ERR increment or decrement would overflow".into());
@@ -118,7 +118,7 @@ fn a_sum_out_of_range_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn non_integer_amounts_and_wrong_arities_are_refused() {
+fn counter_commands_refuse_non_integer_amounts_and_wrong_argument_counts() {
     let node = Node::in_memory();
     let mut client = node.client();
     let integer = Reply::Error("ERR value is not an integer or out of range".into());

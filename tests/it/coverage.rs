@@ -37,7 +37,7 @@ fn scan(client: &mut Client, options: &str) -> (Vec<String>, usize) {
         };
         keys.extend(found.clone().items().iter().map(Reply::text));
         cursor = next.text();
-        // Clients such as node-redis keep the cursor in a float.
+        // The cursor must be small, because clients such as node-redis store it in a float.
         assert!(cursor.parse::<u64>().unwrap() < 1 << 48, "{cursor}");
         if cursor == "0" {
             return (keys, page);
@@ -67,7 +67,7 @@ fn scans(client: &mut Client, options: &str, expected: &BTreeSet<String>) -> usi
 }
 
 #[test]
-fn keys_values_and_dbsize_see_every_key_once() {
+fn the_keys_values_and_dbsize_commands_see_every_key_once() {
     let node = Node::in_memory();
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let mut client = node.client_in(protocol);
@@ -160,7 +160,7 @@ fn scan_returns_all_keys_of_a_tag_that_is_larger_than_count() {
 }
 
 #[test]
-fn scan_returns_stable_keys_once_while_other_keys_are_added_and_deleted() {
+fn scan_returns_each_unchanged_key_once_while_other_keys_are_added_and_deleted() {
     let node = Node::in_memory();
     let mut client = node.client();
     let names = fill(&mut client, 300, |n| format!("stays:{n}"));
@@ -227,7 +227,7 @@ fn an_oversized_coverage_reply_is_refused_and_suggests_scan() {
 }
 
 #[test]
-fn coverage_sees_every_write_before_it_in_a_pipeline_and_none_after_it() {
+fn a_pipelined_coverage_command_sees_all_earlier_writes_and_no_later_ones() {
     let node = Node::in_memory();
     let mut client = node.client();
     let mut commands = Vec::new();

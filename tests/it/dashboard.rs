@@ -27,7 +27,7 @@ fn succeeds(command: &mut Command) {
 }
 
 #[test]
-fn an_operator_grows_a_cluster_and_sees_a_node_fail() {
+fn the_dashboard_can_grow_a_cluster_and_shows_a_node_failure() {
     let cluster = Cluster::apart(3, SMALL);
     cluster.join(2);
     cluster.join(3);
@@ -40,7 +40,7 @@ fn an_operator_grows_a_cluster_and_sees_a_node_fail() {
 }
 
 #[test]
-fn an_operator_deploys_and_rolls_back_and_hostile_text_is_escaped() {
+fn the_dashboard_can_deploy_and_roll_back_a_guest_and_escapes_untrusted_text() {
     let flags = ["--rollout-time-percent=1000000", "--slowlog-threshold=0s"];
     let node = Starter::three(&[SMALL, &flags].concat()).start();
     if let Some(mut command) = scenario("guests", &node) {
@@ -97,7 +97,7 @@ fn statistics_include_outcomes_and_latencies_per_command() {
 }
 
 #[test]
-fn users_log_in_and_out() {
+fn users_can_log_in_to_and_out_of_the_dashboard() {
     let node = Starter::three(SMALL).start();
     if let Some(mut command) = scenario("login", &node) {
         succeeds(command.arg(tests::host()));

@@ -16,7 +16,7 @@ use files::{Image, Unit, items, read, strings, yaml};
 use machine::{Machine, Process};
 
 #[test]
-fn the_systemd_unit_notifies_reloads_and_stops() {
+fn a_node_run_as_the_systemd_unit_reports_readiness_reloads_and_stops_cleanly() {
     let unit = Unit::read();
     assert_eq!(unit.get("Type"), "notify");
     let machine = &Machine::network(&["localhost"])[0];
@@ -59,7 +59,7 @@ fn the_systemd_unit_notifies_reloads_and_stops() {
 }
 
 #[test]
-fn systemd_accepts_the_unit() {
+fn the_systemd_unit_file_passes_systemd_analyze_verify() {
     let Some(mut analyze) = tool("systemd-analyze") else {
         return;
     };
@@ -83,7 +83,7 @@ fn is_healthy(machine: &Machine, image: &Image) -> bool {
 }
 
 #[test]
-fn the_image_serves_and_keeps_its_data_in_the_volume() {
+fn the_container_images_command_serves_clients_and_keeps_its_data_in_the_volume() {
     let image = Image::read();
     let machine = &Machine::network(&["container"])[0];
     let words = [&image.entrypoint[..], &image.cmd].concat();
@@ -110,7 +110,7 @@ fn await_three_members(flags: &[&str]) {
 }
 
 #[test]
-fn the_compose_services_form_a_cluster() {
+fn the_docker_compose_services_form_a_cluster() {
     let (image, Some(documents)) = (Image::read(), yaml("docker/compose.yaml")) else {
         return;
     };
@@ -216,7 +216,7 @@ fn probe(machine: &Machine, container: &Value, kind: &str) -> String {
 }
 
 #[test]
-fn the_stateful_set_forms_a_cluster_with_tls() {
+fn the_kubernetes_stateful_set_forms_a_cluster_with_tls() {
     let (Some(_), Some(documents)) = (tool("curl"), yaml("kubernetes/vnode.yaml")) else {
         return;
     };

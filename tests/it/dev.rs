@@ -168,7 +168,7 @@ fn await_count(client: &mut Client, key: &str, wanted: i64) {
 }
 
 #[test]
-fn saved_changes_are_rebuilt_and_swapped_in_on_every_node() {
+fn host_dev_rebuilds_a_changed_guest_and_swaps_it_in_on_every_node() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let project = project(folder.path(), "watched");
     let source = project.join("src/lib.rs");
@@ -240,7 +240,7 @@ fn saved_changes_are_rebuilt_and_swapped_in_on_every_node() {
 }
 
 #[test]
-fn a_component_file_is_watched_and_a_node_crash_stops_host_dev() {
+fn host_dev_watches_a_component_file_and_exits_when_a_node_crashes() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let file = folder.path().join("mine.wasm");
     fs::copy(guest("counter"), &file).expect("the file can be copied");
@@ -277,7 +277,7 @@ fn a_component_file_is_watched_and_a_node_crash_stops_host_dev() {
 }
 
 #[test]
-fn a_node_that_cannot_start_reports_the_reason() {
+fn host_dev_reports_why_a_node_cannot_start() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
     let port = taken
         .local_addr()
@@ -299,7 +299,7 @@ fn a_node_that_cannot_start_reports_the_reason() {
 }
 
 #[test]
-fn invalid_arguments_are_refused_before_any_node_starts() {
+fn host_dev_refuses_invalid_arguments_before_any_node_starts() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let empty = arg(&folder.path()).to_owned();
     for args in [

@@ -111,7 +111,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
     let node = disk.node(&["--vnode", "kv", "--sync", "always"]).start();
     let value = noise();
     let mut client = node.client();
-    // After the first `DBSIZE`, the node updates its row count on every write.
+    // Run `DBSIZE` once, because the node then keeps its row count up to date on every write.
     assert_eq!(client.run("DBSIZE"), 0.into());
     let (acknowledged, refusal) = fill(&mut client, &value);
     assert!(acknowledged > 5, "{acknowledged}");
@@ -159,7 +159,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
 }
 
 #[test]
-fn deleting_or_expiring_some_keys_makes_room() {
+fn deleting_or_expiring_keys_frees_space_on_a_full_disk() {
     let Some(disk) = SmallDisk::mount() else {
         return;
     };
@@ -232,12 +232,12 @@ fn a_full_cluster_recovers_after_deletes(consistency: &str) {
 }
 
 #[test]
-fn a_full_causal_cluster_recovers_after_deletes() {
+fn a_causal_cluster_with_full_disks_recovers_after_deletes() {
     a_full_cluster_recovers_after_deletes("causal");
 }
 
 #[test]
-fn a_full_strong_cluster_recovers_after_deletes() {
+fn a_strong_cluster_with_full_disks_recovers_after_deletes() {
     a_full_cluster_recovers_after_deletes("strong");
 }
 

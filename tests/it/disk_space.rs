@@ -66,18 +66,18 @@ fn deleted_rows_are_reclaimed(keys: usize) {
 }
 
 #[test]
-fn space_of_deleted_rows_is_reclaimed() {
+fn the_disk_space_of_deleted_rows_is_reclaimed() {
     deleted_rows_are_reclaimed(200);
 }
 
 #[test]
 #[ignore = "soak"]
-fn space_of_deleted_rows_is_reclaimed_on_every_table_level() {
+fn the_disk_space_of_deleted_rows_is_reclaimed_on_every_lsm_level() {
     deleted_rows_are_reclaimed(6000);
 }
 
 #[test]
-fn space_of_handed_off_partitions_is_reclaimed() {
+fn the_disk_space_of_handed_off_partitions_is_reclaimed() {
     const KEYS: usize = 200;
     let flags = [
         "--n",

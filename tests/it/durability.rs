@@ -138,7 +138,7 @@ fn check(node: &Node, notes: &[WriteLog], before: Instant) -> usize {
 }
 
 #[test]
-fn sync_always_loses_no_acknowledged_write_on_a_kill() {
+fn with_sync_always_a_kill_loses_no_acknowledged_write() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || Starter::three(&["--sync", "always"]).data(&data).start();
@@ -154,7 +154,7 @@ fn sync_always_loses_no_acknowledged_write_on_a_kill() {
 }
 
 #[test]
-fn sync_interval_keeps_all_writes_older_than_the_interval_intact() {
+fn with_interval_sync_a_kill_loses_no_write_older_than_the_interval() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || {

@@ -70,7 +70,7 @@ fn await_dead_letters(node: &Node, count: usize) -> Vec<serde_json::Value> {
 }
 
 #[test]
-fn a_command_that_fails_has_no_effects() {
+fn a_failed_command_triggers_none_of_its_effects() {
     for mode in MODES {
         let cluster = couriers(1, &["--consistency", mode]);
         let (node, mut subscriber) = (cluster.node(1), cluster.node(1).client());

@@ -59,7 +59,7 @@ fn await_rows(cluster: &Cluster, service: &str, expected: u64) {
 }
 
 #[test]
-fn a_pipeline_sets_keeps_and_removes_ttls_in_order() {
+fn pipelined_commands_that_set_keep_and_remove_a_ttl_apply_in_order() {
     let node = Node::in_memory();
     deploy_firm(&node);
     for service in SERVICES {
@@ -176,7 +176,7 @@ fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
 }
 
 #[test]
-fn unqualified_names_of_newer_kv_commands_resolve_to_another_service_that_defines_them() {
+fn if_another_service_defines_a_newer_kv_command_the_unqualified_name_runs_that_one() {
     let shelf = guest("shelf");
     let together = Starter::three(&["--storage", "memory", "--vnode", arg(&shelf)]).start();
     let later = Node::in_memory();
@@ -193,7 +193,7 @@ fn unqualified_names_of_newer_kv_commands_resolve_to_another_service_that_define
 }
 
 #[test]
-fn the_limiter_admits_no_more_than_its_limit_across_a_failover() {
+fn the_rate_limiter_guest_admits_no_more_than_its_limit_across_a_failover() {
     let mut cluster = Cluster::of(3, SMALL);
     cluster.seated();
     cluster

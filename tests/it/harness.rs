@@ -11,7 +11,7 @@ fn runs(pid: &str) -> bool {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_process_with_an_incomplete_banner_is_killed_when_the_start_panics() {
+fn the_harness_kills_a_node_whose_startup_banner_is_incomplete() {
     let script = "echo pid $$; echo ready; exec sleep 600";
     let starter = Starter::new(&["--vnode", "kv"]).wrapped(&["sh", "-c", script]);
     let panic = catch_unwind(AssertUnwindSafe(|| starter.start())).err();

@@ -236,7 +236,7 @@ fn idle_connections_do_not_retain_large_buffers() {
 }
 
 #[test]
-fn short_lived_connections_are_all_released() {
+fn short_lived_connections_are_not_leaked() {
     let node = Node::in_memory();
     for _ in 0..300 {
         let mut client = node.client();
@@ -249,7 +249,7 @@ fn short_lived_connections_are_all_released() {
 }
 
 #[test]
-fn a_client_that_disconnects_during_a_coverage_command_is_released() {
+fn a_connection_closed_during_a_coverage_command_is_not_leaked() {
     let node = Node::in_memory();
     let mut client = node.client();
     let value = "v".repeat(1 << 20);
@@ -268,7 +268,7 @@ fn a_client_that_disconnects_during_a_coverage_command_is_released() {
 }
 
 #[test]
-fn a_transaction_on_a_causal_service_runs_none_of_its_commands() {
+fn a_transaction_on_a_causal_service_is_aborted_and_runs_none_of_its_commands() {
     let node = Node::in_memory();
     let mut client = node.client();
     client.send(b"MULTI\r\nSET k v\r\nINCR n\r\nEXEC\r\nGET k\r\n");

@@ -35,7 +35,7 @@ fn a_ready_node_passes_healthz_and_readyz() {
 }
 
 #[test]
-fn status_has_a_verdict_and_no_problems() {
+fn the_status_of_a_healthy_node_is_ok_and_lists_no_problems() {
     let node = Node::in_memory();
     let status = node.json("/v1/status");
     assert_eq!(status["verdict"], "ok");
@@ -125,7 +125,7 @@ fn a_preflist_is_consecutive_partitions_starting_at_the_keys_partition() {
 }
 
 #[test]
-fn services_list_their_commands_and_count_their_calls() {
+fn the_services_endpoint_lists_each_services_commands_and_call_counts() {
     let node = Node::in_memory();
     let mut client = node.client();
     client.run("SET k v");
@@ -260,7 +260,7 @@ fn the_openapi_document_lists_the_main_routes() {
 }
 
 #[test]
-fn stats_keep_per_second_samples_for_each_service() {
+fn the_stats_endpoint_returns_per_second_samples_for_each_service() {
     let node = Node::in_memory();
     let mut client = node.client();
     for n in 0..10 {

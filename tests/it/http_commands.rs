@@ -37,7 +37,7 @@ fn problem(node: &Node, target: &str, body: &str) -> Value {
 }
 
 #[test]
-fn every_kind_of_reply_is_json() {
+fn every_reply_type_is_returned_as_json_over_http() {
     let node = Node::in_memory();
     assert_eq!(value(&node, "kv.set", &json!(["k", "v"])), "OK");
     assert_eq!(value(&node, "kv.get", &json!(["k"])), "v");
@@ -95,7 +95,7 @@ fn a_command_body_accepts_quorum_timeout_and_trace_options() {
 }
 
 #[test]
-fn a_malformed_body_is_refused_with_an_example() {
+fn a_malformed_http_command_body_is_refused_with_an_example_of_a_valid_one() {
     let node = Node::in_memory();
     let bodies = [
         ("{bad", 400),
@@ -133,7 +133,7 @@ fn a_malformed_body_is_refused_with_an_example() {
 }
 
 #[test]
-fn every_refusal_has_a_hint() {
+fn every_refused_http_command_returns_a_hint() {
     let node = Node::in_memory();
     let table = [
         ("kv.get", r#"{"args": []}"#),
@@ -149,7 +149,7 @@ fn every_refusal_has_a_hint() {
 }
 
 #[test]
-fn an_http_problem_carries_the_resp_error_code_and_message() {
+fn an_http_error_response_carries_the_resp_error_code_and_message() {
     let node = Node::in_memory();
     let long = json!({ "args": ["k".repeat(4097), "v"] }).to_string();
     let large = json!({ "args": ["k", "v".repeat((1 << 20) + 1)] }).to_string();
@@ -219,7 +219,7 @@ fn unknown_services_and_commands_get_404_and_a_hint_lists_the_services() {
 }
 
 #[test]
-fn a_coverage_command_streams_one_line_for_each_part() {
+fn a_coverage_command_over_http_streams_one_line_for_each_part_of_the_ring() {
     let node = Node::in_memory();
     let mut client = node.client();
     for n in 0..500 {

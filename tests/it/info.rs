@@ -30,7 +30,8 @@ fn value<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// Waits until every range is counted and each of the [`SERVICES`] has these figures.
+/// Waits until `INFO keyspace` covers every range, and reports `keys` keys, `expires` of them with
+/// a TTL, for each of the [`SERVICES`].
 fn await_counts(node: &Node, keys: u64, expires: u64) {
     let each = format!("keys={keys}");
     let all = format!("keys={},expires={},", 2 * keys, 2 * expires);
@@ -43,7 +44,7 @@ fn await_counts(node: &Node, keys: u64, expires: u64) {
 }
 
 #[test]
-fn keyspace_counts_track_every_write_and_survive_a_restart() {
+fn info_keyspace_counts_track_every_write_and_survive_a_restart() {
     let mut cluster = Cluster::apart(1, SMALL);
     let node = cluster.node(1);
     deploy_firm(node);
@@ -75,7 +76,7 @@ fn keyspace_counts_track_every_write_and_survive_a_restart() {
 }
 
 #[test]
-fn every_node_counts_each_key_once_while_another_is_stalled_or_down() {
+fn info_counts_each_key_once_on_every_node_while_one_node_is_stalled_or_down() {
     let mut cluster = Cluster::of(3, SMALL);
     deploy_firm(cluster.node(1));
     for service in SERVICES {
@@ -103,7 +104,7 @@ fn every_node_counts_each_key_once_while_another_is_stalled_or_down() {
 }
 
 #[test]
-fn ranges_without_a_replica_are_reported_as_uncounted() {
+fn info_reports_ranges_with_no_reachable_replica_as_uncounted() {
     let mut cluster = Cluster::of(2, &["--ring-size", "16", "--n", "1"]);
     fill(cluster.node(1), "kv");
     let kv = |node: &Node| {
@@ -121,7 +122,7 @@ fn ranges_without_a_replica_are_reported_as_uncounted() {
 }
 
 #[test]
-fn persistence_and_replication_sections_reflect_the_settings() {
+fn the_info_persistence_and_replication_sections_reflect_the_settings() {
     for (flags, lines) in [
         (["--storage", "memory"], ["aof_enabled:0", "storage:memory"]),
         (
@@ -148,7 +149,7 @@ fn persistence_and_replication_sections_reflect_the_settings() {
 }
 
 #[test]
-fn redis_cli_stat_shows_the_keys() {
+fn redis_cli_stat_shows_the_number_of_keys() {
     let (Some(mut cli), Some(_)) = (tool("stdbuf"), tool("redis-cli")) else {
         return;
     };

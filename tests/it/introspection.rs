@@ -199,7 +199,7 @@ fn client_reply_off_and_skip_suppress_replies() {
 }
 
 #[test]
-fn commands_of_guests_are_listed_beside_the_built_in_ones() {
+fn command_list_includes_both_guest_commands_and_built_in_commands() {
     let node = Node::in_memory();
     let mut client = node.client();
     let list: Vec<_> = client

@@ -33,7 +33,7 @@ fn mentions(error: &Value, field: &str, words: &str) {
 }
 
 #[test]
-fn a_usage_error_is_json_wherever_the_format_flag_appears() {
+fn a_usage_error_is_printed_as_json_wherever_the_format_flag_appears() {
     for line in [
         &["--format", "json", "statsu"][..],
         &["statsu", "--format", "json"],
@@ -85,7 +85,7 @@ fn a_json_error_names_the_endpoint_that_failed() {
 }
 
 #[test]
-fn a_json_error_keeps_every_field_of_the_http_problem() {
+fn a_json_cli_error_keeps_every_field_of_the_http_error_response() {
     let node = Node::in_memory();
     let error = error(&node.cli(&["cluster", "plan", "--format", "json"]), 5);
     let (status, body) = node.get("/v1/plan");

@@ -33,7 +33,7 @@ fn script() -> Vec<(&'static str, Reply)> {
 }
 
 #[test]
-fn keyed_commands_return_the_specified_replies_in_both_protocols() {
+fn keyed_kv_commands_return_the_expected_replies_in_resp2_and_resp3() {
     let node = Node::in_memory();
     for protocol in BOTH {
         let mut client = node.client_in(protocol);
@@ -59,7 +59,7 @@ fn a_pipeline_gets_the_same_replies_as_sequential_commands() {
 }
 
 #[test]
-fn a_missing_key_is_the_null_of_the_negotiated_protocol() {
+fn a_missing_key_returns_the_null_type_of_the_negotiated_resp_version() {
     let node = Node::in_memory();
     let two = node.talk(b"GET a\r\nQUIT\r\n", |_| false);
     assert_eq!(String::from_utf8_lossy(&two), "$-1\r\n+OK\r\n");
@@ -123,7 +123,7 @@ fn keys_and_values_up_to_their_limits_are_stored_and_longer_ones_refused() {
 }
 
 #[test]
-fn reads_of_keys_over_the_limit_are_refused_as_writes_are() {
+fn reading_or_deleting_an_oversized_key_is_refused_with_toobig() {
     let node = Node::in_memory();
     let mut client = node.client();
     let key = "k".repeat(4097);
@@ -236,7 +236,7 @@ fn the_context_returned_by_vput_is_valid_for_the_next_vput() {
 }
 
 #[test]
-fn a_malformed_context_is_refused_and_nothing_is_stored() {
+fn vput_refuses_a_malformed_causal_context_and_stores_nothing() {
     let node = Node::in_memory();
     let mut client = node.client();
     for context in ["no hex", "0", "00ff", "ffffffff", &"ff".repeat(2000)] {
@@ -248,7 +248,7 @@ fn a_malformed_context_is_refused_and_nothing_is_stored() {
 
 /// Another key's context could overwrite values that the client has never seen.
 #[test]
-fn a_context_of_another_key_is_refused() {
+fn vput_refuses_the_causal_context_of_another_key() {
     let node = Node::in_memory();
     let mut client = node.client();
     // The tag puts both keys in one partition, so they share an actor and its sequence numbers.
@@ -264,7 +264,7 @@ fn a_context_of_another_key_is_refused() {
 /// A client could forge a causal context with sequence numbers that have not been issued yet. That
 /// context would supersede future writes that the client has never seen.
 #[test]
-fn a_context_that_covers_future_writes_is_refused() {
+fn a_causal_context_that_covers_future_writes_is_refused() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(client.run("SET k v"), Reply::ok());

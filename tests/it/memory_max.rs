@@ -36,7 +36,7 @@ fn reports_full(node: &Node) -> bool {
 }
 
 #[test]
-fn a_full_store_refuses_writes_until_keys_are_deleted() {
+fn a_full_memory_store_refuses_writes_until_keys_are_deleted() {
     let node = Starter::three(&[MEMORY, LIMIT, &["--n", "1"]].concat()).start();
     let mut client = node.client();
     let refused = fill(&mut client);
@@ -85,7 +85,7 @@ fn a_full_store_accepts_commands_that_set_a_ttl_or_shrink_the_data() {
 }
 
 #[test]
-fn a_full_cluster_refuses_cleanly_and_keeps_what_it_acknowledged() {
+fn a_cluster_at_its_memory_limit_refuses_new_writes_and_keeps_the_acknowledged_ones() {
     let cluster = Cluster::of(3, &[MEMORY, LIMIT].concat());
     let mut client = cluster.node(1).client();
     let refused = fill(&mut client);
@@ -106,7 +106,7 @@ fn a_full_cluster_refuses_cleanly_and_keeps_what_it_acknowledged() {
 }
 
 #[test]
-fn a_handoff_to_a_full_node_reports_why_it_waits_and_resumes() {
+fn a_handoff_to_a_full_node_reports_the_memory_limit_and_resumes_after_deletes() {
     const KEYS: usize = 600;
     const KEPT: usize = 20;
     let mut cluster = Cluster::apart(1, &[MEMORY, &["--n", "1"]].concat());

@@ -38,7 +38,7 @@ fn check(document: &Value, schema: &Value, value: &Value, at: &str) {
 }
 
 #[test]
-fn responses_have_the_documented_fields() {
+fn http_responses_match_their_openapi_schemas() {
     let node = Node::in_memory();
     let document = node.json("/v1/openapi.json");
     let (status, body) = node.post("/v1/changes", r#"{"action": "location", "location": "a"}"#);

@@ -19,7 +19,7 @@ fn ping_returns_its_partition_and_node() {
 }
 
 #[test]
-fn ping_increments_a_number_on_the_vnode_that_it_hashes_to() {
+fn ping_with_a_number_runs_on_that_numbers_vnode_and_returns_the_number_plus_one() {
     let node = Node::in_memory();
     let ring = node.json("/v1/ring");
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
@@ -70,7 +70,7 @@ fn pings_without_a_number_are_spread_over_the_ring() {
 }
 
 #[test]
-fn unqualified_ping_is_still_the_redis_command() {
+fn ping_without_a_service_prefix_runs_the_built_in_redis_command() {
     let node = Node::in_memory();
     let mut client = node.client();
     assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));

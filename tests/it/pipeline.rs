@@ -11,7 +11,7 @@ use tests::resp::{Client, Reply, encode, line};
 use tests::{Node, Starter};
 
 #[test]
-fn each_read_of_a_key_sees_the_write_before_it() {
+fn each_pipelined_read_of_a_key_sees_the_preceding_write() {
     let node = Node::in_memory();
     let mut client = node.client();
     let mut commands = Vec::new();
@@ -260,7 +260,8 @@ fn replies_to(node: &Node, pieces: &[&[u8]]) -> Vec<Reply> {
         scope.spawn(move || {
             for piece in pieces {
                 writer.write_all(piece).unwrap();
-                // Once this PING is answered, the node has most likely read the piece.
+                // A round trip on another connection gives the node time to read this piece before
+                // the next one is sent.
                 assert_eq!(other.run("PING"), Reply::Simple("PONG".into()));
             }
             writer.write_all(b"ECHO end-of-this-run\r\n").unwrap();

@@ -85,7 +85,7 @@ fn a_malformed_request_closes_only_its_own_connection() {
 }
 
 #[test]
-fn deep_nesting_is_refused_at_its_first_level() {
+fn a_deeply_nested_resp_array_is_refused_without_crashing_the_node() {
     let node = Node::in_memory();
     let nested = b"*1\r\n".repeat(100_000);
     let received = node.talk(&nested, |_| false);
@@ -96,7 +96,7 @@ fn deep_nesting_is_refused_at_its_first_level() {
 }
 
 #[test]
-fn arrays_with_a_length_below_one_are_ignored_as_in_redis() {
+fn resp_arrays_with_a_length_below_one_are_ignored_as_in_redis() {
     let node = Node::in_memory();
     let received = node.talk(b"*-2\r\n*0\r\n*-1\r\n\r\n\n   \r\nPING\r\nQUIT\r\n", |_| {
         false
@@ -261,7 +261,7 @@ fn connections_over_the_limit_are_refused_until_another_closes() {
 }
 
 #[test]
-fn key_value_and_argument_limits_are_configurable() {
+fn the_limits_on_keys_values_and_arguments_are_configurable() {
     let flags = [
         "--key-bytes-max",
         "8",

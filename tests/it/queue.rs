@@ -1,4 +1,4 @@
-//! guests/queue, the example in Python, on three nodes.
+//! Tests the Python example guest, `guests/queue`, on three nodes.
 
 use std::collections::BTreeSet;
 

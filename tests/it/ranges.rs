@@ -38,7 +38,7 @@ fn fill(client: &mut Client, mode: &str, rows: usize) {
 }
 
 #[test]
-fn reads_and_deletes_agree_with_a_sorted_set_across_restarts() {
+fn range_reads_and_deletes_match_an_in_memory_model_across_restarts() {
     let mut cluster = Cluster::apart(1, SMALL);
     deploy(cluster.node(1));
     let (mut dice, mut model) = (Dice::of(35, 1), BTreeSet::new());

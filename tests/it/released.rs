@@ -75,7 +75,7 @@ fn unpack(version: &str) -> (TempDir, Value) {
 }
 
 #[test]
-fn a_data_directory_of_0_1_0_opens_with_all_its_data() {
+fn a_data_directory_written_by_release_0_1_0_opens_with_all_its_data() {
     let (folder, recorded) = unpack("0.1.0");
     let read = |file: &str| fs::read_to_string(folder.path().join(file)).unwrap();
     let data = folder.path().join("data");
@@ -111,7 +111,7 @@ fn a_data_directory_of_0_1_0_opens_with_all_its_data() {
     let node = start(&data, &recorded);
     let mut client = node.client();
     assert_rows(&mut client);
-    // A client still holds a context from before the upgrade.
+    // A causal context that a client obtained before the upgrade must still work.
     client.call(&["VPUT", "table:siblings", "merged", read("context").trim()]);
     assert_eq!(
         sorted(client.run("VGET table:siblings").items().remove(1)),
@@ -142,7 +142,7 @@ fn assert_services(node: &Node) {
 }
 
 #[test]
-fn a_data_directory_of_0_1_1_opens_with_all_its_data() {
+fn a_data_directory_written_by_release_0_1_1_opens_with_all_its_data() {
     let (folder, recorded) = unpack("0.1.1");
     let node = start(&folder.path().join("data"), &recorded);
     assert!(node.client().run("DBSIZE").is_error("NOAUTH"));
@@ -164,7 +164,7 @@ fn a_data_directory_of_0_1_1_opens_with_all_its_data() {
 }
 
 #[test]
-fn a_backup_and_an_export_of_0_1_1_can_be_loaded() {
+fn a_backup_and_an_export_written_by_release_0_1_1_can_be_loaded() {
     let (folder, _) = unpack("0.1.1");
     let node = Starter::new(&["--vnode", "kv", "--ring-size", "8"]).start();
     node.must(&["import", arg(&folder.path().join("export.jsonl"))]);

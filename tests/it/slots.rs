@@ -45,7 +45,7 @@ fn leads_to_the_first_replica(cluster: &Cluster, node: &Node, service: &str) -> 
 }
 
 #[test]
-fn slots_point_to_coordinating_replicas_and_primaries_even_with_a_node_down() {
+fn cluster_slots_names_each_keys_coordinator_or_primary_even_with_a_node_down() {
     let kinds = [
         ("kv", Cluster::of as fn(usize, &[&str]) -> Cluster),
         ("redis", |nodes, flags| {
@@ -149,7 +149,7 @@ fn with_unavailable_ranges() -> (Cluster, String) {
 }
 
 #[test]
-fn only_cluster_clients_get_tryagain_for_an_unavailable_range() {
+fn only_redis_cluster_clients_get_tryagain_for_an_unavailable_range() {
     let (cluster, key) = with_unavailable_ranges();
     for (greeting, word) in [
         ("PING", "CLUSTERDOWN"),
@@ -256,7 +256,7 @@ fn the_cluster_clients_of_redis_py_and_ioredis_send_each_key_to_its_node() {
 
 #[test]
 #[ignore = "soak"]
-fn a_pipeline_of_redis_py_is_applied_once_although_a_range_is_unavailable() {
+fn a_redis_py_pipeline_is_applied_once_even_if_a_range_is_unavailable() {
     let (cluster, _) = with_unavailable_ranges();
     let dead = cluster.node(3).resp.to_string();
     eventually("the slots to leave the dead node", || {

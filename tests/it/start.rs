@@ -35,7 +35,7 @@ fn refused(folder: &Path, args: &[&str], code: i32) -> String {
 }
 
 #[test]
-fn components_that_cannot_be_served_are_refused() {
+fn a_node_does_not_start_with_a_missing_or_invalid_guest_component() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, bytes: &[u8]| std::fs::write(folder.path().join(name), bytes).unwrap();
     write("empty.wasm", b"");
@@ -134,7 +134,7 @@ fn unknown_flags_and_a_missing_guest_are_usage_errors() {
 }
 
 #[test]
-fn a_port_in_use_is_refused_and_named() {
+fn the_start_error_names_a_port_that_is_already_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
@@ -152,7 +152,7 @@ fn a_port_in_use_is_refused_and_named() {
 }
 
 #[test]
-fn a_data_path_with_foreign_content_is_refused_and_left_unchanged() {
+fn a_data_directory_with_unrelated_files_is_refused_and_left_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = [
@@ -169,7 +169,7 @@ fn a_data_path_with_foreign_content_is_refused_and_left_unchanged() {
 }
 
 #[test]
-fn another_nodes_data_directory_is_refused_and_both_names_are_shown() {
+fn starting_on_another_nodes_data_directory_fails_with_both_node_names() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     Starter::three(&[]).data(&data).once();
@@ -284,7 +284,7 @@ fn the_banner_names_the_node_its_guests_and_its_addresses() {
 }
 
 #[test]
-fn the_http_and_peer_ports_follow_the_resp_port() {
+fn the_http_and_peer_ports_default_to_the_resp_port_plus_one_and_plus_two() {
     let node = Node::in_memory();
     assert_eq!(node.http.port(), node.resp.port() + 1);
     let peer = node.json("/v1/cluster")["members"][0]["addresses"]["peer"]
@@ -295,7 +295,7 @@ fn the_http_and_peer_ports_follow_the_resp_port() {
 }
 
 #[test]
-fn a_component_from_a_file_is_the_same_service_as_the_built_in_one() {
+fn a_guest_loaded_from_a_file_is_the_same_service_as_its_built_in_copy() {
     let component = tests::guest("ping");
     let node = Starter::new(&["--vnode", arg(&component), "--storage", "memory"]).start();
     assert_eq!(node.client().run("PING.PING").items().len(), 3);

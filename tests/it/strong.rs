@@ -136,7 +136,7 @@ impl Load {
         });
     }
 
-    /// Stops the clients once every vault has answered again, and checks the history.
+    /// Waits for a new reply from every vault, then stops the clients and checks their history.
     fn verdict(&mut self) -> Serial {
         self.await_progress();
         self.stop.store(true, Ordering::Relaxed);

@@ -147,7 +147,7 @@ fn redis_cli_curl_and_the_cli_use_tls() {
 }
 
 #[test]
-fn bench_and_import_follow_an_https_endpoint() {
+fn host_bench_and_host_import_work_with_an_https_endpoint() {
     let Some(source) = tests::RedisServer::start(&[]) else {
         return;
     };
@@ -217,7 +217,7 @@ fn optional_tls_serves_both_tls_and_plaintext_clients() {
 }
 
 #[test]
-fn the_cli_explains_a_failed_handshake() {
+fn the_cli_explains_a_failed_tls_handshake() {
     let (certificates, other) = (Certificates::new(&[]), Certificates::new(&[]));
     let node = certificates.starter(&[]).start();
     let endpoint = format!("https://{}", node.http);
@@ -250,7 +250,7 @@ fn the_cli_explains_a_failed_handshake() {
 }
 
 #[test]
-fn bad_handshakes_are_closed_and_the_client_limit_is_reported_over_tls() {
+fn a_bad_tls_handshake_is_disconnected_and_the_connection_limit_error_is_sent_over_tls() {
     let certificates = Certificates::new(&[]);
     let node = certificates
         .starter(&["--request-read-timeout", "200ms"])

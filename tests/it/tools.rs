@@ -41,7 +41,7 @@ fn redis_cli_sets_gets_and_deletes() {
 }
 
 #[test]
-fn redis_cli_reads_the_documentation_and_scans() {
+fn redis_cli_can_read_command_docs_and_scan_keys() {
     let node = Node::in_memory();
     for n in 0..300 {
         node.client().run(&format!("SET key:{n} v"));

@@ -16,7 +16,7 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn rc_example_pings_until_each_of_three_nodes_has_answered() {
+fn rc_example_tutorial_pings_until_each_of_three_nodes_has_answered() {
     let mut cluster = Cluster::apart(1, &["--storage", "memory"]);
     let first = cluster.node(1).http.to_string();
     // The tutorial's `join` commits automatically.
@@ -131,7 +131,7 @@ fn holder(client: &mut Client, keys: &[&str]) -> String {
 }
 
 #[test]
-fn rc_example_gathers_keys_and_values_from_all_vnodes_and_clears_them() {
+fn rc_example_tutorial_lists_and_clears_the_keys_and_values_of_all_vnodes() {
     let cluster = Cluster::of(3, &["--storage", "memory"]);
     let mut first = cluster.node(1).client();
     let mut second = cluster.node(2).client();
@@ -170,7 +170,7 @@ fn rc_example_gathers_keys_and_values_from_all_vnodes_and_clears_them() {
 const SINGLE: &[&str] = &["--n", "1", "--sync", "always"];
 
 #[test]
-fn rc_example_finds_a_key_on_another_node_after_its_owner_leaves() {
+fn rc_example_tutorial_finds_a_key_on_another_node_after_its_owner_leaves() {
     let mut cluster = Cluster::of(3, SINGLE);
     let mut client = cluster.node(1).client();
     assert_eq!(client.run("PUT k1 hello"), Reply::ok());
@@ -195,7 +195,7 @@ fn rc_example_finds_a_key_on_another_node_after_its_owner_leaves() {
 }
 
 #[test]
-fn rc_example_writes_to_a_fallback_and_hands_off_when_the_owner_returns() {
+fn rc_example_tutorial_writes_to_a_fallback_and_hands_off_when_the_owner_returns() {
     let mut cluster = Cluster::of(3, SINGLE);
     cluster.seated();
     let mut client = cluster.node(1).client();

@@ -52,7 +52,7 @@ fn names(reply: Reply) -> Vec<String> {
 }
 
 #[test]
-fn guests_on_every_node_see_the_caller_and_revocation_reaches_every_node() {
+fn guests_on_every_node_see_the_calling_user_and_a_revocation_reaches_every_node() {
     let cluster = Cluster::of(3, &["--n", "1", "--ring-size", "8"]);
     let [first, second, third]: [&Node; 3] = [1, 2, 3].map(|number| cluster.node(number));
     first.must(&["service", "deploy", arg(&guest("badge"))]);

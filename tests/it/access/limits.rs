@@ -90,7 +90,7 @@ fn a_limited_user_can_access_only_its_own_keys_and_channels() {
 }
 
 #[test]
-fn a_deployer_changes_only_its_own_services_and_readers_cannot_see_secrets() {
+fn a_deploy_user_can_change_only_its_own_services_and_read_users_cannot_see_secrets() {
     let node = Node::in_memory();
     let admin = User::first(&node);
     let ci = admin.add(&node, "ci", "--role deploy --service badge");
@@ -122,7 +122,7 @@ fn a_deployer_changes_only_its_own_services_and_readers_cannot_see_secrets() {
 }
 
 #[test]
-fn a_cluster_keeps_an_admin_until_access_control_is_turned_off() {
+fn the_last_admin_cannot_be_removed_unless_access_control_is_turned_off() {
     let node = Node::in_memory();
     User::ANONYMOUS.refused(
         &node,

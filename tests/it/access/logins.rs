@@ -6,7 +6,7 @@ use tests::{Node, Starter, arg, eventually, guest};
 use super::{Exchange, User};
 
 #[test]
-fn every_login_form_works_and_no_secret_is_logged() {
+fn every_form_of_auth_and_hello_logs_in_and_no_password_or_token_is_logged() {
     let node = Starter::three(&["--storage", "memory", "--log", "debug"]).start();
     let admin = User::first(&node);
     let default = admin.add(&node, "default", "--role read");
@@ -108,7 +108,7 @@ fn failed_logins_are_throttled_across_listeners() {
 }
 
 #[test]
-fn revocation_closes_open_connections_and_streams() {
+fn revoking_credentials_closes_the_connections_and_streams_that_use_them() {
     let node = Node::in_memory();
     let mut anonymous = node.client();
     anonymous.run("SUBSCRIBE news");

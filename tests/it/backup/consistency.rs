@@ -30,8 +30,8 @@ fn balance(node: &Node, wallet: &str) -> i64 {
 
 /// Waits until the messages that were restored have arrived, and returns the total of all wallets.
 fn settled_total(node: &Node) -> i64 {
-    // The pending-tasks metric counts all of a range's messages only after that range has sent a
-    // message. So first make every wallet send a transfer.
+    // The pending-tasks metric is exact for a range only after the range has sent a message. So
+    // first make every wallet send a transfer.
     let names = Vec::from_iter((0..WALLETS).map(|nth| format!("w{nth}")));
     let before = balance(node, "sink");
     for name in &names {
@@ -51,7 +51,7 @@ fn settled_total(node: &Node) -> i64 {
 }
 
 #[test]
-fn backup_taken_with_a_node_down_restores_all_acknowledged_writes_elsewhere() {
+fn a_backup_taken_with_a_node_down_restores_all_acknowledged_writes_to_another_cluster() {
     let (mut old, folder) = (settled_cluster(3, SMALL), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap().to_owned();
     deploy(old.node(1), "courier", &["--set", "motto=onward"]);
@@ -125,7 +125,7 @@ fn backup_taken_with_a_node_down_restores_all_acknowledged_writes_elsewhere() {
 }
 
 #[test]
-fn backup_with_messages_in_flight_preserves_the_total_of_all_wallets() {
+fn a_backup_taken_during_wallet_transfers_preserves_the_total_balance() {
     let (old, folder) = (
         settled_cluster(3, &in_memory()),
         tempfile::tempdir().unwrap(),
@@ -206,7 +206,7 @@ fn pausing_messages_for_a_backup_fails_no_command_and_loses_none_in_a_failover()
 }
 
 #[test]
-fn backup_of_a_multi_page_tag_is_atomic_under_concurrent_writes() {
+fn a_backup_is_atomic_for_a_tag_that_spans_several_pages_and_is_being_written() {
     let (old, folder) = (
         settled_cluster(2, &in_memory()),
         tempfile::tempdir().unwrap(),

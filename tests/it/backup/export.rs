@@ -1,4 +1,4 @@
-//! `host export` and `host import FILE`.
+//! Tests `host export` and `host import FILE`.
 
 use tests::resp::Reply;
 use tests::{Cluster, Node};
@@ -18,7 +18,7 @@ fn run_all(node: &Node, commands: &[&str]) -> Vec<Reply> {
 }
 
 #[test]
-fn export_moves_binary_keys_and_ttls_to_a_service_of_another_name_and_mode() {
+fn exported_binary_keys_and_ttls_can_be_imported_into_a_different_service() {
     let node = kv_node();
     let (key, value) = (&b"\xfe\0key"[..], &b"\xff\n\"value"[..]);
     assert_eq!(node.client().call(&[b"SET", key, value]), Reply::ok());
@@ -52,7 +52,7 @@ fn export_moves_binary_keys_and_ttls_to_a_service_of_another_name_and_mode() {
 }
 
 #[test]
-fn a_bad_file_imports_nothing() {
+fn importing_a_malformed_export_file_stores_no_rows() {
     let node = kv_node();
     let (header, row) = (
         r#"{"vnode_export":1,"service":"kv","hash":"v1"}"#,
@@ -75,7 +75,7 @@ fn a_bad_file_imports_nothing() {
 }
 
 #[test]
-fn redis_collections_survive_an_export_and_import_only_into_the_same_service() {
+fn exported_redis_collections_can_be_imported_only_into_a_service_of_the_same_name() {
     let cluster = Cluster::of_redis(1, "single", &in_memory());
     let node = cluster.node(1);
     let members = Vec::from_iter((0..500).map(|nth| format!("{nth} m{nth}"))).join(" ");

@@ -61,7 +61,7 @@ fn a_restore_that_runs_out_of_memory_frees_what_it_loaded() {
 }
 
 #[test]
-fn a_restart_keeps_the_old_rows_if_a_restore_is_unfinished_and_the_new_rows_otherwise() {
+fn a_restart_keeps_the_old_rows_during_a_restore_and_the_new_rows_once_it_has_finished() {
     let mut cluster = Cluster::of(1, SMALL);
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();

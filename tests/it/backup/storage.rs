@@ -55,7 +55,7 @@ fn incremental_backup_stores_only_changes_and_each_backup_restores_its_own_state
 }
 
 #[test]
-fn a_damaged_backup_is_refused_before_anything_changes() {
+fn restoring_a_damaged_backup_fails_before_any_data_changes() {
     let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     node.refuses(&["backup", "restore", at, "--yes"], &["there is no backup"]);
@@ -95,7 +95,7 @@ fn a_damaged_backup_is_refused_before_anything_changes() {
 }
 
 #[test]
-fn an_interrupted_backup_is_refused() {
+fn an_interrupted_backup_cannot_be_restored() {
     let (node, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&node, "kv", ("k", 1_500, 1_000));
@@ -117,7 +117,7 @@ fn an_interrupted_backup_is_refused() {
 }
 
 #[test]
-fn restore_into_a_ring_with_a_different_hash_is_refused() {
+fn a_restore_into_a_ring_with_a_different_hash_function_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();
     kv_node().must(&["backup", "create", at]);

@@ -34,7 +34,8 @@ fn idle_clients_leave_file_descriptors_for_the_journal_peers_and_health_checks()
     );
     assert_eq!(node.get("/healthz").0, 200);
 
-    // With three replicas this fills the write buffer, so that the store opens new files.
+    // With three replicas, these values fill the store's write buffer, so the store must open new
+    // files.
     let value = "v".repeat(1 << 20);
     for n in 0..30 {
         assert_eq!(writer.call(&["SET", &format!("k{n}"), &value]), Reply::ok());

@@ -18,7 +18,7 @@ fn peak_mib(node: &Node) -> usize {
     kib / 1024
 }
 
-/// Fails if any node grows by more than `cap_mib` at any moment of `work`.
+/// Runs `work`, and fails if the peak memory of any node grows by more than `cap_mib` meanwhile.
 fn capped(cluster: &Cluster, what: &str, cap_mib: usize, work: impl FnOnce()) {
     let reset_peak = |node: &Node| {
         std::fs::write(format!("/proc/{}/clear_refs", node.pid()), "5").unwrap();
@@ -159,7 +159,7 @@ fn a_long_reply_is_sent_without_extra_copies_in_memory() {
 
 #[test]
 #[ignore = "soak"]
-fn the_default_limits_hold_with_values_of_a_megabyte() {
+fn memory_stays_bounded_with_the_default_limits_and_one_megabyte_values() {
     long_reply(1);
     for nodes in [1, 2] {
         unread_replies(nodes, 1);

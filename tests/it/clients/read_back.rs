@@ -7,7 +7,7 @@ use tests::{Cluster, Node, Starter};
 use super::{MEMORY, key_on, kv_route};
 
 #[test]
-fn the_largest_value_is_readable_via_peers_http_and_the_smallest_output_buffer() {
+fn a_maximum_size_value_is_readable_through_a_peer_over_resp_and_http() {
     let sizes = ["--value-bytes-max", "8MiB", "--reply-bytes-max", "9MiB"];
     let buffer = ["--output-buffer-bytes-max", "16KiB"];
     let cluster = Cluster::of(2, &[MEMORY, &sizes, &buffer].concat());
@@ -28,7 +28,7 @@ fn the_largest_value_is_readable_via_peers_http_and_the_smallest_output_buffer()
 }
 
 #[test]
-fn a_long_array_is_the_same_in_every_protocol() {
+fn a_large_mget_reply_has_the_same_values_over_resp2_resp3_and_http() {
     let node = Node::in_memory();
     let value = "\"v".repeat(100_000);
     assert_eq!(node.client().call(&["SET", "k", &value]), Reply::ok());
@@ -62,7 +62,7 @@ fn a_sibling_is_refused_if_the_key_would_become_too_large_to_read() {
         assert!(matches!(put(n, ""), Reply::Bulk(_)));
     }
     assert!(put(4, "").is_error("TOOBIG"));
-    // With its framing this reply is longer than `reply_bytes_max`.
+    // With its RESP framing, this reply is longer than `reply_bytes_max`.
     let mut read = node.client().run("VGET k").items();
     assert_eq!(read.remove(1).items().len(), 4);
     assert!(matches!(put(5, &read[0].text()), Reply::Bulk(_)));

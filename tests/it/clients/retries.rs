@@ -126,7 +126,7 @@ fn command_outcome_metrics_match_the_replies_to_clients() {
 }
 
 #[test]
-fn a_request_timeout_option_may_exceed_the_nodes_default() {
+fn a_per_request_timeout_may_exceed_the_nodes_default_timeout() {
     let short = ["--request-timeout", "1ms", "--coverage-timeout", "1ms"];
     let node = Starter::three(&short).start();
     let mut client = node.client();

@@ -17,7 +17,7 @@ fn assert_only_one_replica(client: &mut Client) {
 }
 
 #[test]
-fn wait_blocks_until_stopped_replicas_have_the_write() {
+fn the_wait_command_blocks_until_stopped_replicas_have_the_write() {
     let cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let key = key_on(&mut client, "kv", led_by(1));

@@ -130,8 +130,8 @@ fn a_joining_node_can_replace_or_force_replace_a_member() {
     first.must(&["cluster", "force-replace", "node3@test", "node5@test"]);
     let plan = cluster.commit_on(1);
     assert!(plan.contains('!'), "{plan}");
-    // The commit waits only for the node that ran it. The other nodes learn of the change a little
-    // later.
+    // The commit returns once the node that ran it has applied the change. The other nodes learn of
+    // the change a little later.
     eventually("node4 to list the remaining members", || {
         let view = cluster.node(4).json("/v1/cluster");
         let names: Vec<String> = shares(&view).into_iter().map(|(name, _)| name).collect();

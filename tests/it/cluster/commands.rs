@@ -57,7 +57,7 @@ fn info_reports_the_current_epoch_members_and_partitions() {
 }
 
 #[test]
-fn pipelines_over_several_nodes_keep_the_order_of_their_replies() {
+fn a_pipeline_whose_keys_are_on_several_nodes_gets_its_replies_in_order() {
     let cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(2).client();
     let commands: Vec<_> = (0..2000)

@@ -77,7 +77,7 @@ fn location(node: &Node, of: &str) -> Value {
 
 /// The claimant is in the minority, so the majority must elect a new one.
 #[test]
-fn partitioned_minority_keeps_serving_commits_nothing_and_catches_up_after_healing() {
+fn a_partitioned_minority_serves_clients_cannot_commit_a_plan_and_catches_up_later() {
     let Some(cluster) = settled(5) else { return };
     let claimant = cluster.claimant();
     let minority = [claimant, claimant % 5 + 1];
@@ -94,7 +94,8 @@ fn partitioned_minority_keeps_serving_commits_nothing_and_catches_up_after_heali
     await_only_these_up(&many);
     std::thread::scope(|scope| {
         for node in &few {
-            // In parallel, because each commit waits for a majority until it times out.
+            // Run the commits in parallel, because each one waits for a majority until it times
+            // out.
             scope.spawn(|| node.refuses(&["cluster", "commit"], &["majority of the voters"]));
         }
         scope.spawn(|| {
@@ -213,8 +214,8 @@ fn a_one_way_link_failure_neither_splits_the_cluster_nor_causes_flapping() {
     cluster.network().heal();
     cluster.agree();
     get_everywhere(&cluster, "k", 60);
-    // Stage a leave as an end marker, because every node receives that event. Then read each node's
-    // events up to the marker.
+    // Commit a leave, whose event reaches every node and marks the end of the test. Then read each
+    // node's events up to that marker.
     let leaver = cluster.node(deaf).name.as_str();
     cluster.node(between).must(&["cluster", "leave", leaver]);
     cluster.node(between).must(&["cluster", "plan"]);

@@ -106,7 +106,7 @@ fn cluster_join_readmits_a_wiped_member_of_a_two_voter_cluster() {
 }
 
 #[test]
-fn a_member_is_replaced_at_another_address_only_once_it_has_stopped() {
+fn a_new_node_can_take_over_a_members_name_only_after_that_member_has_stopped() {
     let (mut cluster, seeds) = formed(3);
     let twin = || Starter::three(&["--join", &seeds]).named("node3@test");
     let refused = twin().spawn().ended();
@@ -206,7 +206,7 @@ fn a_member_restored_from_a_copy_taken_when_it_was_the_only_node_refuses_command
 }
 
 #[test]
-fn a_cluster_on_one_machine_starts_over_when_all_its_directories_are_deleted() {
+fn nodes_on_one_machine_start_afresh_when_all_their_data_directories_are_deleted() {
     let mut cluster = stopped_members();
     (1..=3).for_each(|number| cluster.wipe(number));
     for number in 1..=3 {

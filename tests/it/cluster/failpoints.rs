@@ -193,7 +193,7 @@ fn receiver_crash_before_its_periodic_sync_loses_no_transferred_row() {
 /// During a handoff, commands wait while a node does not know whether it still owns their
 /// partition. A command that timed out while waiting must not run after the crashed peer restarts.
 #[test]
-fn a_clear_that_timed_out_during_a_handoff_is_not_applied_later() {
+fn a_clear_command_that_timed_out_during_a_handoff_is_not_applied_later() {
     let flags = ["--coverage-timeout", "500ms", "--sync", "always"];
     let flags = [&flags[..], &["--n", "1", "--ring-size", "8"]].concat();
     let mut cluster = Cluster::faulty(2, &flags);

@@ -143,7 +143,7 @@ fn the_transfer_list_names_nodes_that_did_not_answer() {
 }
 
 #[test]
-fn a_minority_keeps_serving_refuses_changes_and_converges_afterwards() {
+fn a_minority_serves_clients_refuses_membership_changes_and_converges_later() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 30);
     cluster.kill(1);

@@ -55,7 +55,7 @@ fn joining_a_resp_address_is_refused_with_an_explanation() {
 }
 
 #[test]
-fn a_node_killed_before_its_join_is_committed_auto_commits_after_restart() {
+fn a_node_killed_before_its_join_is_committed_can_auto_commit_it_after_a_restart() {
     let mut cluster = Cluster::apart(1, DISK);
     let first = cluster.node(1).http.to_string();
     let second = cluster.add(&["--join", &first]);
@@ -75,7 +75,7 @@ fn a_node_killed_before_its_join_is_committed_auto_commits_after_restart() {
 }
 
 #[test]
-fn the_last_member_serves_although_its_join_seed_has_left() {
+fn the_only_remaining_member_restarts_although_its_join_seed_has_left_the_cluster() {
     let mut cluster = Cluster::apart(2, DISK);
     let first = cluster.node(1).http.to_string();
     cluster.join(2);
@@ -220,7 +220,7 @@ fn a_node_that_crashes_just_after_admission_completes_its_join_on_restart() {
 }
 
 #[test]
-fn a_minority_admits_no_new_node() {
+fn a_join_is_refused_while_the_cluster_has_no_majority() {
     let mut cluster = Cluster::of(2, DISK);
     let third = cluster.add(&[]);
     let follower = 3 - cluster.claimant();
@@ -250,7 +250,7 @@ fn refused_start(data: &Path, flags: &[&str]) -> String {
 }
 
 #[test]
-fn a_node_with_a_different_n_can_neither_join_nor_restart() {
+fn a_node_with_a_different_replica_count_can_neither_join_nor_restart() {
     let words = "has n=3 in the cluster and n=1 on this node; start it with --n 3";
     let mut cluster = Cluster::of(2, DISK);
     let first = cluster.node(1).http.to_string();
@@ -267,7 +267,7 @@ fn a_node_with_a_different_n_can_neither_join_nor_restart() {
 }
 
 #[test]
-fn a_copy_of_a_running_members_data_directory_does_not_start() {
+fn a_node_does_not_start_on_a_copy_of_a_running_members_data_directory() {
     let mut cluster = Cluster::of(2, DISK);
     let copy = cluster.folder().join("copy");
     cluster.kill(2);

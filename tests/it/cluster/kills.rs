@@ -219,7 +219,8 @@ impl Scenario {
             assert_ne!(status, Some(200));
             let now = Owners::of(observer);
             assert_eq!((&now.now, &now.next), (&before.now, &before.next));
-            // Compare only the owners: concurrent writes change the sizes in the plan.
+            // Compare only the planned owners, because concurrent writes change the plan's size
+            // estimates.
             let again = before.after(&observer.json("/v1/plan"));
             assert_eq!(again, expected);
             observer.must(&["cluster", "plan"]);

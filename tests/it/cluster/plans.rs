@@ -50,7 +50,8 @@ fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
         let (mut objects, mut bytes) = (0, 0);
         for step in moves(&plan) {
             // Each moved partition holds three ranges. A single-node cluster stores each range only
-            // in the range's first partition, so add up this partition and the two before it.
+            // once, in the first partition of its preference list. So add up the sizes of this
+            // partition and the two before it.
             let (partition, ring) = (step["partition"].as_u64().unwrap(), held.len() as u64);
             let ranges = [0, 1, 2].map(|behind| held[&((partition + ring - behind) % ring)]);
             let count: u64 = ranges.iter().map(|range| range.0).sum();
@@ -89,7 +90,7 @@ fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
 }
 
 #[test]
-fn a_plan_counts_the_partitions_whose_size_is_unknown() {
+fn a_plan_reports_how_many_partitions_have_an_unknown_size_because_their_owner_is_down() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.add(&[]);
     cluster.join(4);
@@ -128,7 +129,7 @@ fn a_plan_warns_of_down_nodes_that_send_or_receive_partitions() {
 }
 
 #[test]
-fn the_cluster_survives_a_kill_right_after_a_commit_has_settled() {
+fn killing_a_node_right_after_a_plan_settles_leaves_a_working_majority() {
     let mut cluster = Cluster::apart(3, MEMORY);
     cluster.join(2);
     cluster.join(3);

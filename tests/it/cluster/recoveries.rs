@@ -14,7 +14,7 @@ fn recover(cluster: &Cluster, number: usize) {
 }
 
 #[test]
-fn one_node_continues_after_the_others_are_permanently_lost() {
+fn host_recover_lets_one_node_continue_after_the_others_are_permanently_lost() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 60);
     let data = cluster.node(1).data.clone();
@@ -41,7 +41,7 @@ fn one_node_continues_after_the_others_are_permanently_lost() {
     cluster.commit_on(1);
     let view = first.json("/v1/cluster");
     assert_eq!(shares(&view), [("node1@test".to_owned(), 64)]);
-    // With 22 partitions, the surviving node had a replica of every key.
+    // The surviving node owned 22 of the 64 partitions, enough to have a replica of every key.
     get_everywhere(&cluster, "k", 60);
 }
 

@@ -73,8 +73,8 @@ impl Registers {
                     break;
                 }
                 let reply = registers.set(&mut client, number);
-                // Do not count a write acknowledged after the stop: it may be stored only on a
-                // fallback.
+                // Do not count a write that is acknowledged after the stop request, because it may
+                // be stored only on a fallback.
                 if stop_requested.load(Ordering::SeqCst) {
                     break;
                 }

@@ -298,8 +298,8 @@ fn after_a_resize_partition_numbers_refer_to_the_new_ring() {
     let mut client = node.client();
     let mut seen = BTreeSet::new();
     for _ in 0..400 {
-        // A traced command reaches the guest through the typed interface, an untraced one through
-        // the batch interface.
+        // Send `PING.PING` both with and without a trace, because the two use different guest
+        // interfaces (typed and batch).
         let traced = client.run("VNODE.TRACE PING.PING").items();
         let said = traced[0].clone().items()[1].int();
         let step = traced[1].clone().items()[0].clone().items();
@@ -450,7 +450,7 @@ fn a_joining_node_survives_a_crash_while_renumbering_its_partitions() {
 }
 
 #[test]
-fn a_resize_retries_changes_that_it_failed_to_store() {
+fn a_ring_resize_retries_its_store_writes_when_they_fail() {
     let cluster = &mut Cluster::faulty(1, FLAGS);
     seed(cluster.node(1));
     cluster.fail_at(1, "resize-changes", 3);
@@ -466,7 +466,7 @@ fn a_resize_retries_changes_that_it_failed_to_store() {
 }
 
 #[test]
-fn commands_waiting_for_rows_from_the_old_ring_time_out() {
+fn during_a_resize_commands_that_wait_for_rows_from_the_old_ring_time_out() {
     let flags = [FLAGS, &["--request-timeout", "2s"]].concat();
     let cluster = &mut Cluster::faulty(1, &flags);
     seed(cluster.node(1));
@@ -507,7 +507,7 @@ fn retained(node: &Node) -> u64 {
 }
 
 #[test]
-fn a_resize_keeps_the_rows_retained_after_a_handoff() {
+fn a_resize_does_not_delete_the_rows_that_a_former_owner_retains_after_a_handoff() {
     let cluster = Cluster::apart(2, FLAGS);
     seed(cluster.node(1));
     cluster.join(2);

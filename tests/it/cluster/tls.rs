@@ -21,7 +21,7 @@ fn certify(dir: &Path, nodes: &[&str]) {
 }
 
 #[test]
-fn a_tls_cluster_serves_survives_a_node_failure_and_grows() {
+fn a_tls_cluster_serves_through_a_node_failure_and_accepts_a_new_member() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path();
     certify(dir, &[]);
@@ -145,7 +145,7 @@ fn a_node_does_not_start_with_another_nodes_certificate() {
 }
 
 #[test]
-fn an_invalid_or_missing_tls_file_fails_the_start_and_is_named() {
+fn the_start_error_names_an_invalid_or_missing_tls_file() {
     for (name, words) in [
         ("ca.pem", "there is no certificate in it"),
         ("node.pem", "there is no certificate in it"),
@@ -271,7 +271,7 @@ fn tapped(more: &[&str]) -> Wiretap {
 }
 
 #[test]
-fn peer_traffic_is_readable_only_without_tls() {
+fn peer_traffic_is_encrypted_with_tls_and_plaintext_without_it() {
     let words = ["far@test", "the-secret-"];
     let plain = tapped(&[]);
     assert!(words.iter().all(|words| plain.has_recorded(words)));

@@ -113,7 +113,7 @@ fn a_throttled_transfer_reports_each_phase_and_speeds_up_when_unthrottled() {
 }
 
 #[test]
-fn per_node_transfer_limits_override_the_clusters_and_zero_is_refused() {
+fn a_per_node_transfer_limit_overrides_the_cluster_wide_limit_and_zero_is_refused() {
     let cluster = Cluster::of(2, MEMORY);
     let limits = |number: usize| cluster.node(number).json("/v1/transfers")["limits"].clone();
     cluster
@@ -136,7 +136,7 @@ fn per_node_transfer_limits_override_the_clusters_and_zero_is_refused() {
 }
 
 #[test]
-fn a_partition_that_lost_its_rows_is_filled_again_from_its_neighbours() {
+fn repair_refills_a_partition_that_lost_its_rows_from_the_other_replicas() {
     let mut cluster = Cluster::of(3, MEMORY);
     fill(&mut cluster.node(1).client(), 200);
     let rows = cluster.copies("kv", "k", 200);

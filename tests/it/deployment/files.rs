@@ -9,7 +9,8 @@ pub(super) fn read(file: &str) -> String {
     std::fs::read_to_string(root().join("host/deploy").join(file)).unwrap()
 }
 
-/// The documents of a YAML file, or `None` after skipping the test for lack of PyYAML.
+/// Parses the documents of a YAML file. Returns `None`, and marks the test as skipped, if PyYAML is
+/// not installed.
 pub(super) fn yaml(file: &str) -> Option<Vec<Value>> {
     let python = |code: &str| {
         let mut python = Command::new("/usr/bin/python3");

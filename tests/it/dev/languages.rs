@@ -27,7 +27,7 @@ fn assert_fails(output: &Output, code: i32, words: &str) {
 }
 
 #[test]
-fn a_new_project_includes_its_sdk_and_build_names_a_missing_tool() {
+fn a_new_guest_project_includes_its_sdk_and_host_build_reports_a_missing_tool() {
     for (language, manifest, tool) in [
         ("python", "pyproject.toml", "python3"),
         ("typescript", "package.json", "npm"),
@@ -88,7 +88,7 @@ fn build_test_and_swap(language: &str, test: &[&str], source: &str, [counted, fa
 
 #[test]
 #[ignore = "soak"]
-fn a_python_project_is_built_tested_and_swapped() {
+fn a_python_guest_project_can_be_built_tested_and_hot_swapped() {
     let edit = [
         "return store.get_int(key)",
         "print('about to fail'); open('/etc/hostname')",
@@ -98,7 +98,7 @@ fn a_python_project_is_built_tested_and_swapped() {
 
 #[test]
 #[ignore = "soak"]
-fn a_typescript_project_is_built_tested_and_swapped() {
+fn a_typescript_guest_project_can_be_built_tested_and_hot_swapped() {
     let edit = [
         "store.getInteger(key) ?? 0",
         "{ console.log('about to fail'); throw new RangeError(key.toString()); }",

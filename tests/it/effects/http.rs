@@ -42,7 +42,7 @@ fn idempotency_key(request: &str) -> &str {
 }
 
 #[test]
-fn a_request_is_retried_with_its_idempotency_key_and_follows_no_redirect() {
+fn an_http_effect_is_retried_with_the_same_idempotency_key_and_follows_no_redirect() {
     let (url, requests) = endpoint(&["503 Later", "201 Created", "307 Moved\r\nlocation: /other"]);
     let cluster = couriers(1, &["--allow-http", &format!("{url}/hooks")]);
     let node = cluster.node(1);
@@ -117,7 +117,7 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
 }
 
 #[test]
-fn http_409_is_final_on_the_first_attempt_but_retried_up_to_the_limit_on_later_ones() {
+fn an_http_effect_is_retried_on_status_409_only_after_its_first_attempt() {
     let (url, requests) = endpoint(&[
         "409 First",
         "504 Unknown",
@@ -139,7 +139,7 @@ fn http_409_is_final_on_the_first_attempt_but_retried_up_to_the_limit_on_later_o
 }
 
 #[test]
-fn a_retry_honours_retry_after() {
+fn an_http_effect_is_retried_according_to_the_retry_after_header() {
     let (url, _requests) = endpoint(&["429 Slower\r\nretry-after: 1", "200 OK"]);
     let cluster = couriers(1, &["--allow-http", &url]);
     let begun = Instant::now();

@@ -7,7 +7,7 @@ use super::{await_dead_letters, await_note, await_total, couriers, ok, pending};
 use crate::strong::deploy;
 
 #[test]
-fn messages_keep_their_order_between_services_of_either_mode() {
+fn messages_are_delivered_in_order_between_causal_and_strong_services() {
     let cluster = couriers(3, &[]);
     let node = cluster.node(2);
     deploy(
@@ -103,7 +103,7 @@ fn a_rejected_message_blocks_its_queue_until_it_becomes_a_dead_letter() {
 }
 
 #[test]
-fn a_full_message_queue_refuses_only_its_own_sender() {
+fn a_full_message_queue_returns_busy_without_affecting_other_queues() {
     let cluster = couriers(1, &["--set", "broken=yes", "--delivery-attempts", "1000"]);
     let node = cluster.node(1);
     ok(node, "TELL k courier FRAGILE r x");

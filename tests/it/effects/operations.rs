@@ -31,7 +31,7 @@ fn assert_prints(node: &Node, args: &[&str], words: &str) {
 }
 
 #[test]
-fn paused_effects_run_once_after_their_service_is_restarted_removed_and_made_strong() {
+fn paused_effects_run_exactly_once_after_a_restart_a_service_removal_and_a_conversion() {
     let mut cluster = Cluster::of(1, SMALL);
     deploy(cluster.node(1), "courier", &["--consistency", "causal"]);
     assert_prints(cluster.node(1), &["effects", "pause", "courier"], "paused");

@@ -21,7 +21,7 @@ fn next(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn subscribers_on_every_node_get_the_publications_of_a_tag_in_order() {
+fn subscribers_on_every_node_receive_one_keys_published_messages_in_order() {
     for mode in MODES {
         let cluster = couriers(3, &["--consistency", mode]);
         let mut exact = cluster.node(1).client();
@@ -86,7 +86,7 @@ fn a_subscribed_connection_behaves_as_in_redis() {
 }
 
 #[test]
-fn a_subscriber_that_reads_nothing_is_dropped_and_delays_no_other() {
+fn a_subscriber_that_never_reads_is_disconnected_and_delays_no_other_subscriber() {
     let cluster = couriers(1, &[]);
     let node = cluster.node(1);
     let [_stalled, mut reading] = [(); 2].map(|()| {

@@ -8,7 +8,7 @@ use crate::strong::{SMALL, await_in_sync, deploy};
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
-fn a_timer_is_replaced_or_cancelled_by_its_name_within_its_tag() {
+fn a_timer_can_be_replaced_or_cancelled_by_name_without_affecting_other_tags() {
     for mode in MODES {
         let cluster = couriers(1, &["--consistency", mode]);
         let node = cluster.node(1);
@@ -37,7 +37,7 @@ fn a_timer_is_replaced_or_cancelled_by_its_name_within_its_tag() {
 }
 
 #[test]
-fn a_timer_repeats_until_it_is_cancelled_even_by_itself() {
+fn a_repeating_timer_fires_until_its_own_command_cancels_it() {
     for mode in MODES {
         let cluster = couriers(1, &["--consistency", mode]);
         let node = cluster.node(1);

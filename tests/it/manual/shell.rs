@@ -79,7 +79,8 @@ impl Shell {
         let status = self.statuses.recv_timeout(5 * PATIENCE);
         let printed = fs::read_to_string(output).expect("the file is readable");
         assert_eq!(status.as_deref(), Ok("0"), "$ {command}\n{printed}");
-        // Bash reports a killed background job during whichever command runs next.
+        // Filter out bash's notices about killed background jobs, which appear in the output of
+        // whichever command runs next.
         let is_report = |line: &str| line.starts_with("bash: ") || line.starts_with("main: line ");
         let lines = printed.split_inclusive('\n');
         lines.filter(|line| !is_report(line)).collect()

@@ -68,7 +68,7 @@ fn slowlog_answers_as_redis_does_and_keeps_no_credentials() {
 }
 
 #[test]
-fn only_commands_that_reach_the_threshold_are_logged() {
+fn the_slow_log_records_only_commands_that_reach_its_threshold() {
     let hostile = guest("hostile");
     let budget = ["--vnode", arg(&hostile), "--command-budget", "100ms"];
     for (threshold, logged) in [("50ms", &["HOSTILE.LOOP k"][..]), ("1h", &[])] {

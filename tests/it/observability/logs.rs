@@ -85,7 +85,7 @@ fn logs_follow_shows_each_line_of_every_node_once_across_a_restart() {
 }
 
 #[test]
-fn a_trap_is_logged_with_its_message_and_counted() {
+fn a_guest_trap_is_logged_with_its_message_and_counted() {
     let node = hostile();
     assert!(node.client().run("PANIC k").is_error("GUESTTRAP"));
     let body = node.json(&format!("{LOGS}?limit=1"));

@@ -43,7 +43,7 @@ fn every_alert_has_a_unit_test_that_passes() {
 }
 
 #[test]
-fn the_queries_of_the_dashboard_are_valid() {
+fn the_queries_of_the_grafana_dashboard_are_valid() {
     let dashboard: Value = serde_json::from_str(&read("grafana.json")).unwrap();
     let panels = items(&dashboard["panels"]).iter();
     let targets = panels.filter_map(|panel| panel["targets"].as_array());
@@ -60,7 +60,7 @@ fn the_queries_of_the_dashboard_are_valid() {
 }
 
 #[test]
-fn a_node_exports_every_metric_that_the_alerts_and_the_dashboard_name() {
+fn a_node_exports_every_metric_used_by_the_alerts_and_the_grafana_dashboard() {
     // Some metrics need a peer, a disk, TLS, a strong service or a timer.
     let certificates = tempfile::tempdir().unwrap();
     let certificates = certificates.path();

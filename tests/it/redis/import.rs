@@ -177,7 +177,7 @@ fn import_copies_every_type_with_its_expiry_and_does_not_modify_the_source() {
     for n in 0..600 {
         run(&mut from, &format!("SET n{n} {n} PX {}", 9_000_000 + n));
     }
-    // The list ends exactly where a page does.
+    // The length of this list is chosen so that it ends exactly at a page boundary of the import.
     let numbers = || (0..1999).map(|n| n.to_string());
     fill(&mut from, "RPUSH", "list", numbers());
     fill(&mut from, "SADD", "set", numbers());
@@ -258,7 +258,7 @@ fn import_lists_skipped_keys_and_overwrites_only_with_replace() {
 }
 
 #[test]
-fn a_list_import_survives_losing_the_primary_and_the_connection() {
+fn a_redis_list_import_survives_losing_the_primary_and_the_connection() {
     let mut cluster = single(3);
     let victim = primary(&cluster, "long");
     let Some(held) = PausedImport::begin(cluster.node(victim)) else {
@@ -291,7 +291,7 @@ fn the_next_import_recopies_a_key_left_incomplete_by_a_killed_import() {
 }
 
 #[test]
-fn a_key_that_cannot_be_copied_completely_is_removed() {
+fn import_removes_a_key_that_it_cannot_copy_completely() {
     let cluster = single(1);
     let node = cluster.node(1);
     for (action, exit_code, reason) in [
@@ -317,7 +317,7 @@ fn a_key_that_cannot_be_copied_completely_is_removed() {
 }
 
 #[test]
-fn a_half_copied_key_is_reported_when_the_target_is_gone() {
+fn import_reports_a_partly_copied_key_when_the_target_node_dies() {
     let mut cluster = single(1);
     let Some(mut held) = PausedImport::begin(cluster.node(1)) else {
         return;
@@ -329,7 +329,7 @@ fn a_half_copied_key_is_reported_when_the_target_is_gone() {
 }
 
 #[test]
-fn invalid_sources_and_targets_are_refused_and_no_password_is_printed() {
+fn import_refuses_invalid_sources_and_targets_and_prints_no_password() {
     let Some(source) = RedisServer::start(&["--requirepass", "se/cret"]) else {
         return;
     };

@@ -28,7 +28,7 @@ fn assert_filled(node: &Node) {
 }
 
 #[test]
-fn collections_survive_a_join_a_resize_a_restart_and_a_kill() {
+fn redis_collections_survive_a_join_a_resize_a_restart_and_a_kill() {
     for placement in ["single", "sharded"] {
         let mut cluster = serving(Cluster::of_redis(2, placement, SMALL));
         fill(cluster.node(1));
@@ -49,7 +49,7 @@ fn collections_survive_a_join_a_resize_a_restart_and_a_kill() {
 }
 
 #[test]
-fn a_node_without_the_setting_takes_the_placement_of_its_cluster() {
+fn a_joining_node_without_a_placement_setting_adopts_the_clusters_placement() {
     let cluster = single(1);
     fill(cluster.node(1));
     let (peer, data) = (
@@ -93,7 +93,7 @@ fn placement_cannot_change_and_single_placement_needs_a_strong_service() {
 }
 
 #[test]
-fn scan_pages_through_one_range_and_clients_cannot_name_private_rows() {
+fn with_single_placement_scan_is_paginated_and_writing_a_private_row_is_refused() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     let pairs: Vec<_> = (0..100).map(|nth| format!("k{nth} v")).collect();

@@ -47,7 +47,7 @@ fn rollback_with_restore_does_not_undo_half_of_an_lmove() {
 }
 
 #[test]
-fn rollback_with_restore_does_not_revive_a_collection_whose_pages_were_freed() {
+fn rollback_with_restore_skips_an_overwritten_collection_whose_rows_were_deleted() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     let members: Vec<_> = (0..500).map(|nth| format!("member-number-{nth}")).collect();
@@ -70,7 +70,7 @@ fn rollback_with_restore_does_not_revive_a_collection_whose_pages_were_freed() {
 }
 
 #[test]
-fn a_guarded_transaction_uses_the_old_version_unless_all_its_commands_may_diverge() {
+fn in_a_guarded_rollout_a_transaction_uses_the_old_version_unless_all_commands_may_diverge() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     upgrade(&cluster, "SET");

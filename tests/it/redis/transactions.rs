@@ -36,7 +36,7 @@ fn a_command_on_keys_with_different_tags_is_split_up_or_refused_with_crossslot()
 }
 
 #[test]
-fn watch_aborts_on_every_change_of_its_key_and_on_no_other() {
+fn a_transaction_aborts_when_its_watched_key_changes_but_not_when_another_key_does() {
     let cluster = single(1);
     let (client, other) = (&mut cluster.node(1).client(), &mut cluster.node(1).client());
     for (change, reply) in [
@@ -81,7 +81,7 @@ fn watch_aborts_on_every_change_of_its_key_and_on_no_other() {
 }
 
 #[test]
-fn a_command_that_is_too_big_fails_its_transaction() {
+fn an_oversized_command_aborts_its_transaction() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     run(client, "MULTI; SET a 1");
@@ -153,7 +153,7 @@ fn balance_transfers_with_watch_preserve_the_total_when_the_primary_is_killed() 
 }
 
 #[test]
-fn publications_and_pops_reach_clients_of_other_nodes() {
+fn publish_and_list_pushes_reach_subscribers_and_blocked_clients_on_other_nodes() {
     let cluster = single(2);
     let (writer, reader) = (&mut cluster.node(1).client(), &mut cluster.node(2).client());
     reader.send(&line("BLMPOP 0 3 x y z LEFT"));
@@ -180,7 +180,7 @@ fn publications_and_pops_reach_clients_of_other_nodes() {
 }
 
 #[test]
-fn the_last_value_of_a_repeated_key_wins_in_a_causal_service() {
+fn mset_with_a_repeated_key_keeps_the_last_value_in_a_causal_service() {
     let cluster = tests::Cluster::of(3, &["--storage", "memory"]);
     crate::strong::deploy(cluster.node(1), "redis", &["--consistency", "causal"]);
     cluster.seated();

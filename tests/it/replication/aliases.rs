@@ -61,7 +61,7 @@ fn a_single_node_stores_each_row_once_but_counts_it_as_three_replicas_for_quorum
 }
 
 #[test]
-fn each_of_two_nodes_has_every_row_once_and_serves_without_the_other() {
+fn in_a_two_node_cluster_each_node_stores_every_row_once_and_can_serve_alone() {
     let mut cluster = filled(2, ALWAYS, "v");
     cluster.join(2);
     cluster.commit();
@@ -114,7 +114,7 @@ fn force_removing_a_dead_node_keeps_all_keys_readable_and_leaves_one_copy_per_no
 }
 
 #[test]
-fn a_node_with_room_for_one_copy_can_be_joined_and_then_accepts_writes() {
+fn two_nodes_with_memory_for_only_one_copy_of_the_data_can_join_and_accept_writes() {
     let value = "v".repeat(1500);
     let cluster = filled(2, &[MEMORY, &["--memory-max", "1MiB"]].concat(), &value);
     cluster.join(2);

@@ -145,7 +145,7 @@ fn a_late_hinted_tombstone_does_not_delete_a_newer_write() {
     for n in 0..60 {
         assert_eq!(client.run(&format!("DEL k{n}")), 1.into(), "k{n}");
     }
-    // Both other nodes hold hinted tombstones. The owner returns while one of them is down.
+    // Nodes 1 and 2 both hold hinted tombstones. The owner, node 3, returns while node 1 is down.
     assert!(
         [1, 2]
             .iter()

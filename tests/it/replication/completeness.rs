@@ -80,7 +80,7 @@ fn an_interrupted_refill_is_reported_by_readyz_status_and_cluster_wait() {
 }
 
 #[test]
-fn two_empty_replicas_do_not_outvote_the_complete_one() {
+fn a_read_returns_the_complete_replicas_value_although_two_replicas_restarted_empty() {
     let mut cluster = filled(MEMORY, KEYS);
     let lists = for_each(cluster.node(1), "VNODE.PREFLIST k#", 0..KEYS);
     let on_first = |list: Reply| {

@@ -199,7 +199,7 @@ fn keys_stay_available_while_an_owner_is_down_and_hints_return_to_it() {
 }
 
 #[test]
-fn a_write_missed_by_a_replica_and_a_fallback_is_still_read() {
+fn a_read_finds_a_write_that_only_one_replica_has() {
     let mut cluster = Cluster::of(3, UNSYNCED);
     cluster.kill(2);
     seen_down(&cluster, &[2]);
@@ -263,7 +263,7 @@ fn a_write_does_not_wait_for_an_unreachable_replica() {
 
 /// Riak had this bug: after a restart it did not start the vnodes that held hints.
 #[test]
-fn hints_survive_a_restart_of_their_holder() {
+fn hints_survive_a_restart_of_the_fallback_node_that_stores_them() {
     let mut cluster = without_the_third();
     write(&cluster, &[1, 2], 100);
     for holder in [1, 2] {
@@ -339,7 +339,7 @@ fn hinted_handoff_resumes_after_the_owner_is_killed_while_receiving() {
 /// After a fallback has handed off its rows, it starts empty in the next outage. Its writes in the
 /// second outage must not causally supersede its writes in the first.
 #[test]
-fn a_fallback_used_twice_does_not_overwrite_its_earlier_writes() {
+fn a_fallback_used_in_two_outages_does_not_overwrite_its_writes_from_the_first() {
     let mut cluster = Cluster::of(5, ALWAYS);
     cluster.seated();
     let mut client = cluster.node(1).client();
@@ -433,8 +433,8 @@ fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() 
             "only the killed node should have lost the write: {held:?}"
         );
     }
-    // Connect to node 3 itself: another node may not have reconnected to it yet, and would use the
-    // next replica.
+    // Connect to node 3 directly. Another node may not have reconnected to node 3 yet, and would
+    // send the write to the next replica instead.
     let mut client = cluster.node(3).client();
     call(&mut client, ALONE, &["VPUT", &key, "two", ""]);
     assert_eq!(call(&mut client, ALONE, &["INCR", &counted]), 1.into());

@@ -26,7 +26,7 @@ enum Action {
     /// Restarts one node with memory storage, and then again with its disk storage, which is
     /// outdated by then.
     ChangeStorage,
-    /// All nodes run with two replicas, and then with three again.
+    /// Runs all nodes with two replicas per key, and then with three again.
     ChangeReplicas,
     ChangeAddresses,
 }
@@ -82,7 +82,7 @@ struct Operator {
     cluster: Cluster,
     ports: [u16; 3],
     spare_ports: [u16; 3],
-    /// The oldest copy of each node's current volume.
+    /// The oldest backup of each node's current data directory.
     backups: BTreeMap<usize, PathBuf>,
 }
 

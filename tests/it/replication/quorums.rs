@@ -352,9 +352,9 @@ fn a_write_reported_as_undelivered_is_not_applied() {
     }
 }
 
-/// Every interface lists the owners first, then the fallbacks.
+/// Every API that shows a key's replicas lists the owners first, then the fallbacks.
 #[test]
-fn all_interfaces_list_a_keys_replicas_in_the_same_order() {
+fn all_apis_list_a_keys_replicas_in_the_same_order() {
     let mut cluster = Cluster::of(4, MEMORY);
     cluster.kill(4);
     seen_down(&cluster, &[4]);

@@ -152,7 +152,7 @@ fn writes_made_on_fallbacks_are_readable_through_the_returning_owner() {
 }
 
 #[test]
-fn with_no_faults_nothing_is_repaired() {
+fn no_replica_is_repaired_in_a_cluster_without_faults() {
     let cluster = Cluster::of(3, MEMORY);
     let nodes: Vec<_> = cluster.nodes().collect();
     std::thread::scope(|scope| {

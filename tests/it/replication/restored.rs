@@ -77,7 +77,7 @@ fn assert_nothing_came_back(node: &Node) {
 }
 
 #[test]
-fn writes_to_a_restored_node_that_starts_before_its_peers_survive() {
+fn writes_to_a_restored_node_are_kept_even_if_it_starts_before_its_peers() {
     let mut cluster = Cluster::of(3, &[]);
     let backup = copy_of_third(&mut cluster);
     for count in 1..=3 {
@@ -98,7 +98,7 @@ fn writes_to_a_restored_node_that_starts_before_its_peers_survive() {
 }
 
 #[test]
-fn a_context_from_before_a_restore_does_not_overwrite_later_writes() {
+fn a_causal_context_from_before_a_restore_does_not_overwrite_later_writes() {
     let mut cluster = Cluster::of(3, &[]);
     let backup = copy_of_third(&mut cluster);
     for _ in 0..3 {
@@ -178,7 +178,7 @@ fn a_restored_node_does_not_resurrect_deleted_keys() {
 }
 
 #[test]
-fn a_data_directory_from_before_a_replacement_is_rejected() {
+fn a_node_exits_if_its_data_directory_was_copied_before_the_member_was_replaced() {
     let mut cluster = Cluster::of(3, NO_GRACE);
     fill(cluster.node(1));
     let backup = copy_of_third(&mut cluster);
@@ -201,7 +201,8 @@ fn a_data_directory_from_before_a_replacement_is_rejected() {
 fn a_node_restored_from_before_its_join_does_not_resurrect_deleted_keys() {
     // If the member was never replaced, the restored copy rejoins with the same member number.
     for was_replaced in [false, true] {
-        // Rows that a former owner retains would keep the tombstones from being removed.
+        // Disable retention, because rows that a former owner retains after a handoff would block
+        // tombstone GC.
         let flags = ["--transfers-retention", "0s", "--ring-size", "8"];
         let mut cluster = Cluster::apart(3, &[NO_GRACE, &flags].concat());
         fill(cluster.node(3));

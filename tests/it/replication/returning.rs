@@ -133,7 +133,7 @@ fn a_restarted_node_is_ready_once_it_has_probed_its_peers() {
 /// The store only estimates disk usage, and the estimate may stay above zero after rows are
 /// removed. A completed hinted handoff must leave the transfer list regardless.
 #[test]
-fn hints_stored_in_tables_are_no_longer_listed_after_their_handoff() {
+fn hints_flushed_to_disk_leave_the_transfer_list_after_their_handoff() {
     let mut cluster = Cluster::of(3, &[]);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
@@ -159,7 +159,8 @@ fn hints_survive_an_owner_that_stalls_during_their_handoff() {
     for n in 0..600 {
         assert_eq!(client.call(&["SET", &format!("k{n}"), &value]), Reply::ok());
     }
-    // At this rate, several pages are sent in the time it takes to detect that a node is down.
+    // Throttle the handoff to a rate at which several pages are sent in the time that it takes to
+    // detect a down node.
     let first = cluster.node(1);
     first.must(&["transfers", "limit", "1", "--rate", "128KiB", "--here"]);
     let before = hints(first).len();

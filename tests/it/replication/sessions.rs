@@ -15,11 +15,11 @@ use tests::resp::Client;
 use tests::workload::commands::{Session, plans};
 use tests::workload::{Plan, Request, Workload};
 
-/// Longer than a node's request timeout. A client without a reply by then is connected to a paused
-/// or partitioned node.
+/// The clients' read timeout, longer than a node's request timeout. If it expires, the client's
+/// node is paused or partitioned.
 const PATIENCE: Duration = Duration::from_millis(2_500);
-/// The pause between a client's turns, so that clients do not starve the nodes on a machine with
-/// few cores.
+/// The pause between a client's operations, so that clients do not starve the nodes of CPU on a
+/// machine with few cores.
 const PACE: Duration = Duration::from_millis(3);
 
 /// The number of turns after which clients switch to new keys.

@@ -40,7 +40,7 @@ fn a_stalled_node_serves_no_stale_value_even_if_its_own_two_replicas_form_a_quor
 }
 
 #[test]
-fn pipelined_reads_keep_their_order_while_other_keys_are_merged() {
+fn pipelined_reads_stay_in_order_while_one_of_them_merges_divergent_replicas() {
     let cluster = behind_on("{#}behind");
     cluster.agree();
     let is_done = AtomicBool::new(false);

@@ -8,7 +8,8 @@ use super::{
 };
 
 const KEYS: usize = 60;
-/// The shortest grace period, so that a tombstone is never kept because of its age.
+/// Flags for the shortest tombstone grace period, so that the grace period does not delay tombstone
+/// GC.
 const NO_GRACE: [&str; 2] = ["--tombstone-grace", "1ms"];
 
 fn reaped(node: &Node) -> f64 {
@@ -70,7 +71,7 @@ fn tombstones_are_collected_and_their_keys_can_be_written_again() {
 
 #[test]
 #[allow(clippy::cast_precision_loss, reason = "a small number")]
-fn a_down_member_blocks_tombstone_gc_and_resurrects_no_key() {
+fn tombstone_gc_waits_for_a_down_member_so_that_no_deleted_key_returns() {
     let mut cluster = Cluster::of(3, &[ALWAYS, &NO_GRACE].concat());
     let mut client = cluster.node(1).client();
     for n in 0..KEYS {
@@ -112,7 +113,7 @@ fn a_down_member_blocks_tombstone_gc_and_resurrects_no_key() {
 
 #[test]
 #[allow(clippy::cast_precision_loss, reason = "a small number")]
-fn a_node_removed_while_down_resurrects_no_key() {
+fn restarting_a_node_that_was_removed_while_down_resurrects_no_deleted_key() {
     // Rows retained after a handoff would also block tombstone GC.
     let at_once = ["--transfers-retention", "0s"];
     let mut cluster = Cluster::of(4, &[ALWAYS, &NO_GRACE, &at_once].concat());

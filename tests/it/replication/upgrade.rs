@@ -14,7 +14,7 @@ use super::sessions::{Run, lossless_workloads};
 /// The feature level of the current build.
 const LATEST: u64 = 3;
 const FLAGS: &[&str] = &["--ring-size", "16"];
-/// Operations that must be acknowledged at each stage.
+/// The number of operations that must be acknowledged at each stage of an upgrade.
 const OPERATIONS: usize = 300;
 
 struct Release {
@@ -137,7 +137,7 @@ fn refusal_of(release: &Release, name: &str, data: &Path, flags: &[&str]) -> Str
 }
 
 #[test]
-fn a_new_cluster_shows_its_host_version_and_the_latest_level() {
+fn a_new_cluster_reports_its_host_version_and_the_latest_feature_level() {
     let cluster = Cluster::of(2, FLAGS);
     await_latest_level(&cluster);
     for node in cluster.nodes() {
@@ -216,7 +216,8 @@ fn upgrade_one_by_one(release: &Release) {
     assert_eq!(level(cluster.node(3)), LATEST);
 }
 
-/// Starts two released nodes, then joins a current node and a third released node under load.
+/// Starts two nodes of a released version. Then, under load, joins one node of the current build
+/// and another node of the released version.
 fn mixed_cluster(release: &Release) -> Cluster {
     let mut cluster = released_cluster(release, 2);
     let run = Run::new(
@@ -244,14 +245,14 @@ fn mixed_cluster(release: &Release) -> Cluster {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn nodes_join_a_mixed_cluster_of_the_second_release_under_load() {
+fn nodes_join_under_load_in_a_cluster_that_mixes_the_second_release_and_this_build() {
     let cluster = mixed_cluster(&Release::second());
     assert_eq!(cluster.node(3).client().run("SET k v EX 100"), Reply::ok());
 }
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn nodes_join_a_mixed_cluster_of_the_first_release_under_load() {
+fn nodes_join_under_load_in_a_cluster_that_mixes_the_first_release_and_this_build() {
     let cluster = mixed_cluster(&Release::first());
     // The released host cannot read expiry times, so the current `kv` guest must refuse to store
     // one while the cluster is mixed.

@@ -31,7 +31,7 @@ fn every_range_survives_the_loss_of_any_one_of_three_nodes() {
 }
 
 #[test]
-fn an_orderly_restart_fails_no_command_at_the_other_nodes() {
+fn a_graceful_restart_fails_no_strong_command_at_the_other_nodes() {
     let mut cluster = vaults_with(3, &in_memory());
     for number in 1..=3 {
         let others = (1..=3).filter(|other| *other != number);
@@ -87,7 +87,7 @@ fn a_power_loss_of_all_nodes_loses_no_acknowledged_write() {
 }
 
 #[test]
-fn a_restored_disk_does_not_bring_back_old_state() {
+fn a_strong_service_stays_linearizable_when_a_node_is_restored_from_an_old_copy() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (
@@ -142,7 +142,7 @@ fn a_majority_of_one_restored_and_one_lagging_voter_waits_for_the_up_to_date_nod
 }
 
 #[test]
-fn a_wiped_node_is_refilled_so_that_another_node_can_fail() {
+fn a_wiped_node_is_refilled_so_that_the_cluster_survives_another_node_failure() {
     let mut cluster = vaults(3);
     let mut load = Load::start([cluster.node(1)], true);
     cluster.wipe(2);
@@ -157,7 +157,7 @@ fn a_wiped_node_is_refilled_so_that_another_node_can_fail() {
 }
 
 #[test]
-fn the_minority_side_of_a_partition_refuses_and_the_majority_serves() {
+fn in_a_network_partition_only_the_majority_side_serves_strong_commands() {
     let Some(cluster) = Cluster::in_network(3, SMALL) else {
         return;
     };

@@ -48,7 +48,7 @@ fn nodes_join_leave_and_are_replaced_under_load() {
 }
 
 #[test]
-fn a_write_to_a_node_that_is_joining_is_refused_or_kept() {
+fn a_strong_write_to_a_joining_node_is_either_refused_or_survives_the_join() {
     let cluster = Cluster::faulty(2, &in_memory());
     let (seed, joiner) = (cluster.node(1), cluster.node(2));
     for node in cluster.nodes() {

@@ -143,7 +143,7 @@ fn distort(cluster: &Cluster, distortion: &Distortion, dice: &mut Dice) -> usize
 
 #[test]
 #[ignore = "soak"]
-fn histories_are_linearizable_through_lost_disks_and_operations() {
+fn histories_are_linearizable_under_disk_loss_and_operator_actions() {
     let (mut cluster, cuts) = cluster(SMALL);
     let (distortion, mut dice) = (cluster.distort(), Dice::new(seeds()[0]));
     deploy_vault(&cluster);

@@ -30,7 +30,7 @@ fn traces_and_metrics_show_the_in_sync_sets() {
 }
 
 #[test]
-fn a_guarded_rollout_fails_no_command() {
+fn a_guarded_rollout_of_a_strong_service_fails_no_command() {
     let cluster = vaults_with(3, &in_memory());
     let file = cluster.folder().join("vault.wasm");
     let first = std::fs::read(tests::guest("vault")).unwrap();
@@ -43,7 +43,7 @@ fn a_guarded_rollout_fails_no_command() {
 }
 
 #[test]
-fn check_warns_about_lost_updates_only_in_a_causal_guest() {
+fn host_check_warns_about_lost_updates_only_in_a_causal_guest() {
     let check = |guest| text(&tests::run(&["check", arg(&tests::guest(guest))]));
     let (causal, strong) = (check("vault"), check("wallet"));
     assert!(
@@ -57,7 +57,7 @@ fn check_warns_about_lost_updates_only_in_a_causal_guest() {
 }
 
 #[test]
-fn check_warns_about_a_key_outside_the_tag() {
+fn host_check_warns_when_a_command_uses_a_key_outside_its_tag() {
     let said = text(&tests::run(&["check", arg(&tests::guest("vault-stray"))]));
     assert!(said.contains("MOVE: uses a key outside"), "{said}");
 }

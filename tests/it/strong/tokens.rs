@@ -6,7 +6,7 @@ use tests::resp::Reply;
 use super::{SMALL, await_in_sync, deploy, retry};
 
 #[test]
-fn a_retry_gets_the_first_reply_whichever_node_has_failed() {
+fn a_retry_with_an_idempotency_token_gets_the_original_reply_after_any_node_fails() {
     let mut cluster = Cluster::of(3, SMALL);
     cluster.seated();
     deploy(cluster.node(1), "wallet", &[]);
@@ -31,7 +31,7 @@ fn a_retry_gets_the_first_reply_whichever_node_has_failed() {
 }
 
 #[test]
-fn reusing_a_token_with_different_arguments_is_an_error() {
+fn reusing_an_idempotency_token_with_different_arguments_is_an_error() {
     let cluster = Cluster::apart(1, SMALL);
     deploy(cluster.node(1), "wallet", &[]);
     let mut client = cluster.node(1).client();

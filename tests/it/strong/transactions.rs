@@ -40,7 +40,7 @@ fn a_failed_command_in_a_transaction_writes_nothing_and_the_others_commit() {
 }
 
 #[test]
-fn each_tag_of_a_transaction_sends_its_own_messages() {
+fn a_transaction_over_several_tags_delivers_the_messages_of_every_tag() {
     let cluster = serving("wallet", &["--placement", "single"]);
     let node = cluster.node(1);
     let script = "MULTI; DEPOSIT ann 9; DEPOSIT bob 9; TRANSFER ann 1 cy; TRANSFER bob 99 cy; \

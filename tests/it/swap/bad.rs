@@ -84,8 +84,8 @@ fn a_version_that_rejects_valid_commands_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-refuse");
     let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
-    // The gate may first notice either the higher error rate or a reply that differs from the old
-    // version's.
+    // The rollout may be stopped either by the higher error rate or by a reply that differs from
+    // the old version's.
     let seen = [
         "failed; with the old version",
         "answers ERR this make refuses",

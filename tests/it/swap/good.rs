@@ -17,7 +17,7 @@ use super::{
 const MEMORY: &[&str] = &["--storage", "memory"];
 
 #[test]
-fn one_node_replaces_its_guest_while_it_serves() {
+fn a_single_node_upgrades_its_guest_while_serving_clients() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
@@ -127,7 +127,7 @@ fn all_run_assigned(cluster: &Cluster) {
 }
 
 #[test]
-fn a_rollout_plan_lists_the_changes_and_which_need_force() {
+fn a_rollout_plan_lists_the_changes_and_marks_those_that_need_the_force_flag() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let plan = node.must(&["guest", "plan", &guest("clerk-two")]);
@@ -204,7 +204,7 @@ fn files(cluster: &Cluster, number: usize, folder: &str) -> BTreeSet<PathBuf> {
 }
 
 #[test]
-fn a_refused_version_leaves_no_component_or_cache_file() {
+fn a_refused_guest_version_leaves_no_component_or_cache_file() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     node.must(&["guest", "upgrade", &guest("clerk-two"), "--soak", "1h"]);
@@ -260,7 +260,7 @@ fn two_services_can_be_upgraded_concurrently() {
 }
 
 #[test]
-fn a_node_that_joins_with_an_older_version_never_answers_with_it() {
+fn a_node_that_joins_with_an_older_guest_version_never_serves_that_version() {
     let mut cluster = cluster(2, MEMORY);
     upgrade_to_second_version(cluster.node(1));
     let third = cluster.add(&[]);
@@ -286,7 +286,7 @@ fn a_node_that_joins_with_an_older_version_never_answers_with_it() {
 }
 
 #[test]
-fn partitions_move_to_a_new_member_while_versions_change() {
+fn partitions_move_to_a_new_member_during_a_guest_rollout() {
     let mut cluster = cluster(2, MEMORY);
     let load_clients = load_clients(&cluster, 2);
     let two = guest("clerk-two");

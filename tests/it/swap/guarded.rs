@@ -70,13 +70,13 @@ fn assert_contains(why: &str, words: &str) {
 }
 
 #[test]
-fn guard_rolls_back_a_version_that_traps() {
+fn a_guarded_rollout_rolls_back_a_version_that_traps() {
     assert_contains(&rollback_reason("clerk-trap-all", &[]), "trapped");
     assert_contains(&rollback_reason("clerk-trap-key", &[]), "trapped");
 }
 
 #[test]
-fn guard_rolls_back_a_version_that_loops() {
+fn a_guarded_rollout_rolls_back_a_version_that_loops() {
     assert_contains(
         &rollback_reason("clerk-loop", &["--command-budget", "1s"]),
         "ran out of time",
@@ -84,28 +84,28 @@ fn guard_rolls_back_a_version_that_loops() {
 }
 
 #[test]
-fn guard_rolls_back_a_version_with_wrong_replies() {
+fn a_guarded_rollout_rolls_back_a_version_with_wrong_replies() {
     assert_contains(&rollback_reason("clerk-wrong", &[]), "BALANCE");
     assert_contains(&rollback_reason("clerk-refuse", &[]), "this make refuses");
 }
 
 #[test]
-fn guard_rolls_back_a_version_with_wrong_writes() {
+fn a_guarded_rollout_rolls_back_a_version_with_wrong_writes() {
     assert_contains(&rollback_reason("clerk-stray", &[]), "ADD");
 }
 
 #[test]
-fn guard_rolls_back_a_version_with_wrong_writes_on_one_key_in_a_hundred() {
+fn a_guarded_rollout_rolls_back_a_version_with_wrong_writes_on_one_key_in_a_hundred() {
     assert_contains(&rollback_reason("clerk-rare", &[]), "42");
 }
 
 #[test]
-fn guard_rolls_back_a_version_with_an_undeclared_format_change() {
+fn a_guarded_rollout_rolls_back_a_version_with_an_undeclared_format_change() {
     assert_contains(&rollback_reason("clerk-silent", &[]), "#");
 }
 
 #[test]
-fn guard_rolls_back_a_version_with_a_faulty_migration() {
+fn a_guarded_rollout_rolls_back_a_version_with_a_faulty_migration() {
     assert_contains(
         &rollback_reason("clerk-migrates-wrong", &[]),
         "the old version",
@@ -174,7 +174,7 @@ fn rollback_with_restore_undoes_writes_by_a_newly_added_command_unless_overwritt
 }
 
 #[test]
-fn writes_of_a_command_declared_to_diverge_apply_and_rollback_with_restore_undoes_them() {
+fn a_command_declared_to_diverge_applies_its_writes_and_rollback_with_restore_undoes_them() {
     let cluster = cluster(1, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(1).client());
     assert_eq!(client.run("ADD k 1"), Reply::Int(1));
@@ -194,7 +194,7 @@ fn writes_of_a_command_declared_to_diverge_apply_and_rollback_with_restore_undoe
 }
 
 #[test]
-fn hash_map_order_causes_no_rollback_and_host_check_warns_about_it() {
+fn a_guests_hash_map_iteration_order_causes_no_rollback_and_host_check_warns_about_it() {
     let quirks = guest("clerk-quirks");
     let flags = ["--vnode", &quirks, "--rollout-commands-min", "100"];
     let cluster = Cluster::apart(1, &[&flags, MEMORY, NO_LATENCY_GATES].concat());

@@ -40,7 +40,7 @@ pub(super) fn all_store(cluster: &Cluster, key: &str, value: &str) {
 }
 
 #[test]
-fn values_are_migrated_on_read_and_rewritten_after_finalization() {
+fn values_are_migrated_on_read_and_rewritten_once_the_rollout_is_finalized() {
     let cluster = cluster(3, MEMORY);
     fill(cluster.node(1), "k");
     let load_clients = load_clients(&cluster, 2);
@@ -118,7 +118,7 @@ fn a_slow_trial_migration_does_not_delay_another_services_rollout() {
 }
 
 #[test]
-fn writes_by_a_node_that_missed_the_finalization_are_migrated_too() {
+fn writes_by_a_node_that_missed_a_rollouts_finalization_are_also_migrated() {
     let cluster = cluster(3, MEMORY);
     let (node, late) = (cluster.node(1), cluster.node(3));
     fill(node, "k");
@@ -156,7 +156,7 @@ fn writes_by_a_node_that_missed_the_finalization_are_migrated_too() {
 }
 
 #[test]
-fn a_version_that_migrates_can_be_rolled_back_without_data_loss() {
+fn a_version_with_a_schema_migration_can_be_rolled_back_without_data_loss() {
     let cluster = cluster(3, MEMORY);
     fill(cluster.node(1), "k");
     let node = cluster.node(1);

@@ -92,7 +92,7 @@ fn deploys_and_removals_fail_no_command_of_other_services() {
 }
 
 #[test]
-fn a_node_that_missed_a_purge_resurrects_no_row() {
+fn a_node_that_missed_a_service_purge_resurrects_no_row() {
     let mut cluster = cluster(3, SMALL);
     service(cluster.node(1), "deploy kv --as carts");
     fill(cluster.node(1), "carts");
@@ -112,7 +112,7 @@ fn a_node_that_missed_a_purge_resurrects_no_row() {
 }
 
 #[test]
-fn a_node_without_vnode_flags_fetches_every_service_and_restarts_alone() {
+fn a_node_started_without_guests_fetches_every_service_and_keeps_them_after_a_restart() {
     let cluster = Cluster::apart(1, SMALL);
     let first = cluster.node(1);
     service(first, &format!("deploy {} --as bank", guest("clerk")));
@@ -220,7 +220,7 @@ fn changing_n_fills_and_trims_replicas_while_reads_stay_correct() {
 }
 
 #[test]
-fn a_bad_component_or_setting_changes_nothing() {
+fn an_invalid_service_deploy_or_setting_is_refused_and_changes_nothing() {
     let cluster = Cluster::apart(1, SMALL);
     let (node, junk) = (cluster.node(1), cluster.folder().join("junk.wasm"));
     std::fs::write(&junk, "no component").unwrap();
@@ -260,7 +260,7 @@ fn a_bad_component_or_setting_changes_nothing() {
 }
 
 #[test]
-fn instances_start_on_demand_and_stop_when_idle() {
+fn guest_instances_start_on_demand_and_stop_when_idle() {
     let cluster = Cluster::apart(1, &[SMALL, &["--instance-idle-timeout", "200ms"]].concat());
     let node = cluster.node(1);
     service(node, "deploy kv --as carts");

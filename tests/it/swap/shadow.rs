@@ -65,7 +65,7 @@ fn compared(report: &Value) -> u64 {
 }
 
 #[test]
-fn shadow_of_an_equivalent_version_reports_no_difference() {
+fn a_shadow_run_of_an_equivalent_version_reports_no_difference() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);
@@ -100,7 +100,7 @@ fn a_shadow_version_with_a_new_schema_reports_no_difference_for_equivalent_write
 }
 
 #[test]
-fn shadow_reports_wrong_replies_by_command_and_key() {
+fn a_shadow_run_reports_wrong_replies_by_command_and_key() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let wrong = |report: &Value| count(&report["total"], "differ") > 5;
@@ -146,7 +146,7 @@ fn shadow_writes_are_compared_but_never_visible() {
 }
 
 #[test]
-fn a_shadow_that_traps_is_abandoned_and_fails_no_command() {
+fn a_shadow_version_that_traps_is_abandoned_and_fails_no_command() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let given_up = |report: &Value| {
@@ -171,7 +171,7 @@ fn a_shadow_that_traps_is_abandoned_and_fails_no_command() {
 }
 
 #[test]
-fn a_shadow_that_never_returns_is_abandoned_and_fails_no_command() {
+fn a_shadow_version_that_never_returns_is_abandoned_and_fails_no_command() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 2);
     let node = cluster.node(1);
@@ -198,7 +198,7 @@ fn a_shadow_that_never_returns_is_abandoned_and_fails_no_command() {
 }
 
 #[test]
-fn a_slower_shadow_is_still_compared() {
+fn a_shadow_version_that_is_slower_than_the_serving_version_is_still_compared() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let (_, report) = run_shadow(cluster.node(1), "clerk-slower", |report| {
@@ -209,7 +209,7 @@ fn a_slower_shadow_is_still_compared() {
 }
 
 #[test]
-fn a_shadow_returns_the_same_causal_contexts_as_the_serving_version() {
+fn a_shadow_version_returns_the_same_causal_contexts_as_the_serving_version() {
     let cluster = cluster(1, &[]);
     let node = cluster.node(1);
     let path = "/v1/services/kv/shadow";
@@ -252,7 +252,7 @@ fn a_shadow_returns_the_same_causal_contexts_as_the_serving_version() {
 }
 
 #[test]
-fn a_shadow_run_ends_at_its_time_limit_or_when_a_rollout_starts_and_bad_runs_are_refused() {
+fn a_shadow_run_ends_at_its_time_limit_or_at_a_rollout_and_invalid_runs_are_refused() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let two = guest("clerk-two");
@@ -301,7 +301,7 @@ fn a_shadow_run_ends_at_its_time_limit_or_when_a_rollout_starts_and_bad_runs_are
 }
 
 #[test]
-fn canaries_of_an_equivalent_version_match_the_old_version() {
+fn canaries_running_an_equivalent_version_report_no_difference_from_the_old_version() {
     let cluster = cluster(3, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let node = cluster.node(1);

@@ -89,7 +89,7 @@ fn check(reported: &Running, running: &Running, words: &str) {
 }
 
 #[test]
-fn a_trace_names_the_version_of_each_vnode_at_every_node() {
+fn a_trace_through_any_node_names_the_guest_version_of_each_vnode() {
     let (cluster, running) = at_the_canaries();
     let both = BTreeSet::from(["1.0.0".to_owned(), "2.0.0".to_owned()]);
     let mut seen = BTreeSet::new();
@@ -183,7 +183,7 @@ fn counted(cluster: &Cluster, command: &str) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn metrics_count_by_guest_version_and_keep_the_previous_version() {
+fn command_metrics_are_labelled_by_guest_version_and_keep_the_previous_versions_counts() {
     let cluster = cluster(3, MEMORY);
     let mut client = cluster.node(2).client();
     let add = |client: &mut Client, count: usize| {

@@ -19,7 +19,7 @@ fn status(node: &Node, path: &str, headers: &str) -> u16 {
 }
 
 #[test]
-fn probes_accept_any_host_header_and_other_routes_only_allowed_ones() {
+fn health_probes_accept_any_host_header_but_api_routes_accept_only_allowed_hosts() {
     let allow = [
         "--http-allow",
         "*.svc,db.example",
@@ -57,7 +57,7 @@ fn probes_accept_any_host_header_and_other_routes_only_allowed_ones() {
 }
 
 #[test]
-fn host_names_in_the_certificate_are_allowed() {
+fn host_names_in_the_certificate_are_accepted_in_the_host_header() {
     let certificates = Certificates::new(&["--host", "db.example"]);
     let node = certificates.starter(&[]).start();
     for (headers, expected) in [

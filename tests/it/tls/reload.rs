@@ -65,7 +65,7 @@ fn an_expiring_certificate_is_reported_until_it_is_replaced() {
 }
 
 #[test]
-fn a_bad_file_is_reported_and_the_old_certificate_stays() {
+fn an_invalid_tls_key_file_is_reported_and_the_old_certificate_stays_in_use() {
     let certificates = Certificates::new(&[]);
     let flags = ["--tls-dir", certificates.dir(), "--client-tls-optional"];
     let node = certificates.starter(&flags).start();

@@ -103,7 +103,8 @@ pub(super) fn show(words: &[Vec<u8>]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Follows the cursor to the end. Returns the distinct groups of `width` items, or an error.
+/// Repeats a scan command until its cursor is 0. Returns the distinct results, each a group of
+/// `width` items, or the error reply.
 fn scan(server: Server, words: &[Vec<u8>], cursor_at: usize, width: usize) -> Value {
     let (mut words, mut groups) = (words.to_vec(), std::collections::BTreeSet::new());
     loop {

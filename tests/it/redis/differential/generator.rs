@@ -169,7 +169,8 @@ impl Generator {
     }
 }
 
-/// A member of a large collection. A few are longer than a page.
+/// Generates a member name for a large collection. A few of the names are longer than a storage
+/// page.
 fn many(number: usize) -> String {
     let padding = if number.is_multiple_of(499) {
         5000
