@@ -43,7 +43,7 @@ pub enum Count {
 pub trait Arg<'a>: Sized {
     /// How many arguments the parameter consumes.
     const COUNT: Count = Count::One;
-    /// Whether those arguments are keys.
+    /// Whether the arguments that the parameter consumes are keys.
     const IS_KEY: bool = false;
 
     /// Consumes and parses the parameter's arguments.
@@ -176,7 +176,7 @@ impl<'a, T: Arg<'a>> Arg<'a> for Vec<T> {
 const fn wrapped_count(inner: Count, outer: Count) -> Count {
     assert!(
         matches!(inner, Count::One),
-        "an Option or Vec parameter must hold a type that takes one word"
+        "an Option or Vec parameter must wrap a type that consumes exactly one argument"
     );
     outer
 }

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_answered_in_order() {
+    fn batch_call_returns_one_result_per_command_in_order() {
         let mut instance = init::<Kv>(Identity::default()).ok();
         let mut expected = Vec::new();
         expected.extend(b"\0\0\0\x09\0\0\0$3\r\nold\r\n");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn command_context_has_the_partition_of_its_frame() {
+    fn batched_command_sees_the_partition_that_the_host_sent_with_it() {
         #[derive(Default)]
         struct Place;
 
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_frames_are_rejected() {
+    fn truncated_batch_input_is_rejected_and_corrupted_input_does_not_panic() {
         let mut instance = init::<Kv>(Identity::default()).ok();
         let whole = frames().concat();
         let mut ends = vec![0];

@@ -48,7 +48,7 @@ pub enum Replica {
 pub struct Identity {
     /// Name of the service.
     pub service: String,
-    /// The partition served.
+    /// The partition that the instance serves.
     pub partition: u32,
     /// The partition's boundary in the 160-bit ring, as a decimal number.
     pub partition_index: String,

@@ -8,15 +8,15 @@ use crate::reply::is_decimal;
 use crate::spec::{Aggregate, CommandSpec, Kind};
 use crate::{Error, Identity, Reply};
 
-/// Flattens a reply into nodes in pre-order.
+/// Flattens a nested reply into the WIT representation, a list of values in pre-order.
 pub(crate) fn lower(reply: Reply) -> types::Reply {
-    // Nearly every reply is one node.
+    // Nearly every reply is a single value, so reserve room for one.
     let mut nodes = Vec::with_capacity(1);
     push(reply, &mut nodes);
     nodes
 }
 
-/// Flattens several replies into one list of nodes.
+/// Flattens several replies into one pre-order list of WIT values.
 pub(crate) fn lower_all(replies: Vec<Reply>) -> types::Reply {
     let mut nodes = Vec::with_capacity(replies.len());
     for reply in replies {

@@ -23,7 +23,7 @@ pub struct Details {
 }
 
 impl Details {
-    /// The details of an ordinary command.
+    /// The default details: no key-count argument and no special RESP2 reply shape.
     pub const NONE: Details = Details {
         key_count: None,
         flat_pairs: false,

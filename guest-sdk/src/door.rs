@@ -29,7 +29,7 @@ pub trait Export {
     fn with<R>(f: impl FnOnce(&mut Option<Instance<Self::Vnode>>) -> R) -> R;
 }
 
-/// Describes the vnode.
+/// Builds the guest's descriptor, with its name, version and commands.
 pub fn describe<T: Vnode>(version: &str) -> wit::Descriptor {
     wit::Descriptor {
         name: T::NAME.to_owned(),
@@ -110,8 +110,9 @@ pub fn migrate<T: Migrate>(
         return older.collect();
     }
     Err(format!(
-        "{} cannot migrate from schema {written} to {wanted}; it upgrades schemas \
-         {oldest}..={own} to {own}, and downgrades as far as {}",
+        "{} cannot migrate from schema {written} to schema {wanted}. The guest writes \
+         schema {own}. The oldest schema that it can upgrade from is {oldest}, and the oldest \
+         that it can downgrade to is {}",
         T::NAME,
         T::BACK_TO
     ))

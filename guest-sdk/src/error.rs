@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_sanitized_and_messages_lose_line_breaks() {
+    fn error_codes_are_sanitized_and_line_breaks_in_error_messages_are_replaced() {
         let error = Error::new("no auth!\r\n", "a\r\nb");
         assert_eq!((error.code(), error.message()), ("NOAUTH", "a  b"));
         let long = "E".repeat(33);

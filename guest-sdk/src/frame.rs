@@ -90,7 +90,7 @@ pub(crate) fn open<R>(
     })
 }
 
-/// Closes the frame and appends the answer of its command.
+/// Ends the current batched command, and appends its encoded result to `answers`.
 pub(crate) fn close(result: Result<Reply>, answers: &mut Vec<u8>) {
     FRAME.with_borrow_mut(|frame| {
         match result {
@@ -232,11 +232,12 @@ impl Frame {
             .get(at)
             .zip(buffer)
             .and_then(|(slot, buffer)| buffer.get(slot.key.clone()));
-        // Most vnodes pass the argument slice itself, so equal pointers avoid the byte comparison.
+        // Compare pointers first. Most guests pass the key argument's own slice, so the byte
+        // comparison is usually skipped.
         mine.is_some_and(|mine| std::ptr::eq(mine, key) || mine == key)
     }
 
-    /// Appends the ok tag and the command's writes.
+    /// Appends the success status byte and the command's encoded writes to `answers`.
     fn effects(&self, answers: &mut Vec<u8>) {
         let written = || {
             self.slots

@@ -13,7 +13,7 @@ use crate::{Error, Result, store};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Json<T>(pub T);
 
-/// The value of `key`, or none. Fails if it is not a `T`.
+/// Reads and decodes the JSON value of `key`, if it has one. Fails if the value is not a valid `T`.
 pub fn get<T: DeserializeOwned>(key: impl AsRef<[u8]>) -> Result<Option<T>> {
     let key = key.as_ref();
     let invalid = |why| Error::err(format!("the value of '{}': {why}", key.escape_ascii()));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn values_and_arguments_are_decoded() {
+    fn json_arguments_and_stored_values_are_decoded_and_invalid_json_is_rejected() {
         let mut carts = TestVnode::<Carts>::new();
         carts.call(["ADD", "c", r#"["tea"]"#]).unwrap();
         let reply = carts.call(["ADD", "c", r#"["jam"]"#]).unwrap();
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_another_type_is_an_error_that_names_the_key() {
+    fn reading_json_of_the_wrong_type_fails_with_an_error_that_names_the_key() {
         store::put("c", "7").unwrap();
         let error = get::<Cart>("c").unwrap_err();
         assert!(error.message().starts_with("the value of 'c': "), "{error}");

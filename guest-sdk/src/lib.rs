@@ -197,7 +197,7 @@ macro_rules! export {
     (@vnode $vnode:ty, {$($more:tt)*}) => {
         const _: () = $crate::check::<$vnode>();
 
-        // A native build has no host to export to.
+        // Generate the exports only for WebAssembly, because a native build runs without a host.
         #[cfg(target_family = "wasm")]
         const _: () = {
             ::std::thread_local! {

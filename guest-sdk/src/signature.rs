@@ -125,9 +125,9 @@ macro_rules! commands {
 pub struct Parameter {
     /// The parameter's name.
     pub name: &'static str,
-    /// How many arguments it consumes.
+    /// How many arguments the parameter consumes.
     pub count: Count,
-    /// Whether those arguments are keys.
+    /// Whether the arguments that the parameter consumes are keys.
     pub is_key: bool,
 }
 
@@ -240,7 +240,7 @@ impl Text {
         let free = self.bytes.split_at_mut(self.len).1;
         assert!(
             more.len() <= free.len(),
-            "a command's syntax has 160 bytes at most"
+            "a command's generated syntax string exceeds 160 bytes; shorten its parameter names"
         );
         free.split_at_mut(more.len())
             .0

@@ -25,7 +25,7 @@ pub struct CommandSpec {
     pub keys: Option<Keys>,
     /// True if the command never reads its keys' values.
     pub blind: bool,
-    /// How several replies are combined.
+    /// How the replies from several partitions are combined.
     pub aggregate: Aggregate,
     /// Overrides the service's replication settings.
     pub quorum: Quorum,
@@ -56,7 +56,7 @@ pub struct Keys {
     pub first: u32,
     /// Position of the last key; -1 is the last argument.
     pub last: i32,
-    /// Distance from one key to the next.
+    /// The number of argument positions from one key to the next.
     pub step: u32,
     /// Prepended to a key for hashing only, never for storage. Only for [`Kind::Any`].
     pub prefix: &'static str,
@@ -67,7 +67,7 @@ pub struct Keys {
 pub enum Aggregate {
     /// There is only one reply.
     Single,
-    /// Integers are added.
+    /// The integer replies are summed.
     Sum,
     /// Arrays are concatenated.
     Concat,
@@ -153,7 +153,7 @@ impl CommandSpec {
     /// Declares a single key at this position. The command's name is at position 0.
     #[expect(
         clippy::cast_possible_wrap,
-        reason = "`check` refuses a position that wraps"
+        reason = "`check` rejects any position large enough to overflow an i32"
     )]
     pub const fn key(self, position: u32) -> Self {
         self.keys(position, position as i32, 1)
@@ -286,32 +286,33 @@ impl CommandSpec {
     pub(crate) const fn validation_error(&self) -> Option<&'static str> {
         if !is_name(self.name, true) {
             return Some(
-                "a command's name must be 1 to 32 of A-Z, 0-9, `.`, `-` or `_`, starting with a \
-                 letter",
+                "a command's name must start with a letter and have 1 to 32 characters from A-Z, \
+                 0-9, `.`, `-` and `_`",
             );
         }
         if self.arity == 0 {
             return Some(
-                "a command has no arity: add .arity(n), counting the name; -N means N or more",
+                "a command must declare its number of arguments, including its name, with \
+                 .arity(n); a negative n means at least that many",
             );
         }
         let keyed = matches!(self.kind, Kind::Read | Kind::Write | Kind::Each);
         match self.keys {
             None if keyed => {
-                return Some("a read, write or each command has no key: add .key(position)");
+                return Some("a `read`, `write` or `each` command needs a key: add .key(position)");
             }
-            None if self.blind => return Some("only a command with keys can be .blind()"),
-            Some(_) if self.covers() => return Some("a coverage command has no keys"),
+            None if self.blind => return Some(".blind() requires a command that has keys"),
+            Some(_) if self.covers() => return Some("a coverage command must not declare keys"),
             Some(keys) if keys.first == 0 || keys.first > 0xffff || keys.step == 0 => {
-                return Some("key positions start at 1 and steps are at least 1");
+                return Some("the first key position must be 1 to 65535, and the step at least 1");
             }
             Some(keys) if keyed && self.arity.unsigned_abs() <= keys.first => {
-                return Some("a command's arity leaves no room for its key");
+                return Some("a command's arity must be greater than the position of its first key");
             }
             Some(keys) if keyed && !keys.prefix.is_empty() => {
                 return Some(
-                    "only an `any` command can have a .prefix(): others run where their keys are \
-                     stored",
+                    "only an `any` command can have a .prefix(), because other commands must run \
+                     on the partition that stores their keys",
                 );
             }
             Some(keys)
@@ -319,7 +320,10 @@ impl CommandSpec {
                     && keys.last.unsigned_abs() > keys.first
                     && !matches!(self.aggregate, Aggregate::Single) =>
             {
-                return Some("a per-key command needs a negative last key position, such as -1");
+                return Some(
+                    "a command that runs once per key must give its last key position as a \
+                     negative number, such as -1",
+                );
             }
             _ => {}
         }
@@ -327,19 +331,19 @@ impl CommandSpec {
             && (exceeds(self.quorum.r, n) || exceeds(self.quorum.w, n))
         {
             return Some(
-                "a command waits for more replicas than it has: .r() and .w() are at most .n()",
+                "a command's quorums, .r() and .w(), must not exceed its number of replicas, .n()",
             );
         }
         match self.aggregate {
             Aggregate::Single if self.covers() => Some(
-                "a coverage command has no aggregate: add .sum(), .concat(), .all_ok() or \
-                 .cursor()",
+                "a coverage command must declare how its replies are combined: add .sum(), \
+                 .concat(), .all_ok() or .cursor()",
             ),
             Aggregate::Cursor if !matches!(self.kind, Kind::Coverage) => {
                 Some("only a coverage command can have .cursor()")
             }
             Aggregate::Cursor if !self.takes(2) => {
-                Some("a command with .cursor() needs argument 1 for the cursor")
+                Some("a command with .cursor() must accept the cursor as its first argument")
             }
             _ => None,
         }
@@ -436,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_specs_are_rejected() {
+    fn invalid_command_declarations_are_rejected() {
         assert_eq!(read("GET").arity(2).key(1).validation_error(), None);
         assert_eq!(coverage("SCAN").arity(-2).cursor().validation_error(), None);
         assert_eq!(

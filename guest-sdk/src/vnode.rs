@@ -258,7 +258,7 @@ pub const fn check<T: Vnode>() {
         );
     }
     if *T::SCHEMA.start() > *T::SCHEMA.end() {
-        panic!("SCHEMA is an empty range");
+        panic!("the SCHEMA range is empty: its start must not exceed its end");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Commands derived from signatures, and the test kit's treatment of several keys.
+//! Tests the `commands!` macro, and how the test kit runs commands with several keys.
 
 use guest_sdk::args::Key;
 use guest_sdk::prelude::*;
@@ -56,7 +56,7 @@ impl Vnode for Notes {
 }
 
 #[test]
-fn command_specs_are_derived_from_signatures() {
+fn command_declarations_are_derived_from_method_signatures() {
     let note = write("NOTE")
         .arity(-3)
         .key(1)
@@ -74,7 +74,7 @@ fn command_specs_are_derived_from_signatures() {
 }
 
 #[test]
-fn arguments_are_parsed_into_parameters_or_rejected() -> Result<()> {
+fn command_arguments_are_parsed_into_method_parameters_or_rejected() -> Result<()> {
     let mut notes = TestVnode::<Notes>::new();
     for line in [
         "NOTE b 1 one",
@@ -95,7 +95,7 @@ fn arguments_are_parsed_into_parameters_or_rejected() -> Result<()> {
 }
 
 #[test]
-fn aggregated_command_runs_one_transaction_per_key() -> Result<()> {
+fn multi_key_command_with_summed_replies_runs_one_transaction_per_key() -> Result<()> {
     let mut notes = TestVnode::<Notes>::new();
     assert_eq!(notes.call("MARK 5 a b")?, Reply::int(10));
     assert_eq!(notes.call("MARK 5 c bad d"), Err("bad key".into()));

@@ -154,7 +154,7 @@ fn a_command_sees_its_own_writes() {
 }
 
 #[test]
-fn repeated_key_argument_refers_to_one_row() {
+fn key_given_twice_in_one_command_refers_to_the_same_row() {
     for door in [Door::Batch, Door::Typed] {
         let mut vnode = TestVnode::<Machine>::new().through(door);
         assert_eq!(vnode.call("RUN pgdd a a"), vnode.call("RUN pgdd b b"));
@@ -163,7 +163,7 @@ fn repeated_key_argument_refers_to_one_row() {
 }
 
 #[test]
-fn writes_need_a_write_command_and_the_same_tag() {
+fn writes_from_a_read_command_or_to_a_key_with_another_tag_are_rejected() {
     let mut vnode = TestVnode::<Machine>::new();
     vnode.call("RUN t a").unwrap();
     assert_eq!(vnode.value("{a}:twin"), Some(b"twin".to_vec()));

@@ -51,7 +51,7 @@ impl Vnode for Desk {
 }
 
 #[test]
-fn a_timer_must_have_its_commands_tag_and_repeats_until_cancelled() -> Result<()> {
+fn timer_for_another_tag_is_rejected_and_a_periodic_timer_repeats_until_cancelled() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("EVERY k other").unwrap_err();
     desk.call("EVERY k k")?;
@@ -80,7 +80,7 @@ fn a_failing_message_blocks_later_messages_until_it_becomes_a_dead_letter() -> R
 }
 
 #[test]
-fn http_response_runs_its_command_unless_the_status_is_retried() -> Result<()> {
+fn http_response_runs_the_callback_command_unless_its_status_is_retryable() -> Result<()> {
     let mut desk = TestVnode::<Desk>::new();
     desk.call("HOOK k")?;
     let request = desk.take_requests().remove(0);

@@ -43,7 +43,7 @@ fn migrate_one(written: u32, wanted: u32, value: &str) -> Result<String, String>
 }
 
 #[test]
-fn values_upgrade_to_the_latest_schema_and_downgrade_only_to_the_declared_oldest_one() {
+fn migration_converts_values_only_between_the_schemas_that_the_guest_supports() {
     assert_eq!(migrate_one(2, 4, "v"), Ok("up from 2kv".into()));
     assert_eq!(migrate_one(4, 3, "v"), Ok("down to 3v".into()));
     assert_eq!(migrate_one(4, 3, ""), Err("nothing to put back".into()));
@@ -54,7 +54,7 @@ fn values_upgrade_to_the_latest_schema_and_downgrade_only_to_the_declared_oldest
 }
 
 #[test]
-fn migrating_no_rows_reports_whether_a_conversion_is_supported() {
+fn migration_call_without_rows_reports_whether_a_schema_conversion_is_supported() {
     let can = |written, wanted| migrate::<Ledger>(written, wanted, &[]).is_ok();
     assert!(can(2, 4) && can(4, 3));
     assert!(!can(1, 4) && !can(4, 2));

@@ -69,7 +69,7 @@ fn non_wasm_file_is_rejected_as_not_a_component() {
 }
 
 #[test]
-fn core_module_is_rejected_with_a_hint_about_the_target() {
+fn core_wasm_module_is_rejected_with_a_hint_about_the_build_target() {
     let module = wat::parse_str("(module (func (export \"run\")))").unwrap();
     bytes_refused(&module, &["core WebAssembly module", "wasm32-wasip2"]);
 }
@@ -105,7 +105,7 @@ fn wit_version_mismatch_error_names_the_version() {
 }
 
 #[test]
-fn unsupported_import_is_named_in_the_error() {
+fn guest_with_an_unsupported_import_is_rejected_and_the_error_names_the_import() {
     for import in [
         "wasi:sockets/types@0.3.0",
         "wasi:keyvalue/store@0.2.0",
@@ -126,7 +126,7 @@ fn unsupported_import_is_named_in_the_error() {
 }
 
 #[test]
-fn missing_vnode_export_error_lists_the_actual_exports() {
+fn guest_without_the_vnode_export_is_rejected_and_the_error_lists_its_exports() {
     text_refused(
         "(component)",
         &["exports nothing", "vnode:host/vnode@0.1.0"],
@@ -136,7 +136,7 @@ fn missing_vnode_export_error_lists_the_actual_exports() {
 }
 
 #[test]
-fn vnode_export_with_wrong_types_is_rejected() {
+fn guest_whose_vnode_export_has_the_wrong_types_is_rejected() {
     let empty = "(component (instance $i) (export \"vnode:host/vnode@0.1.0\" (instance $i)))";
     text_refused(empty, &["other types", "vnode:host@0.1.0"]);
 }

@@ -113,8 +113,8 @@ pub(crate) fn beside_kv(guest: &Path, flags: &[&str]) -> Node {
     starter(guest, flags).start()
 }
 
-/// Like `beside_kv` for the `hostile` guest, with the default time limits so that its loops exceed
-/// them.
+/// Starts a node with the `kv` and `hostile` guests. It uses the default time limits, so that the
+/// `hostile` guest's infinite loops time out.
 pub(crate) fn hostile(flags: &[&str]) -> Node {
     starter(&rust("hostile"), flags)
         .default_time_limits()

@@ -34,14 +34,14 @@ fn built_in_guests_pass_host_check() {
 }
 
 #[test]
-fn an_honest_guest_without_the_sdk_passes_every_check() {
+fn correct_guest_written_without_the_sdk_passes_host_check() {
     let guest = liar("honest");
     let (text, good) = check(guest.path());
     let skipped = text
         .lines()
         .filter(|line| line.starts_with(" skip"))
         .count();
-    // The guest has no command whose replies are aggregated.
+    // Only the `aggregates` check is skipped, because the guest has no command that it applies to.
     assert!(
         good && skipped == 1 && text.contains(" skip  aggregates"),
         "{text}"
@@ -49,7 +49,7 @@ fn an_honest_guest_without_the_sdk_passes_every_check() {
 }
 
 #[test]
-fn each_contract_violation_fails_the_matching_check() {
+fn host_check_reports_each_guest_contract_violation_under_the_matching_check() {
     for (promise, name) in [
         ("binary-trap", "arguments"),
         ("two-values", "arguments"),
@@ -83,7 +83,7 @@ fn each_contract_violation_fails_the_matching_check() {
 }
 
 #[test]
-fn checking_a_non_component_fails_with_a_reason() {
+fn host_check_rejects_a_file_that_is_not_a_wasm_component() {
     let made = TempGuest::new(b"not wasm");
     let output = tests::run(&["check", made.arg()]);
     assert_eq!(output.status.code(), Some(1));
@@ -91,7 +91,7 @@ fn checking_a_non_component_fails_with_a_reason() {
 }
 
 #[test]
-fn json_report_has_an_entry_for_each_check() {
+fn host_check_json_report_has_an_entry_for_each_check() {
     let output = tests::run(&["check", "--format", "json", arg(&tests::guest("counter"))]);
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let checks = report["checks"].as_array().expect("an array");

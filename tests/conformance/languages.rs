@@ -94,7 +94,8 @@ fn described(node: &Node) -> Value {
     service
 }
 
-/// Checks INCR exactly, including error texts, because each guest must read what the others stored.
+/// Checks the exact results and error messages of INCR. The guests in all three languages must
+/// parse numbers alike, because they read each other's stored values.
 fn numbers_are_counted(guest: &Guest, client: &mut Client) {
     for (stored, answer) in [
         ("-2", Reply::Int(-1)),
@@ -222,7 +223,7 @@ fn passes_host_check(language: &str) {
     };
     let output = tests::run(&["check", arg(&file)]);
     let text = tests::text(&output);
-    // BOOM traps on purpose; nothing else may fail.
+    // The guest's BOOM command traps on purpose, so exactly one check must fail.
     let failed: Vec<&str> = text
         .lines()
         .filter(|line| line.starts_with(" FAIL"))
@@ -252,16 +253,16 @@ fn javascript_guest_serves_and_survives_traps_and_a_restart() {
 }
 
 #[test]
-fn host_check_reports_only_the_expected_failure_for_the_rust_guest() {
+fn host_check_reports_only_the_deliberate_trap_in_the_rust_guest() {
     passes_host_check("rust");
 }
 
 #[test]
-fn host_check_reports_only_the_expected_failure_for_the_python_guest() {
+fn host_check_reports_only_the_deliberate_trap_in_the_python_guest() {
     passes_host_check("python");
 }
 
 #[test]
-fn host_check_reports_only_the_expected_failure_for_the_javascript_guest() {
+fn host_check_reports_only_the_deliberate_trap_in_the_javascript_guest() {
     passes_host_check("javascript");
 }

@@ -71,7 +71,7 @@ fn looping_guest_does_not_block_health_metrics_or_other_services() {
 /// The node has one executor thread and a one-hour command budget. A looping `merge` must move off
 /// that thread, or it would block all other commands.
 #[test]
-fn a_merge_that_loops_does_not_block_its_executor_thread() {
+fn infinite_loop_in_a_guests_merge_function_does_not_block_the_executor_thread() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
     let node = hostile(&flags);
     let mut client = node.client();
@@ -93,7 +93,7 @@ fn a_merge_that_loops_does_not_block_its_executor_thread() {
 /// A restarted instance must run its `init` on the blocking pool, so that a loop in `init` does not
 /// block the executor thread.
 #[test]
-fn an_init_that_loops_does_not_block_its_executor_thread() {
+fn infinite_loop_in_a_guests_init_function_does_not_block_the_executor_thread() {
     let flags = ["--executors", "1", "--command-budget", "1h"];
     let node = hostile(&flags);
     let mut client = node.client();

@@ -44,7 +44,7 @@ fn assert_fails_cleanly(client: &mut Client, call: &str, code: &str, words: &[&s
 }
 
 #[test]
-fn traps_report_their_cause_and_store_nothing() {
+fn guest_traps_report_their_cause_and_discard_the_commands_writes() {
     let node = node();
     let mut events = node.events();
     let client = &mut node.client();
@@ -76,7 +76,7 @@ fn traps_report_their_cause_and_store_nothing() {
 }
 
 #[test]
-fn infinite_loop_times_out_at_the_command_budget() {
+fn infinite_loop_in_a_guest_times_out_at_the_command_time_limit() {
     let node = impatient_node();
     assert_fails_cleanly(
         &mut node.client(),
@@ -111,7 +111,7 @@ fn oversized_values_writes_and_replies_fail_and_name_the_limit() {
 }
 
 #[test]
-fn writes_outside_the_contract_are_refused_and_not_kept() {
+fn writes_that_the_guest_contract_forbids_are_rejected_and_not_stored() {
     let node = node();
     let client = &mut node.client();
     assert_fails_cleanly(client, "WRITEREAD k1", "ERR", &["does not write"]);
@@ -151,7 +151,7 @@ fn guest_error_text_cannot_inject_resp_lines() {
 }
 
 #[test]
-fn new_instance_does_not_see_writes_of_the_trapped_command() {
+fn restarted_guest_instance_does_not_see_the_writes_of_a_command_that_trapped() {
     let node = node();
     let mut client = node.client();
     for command in ["PANIC", "HOSTCALLS", "LOOP"] {
@@ -182,7 +182,7 @@ fn guest_log_lines_are_limited_in_number_and_length() {
 }
 
 #[test]
-fn trap_replaces_the_instance_with_a_fresh_one() {
+fn guest_instance_is_replaced_after_a_trap() {
     let node = node();
     let mut client = node.client();
     let before = client.run("HOSTILE.RAN key").int();
@@ -244,7 +244,7 @@ fn failing_merge_fails_reads_until_a_write_replaces_the_siblings() {
 }
 
 #[test]
-fn endless_coverage_command_stops_at_a_limit() {
+fn endless_coverage_command_fails_at_the_time_or_size_limit() {
     let node = impatient_node();
     let mut client = node.client();
     let reply = client.run("HOSTILE.PAGES");
@@ -261,7 +261,7 @@ fn endless_coverage_command_stops_at_a_limit() {
 /// The writes of a trapped command must be discarded at once, not when the next command starts. The
 /// vnode's next commit may store rows from another replica without running any command.
 #[test]
-fn trapped_writes_do_not_leak_into_the_next_commit() {
+fn writes_of_a_command_that_trapped_do_not_leak_into_the_next_commit() {
     let node = node();
     let client = &mut node.client();
     for n in 0..20 {
@@ -298,7 +298,7 @@ fn request_read_timeout_pauses_while_the_clients_command_runs() {
 }
 
 #[test]
-fn endless_recursion_traps_at_every_accepted_stack_size() {
+fn infinite_recursion_in_a_guest_traps_at_every_allowed_stack_size_setting() {
     for size in ["64KiB", "2MiB", "16MiB"] {
         let flags = ["--stack-bytes-max", size, "--command-budget", "30s"];
         let node = beside_kv(&rust("hostile"), &flags);

@@ -1,4 +1,4 @@
-//! The randomness that a guest gets.
+//! Tests the random values that the host gives to guests.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ fn random_values_do_not_repeat_across_commands_instances_or_processes() {
         let mut client = node.client();
         let draws: Vec<_> = (0..200).map(|n| line(&format!("DRAW k{n}"))).collect();
         let mut replies = client.pipeline(&draws);
-        // A traced command is not batched.
+        // Also test the typed interface, which the host uses for traced commands.
         replies.push(client.run("VNODE.TRACE DRAW k").items().remove(0));
         for [id, seed, first, second] in replies.iter().map(numbers) {
             assert_ne!(seed, unkeyed_seed(id));
@@ -50,7 +50,7 @@ fn random_values_do_not_repeat_across_commands_instances_or_processes() {
 }
 
 #[test]
-fn replicas_that_each_run_a_command_get_the_same_seed() {
+fn all_replicas_that_run_the_same_command_get_the_same_random_seed() {
     let dice = rust("dice");
     let flags = [
         "--vnode",
@@ -75,7 +75,7 @@ fn replicas_that_each_run_a_command_get_the_same_seed() {
 }
 
 #[test]
-fn shadow_gets_the_same_random_values_as_the_serving_version() {
+fn shadow_guest_version_gets_the_same_random_values_as_the_serving_version() {
     let dice = rust("dice");
     let node = beside_kv(&dice, &[]);
     // An empty custom section gives the component a different digest.

@@ -26,7 +26,7 @@ fn fails(reply: &Reply, code: &str, word: &str) {
 }
 
 #[test]
-fn liar_guest_works_in_its_honest_mode() {
+fn faulty_test_guest_serves_normally_when_no_fault_is_enabled() {
     with_liar("honest", |client| {
         assert_eq!(client.run("LIAR.SET key value"), Reply::ok());
         assert_eq!(client.run("LIAR.GET key"), "value".into());
@@ -40,7 +40,7 @@ fn liar_guest_works_in_its_honest_mode() {
 }
 
 #[test]
-fn malformed_batch_answers_fall_back_to_the_typed_interface() {
+fn host_falls_back_to_the_typed_interface_after_malformed_batch_results() {
     for promise in [
         "packed-trap",
         "packed-empty",
@@ -70,7 +70,7 @@ fn malformed_batch_answers_fall_back_to_the_typed_interface() {
 }
 
 #[test]
-fn batch_reply_that_is_not_one_resp_value_is_a_trap() {
+fn batch_interface_reply_that_is_not_exactly_one_resp_value_is_reported_as_a_trap() {
     for promise in ["packed-resp", "packed-resp-two", "packed-resp-cut"] {
         with_liar(promise, |client| {
             assert_eq!(client.run("LIAR.SET key value"), Reply::ok(), "{promise}");
@@ -134,7 +134,7 @@ fn a_failure_in_a_guest_call_for_several_vnodes_counts_only_against_the_faulty_v
 }
 
 #[test]
-fn last_batch_effect_on_a_key_wins() {
+fn last_write_to_a_key_within_a_batched_command_wins() {
     with_liar("packed-again", |client| {
         for (key, value) in [
             ("a", "x"),
@@ -153,7 +153,7 @@ fn last_batch_effect_on_a_key_wins() {
 }
 
 #[test]
-fn disallowed_batch_effects_are_rejected() {
+fn batched_writes_to_undeclared_keys_or_from_read_commands_are_rejected() {
     with_liar("packed-undeclared", |client| {
         fails(
             &client.run("LIAR.SET key value"),
@@ -175,7 +175,7 @@ fn disallowed_batch_effects_are_rejected() {
 }
 
 #[test]
-fn typed_reply_that_is_not_one_valid_value_is_a_trap() {
+fn typed_interface_reply_that_is_not_exactly_one_valid_value_is_reported_as_a_trap() {
     for promise in ["two-values", "no-value", "line-break", "deep", "big-array"] {
         with_liar(promise, |client| {
             assert_eq!(client.run("LIAR.SET key value"), Reply::ok(), "{promise}");
@@ -186,7 +186,7 @@ fn typed_reply_that_is_not_one_valid_value_is_a_trap() {
 }
 
 #[test]
-fn invalid_coverage_page_fails_only_its_command() {
+fn invalid_result_page_from_a_guest_fails_only_that_coverage_command() {
     with_liar("list-half", |client| {
         fails(&client.run("LIAR.LIST"), "GUESTTRAP", "contract");
     });

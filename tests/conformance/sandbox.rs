@@ -1,4 +1,4 @@
-//! A guest may import files, sockets and timers, but gets nothing from them.
+//! A guest may import the WASI file, socket and timer interfaces, but the sandbox denies their use.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;
@@ -7,7 +7,7 @@ use crate::guests::{TempGuest, beside_kv, rust};
 use tests::resp::Reply;
 
 #[test]
-fn files_and_sockets_are_denied_and_sleeping_fails() {
+fn guest_cannot_open_files_or_sockets_or_sleep() {
     let node = beside_kv(&rust("hostile"), &[]);
     let mut client = node.client();
     let denied = Reply::Error("ERR PermissionDenied".into());
@@ -28,7 +28,7 @@ fn files_and_sockets_are_denied_and_sleeping_fails() {
 }
 
 #[test]
-fn printed_lines_reach_the_log() {
+fn guest_stdout_and_stderr_lines_reach_the_node_log() {
     let node = beside_kv(&rust("hostile"), &[]);
     assert_eq!(node.client().run("HOSTILE.PRINT key"), Reply::ok());
     let printed = node.terminate().printed;

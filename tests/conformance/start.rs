@@ -33,7 +33,7 @@ fn does_not_load(promise: &str, words: &[&str]) {
 }
 
 #[test]
-fn failure_in_describe_rejects_the_guest_and_shows_the_cause() {
+fn guest_whose_describe_function_fails_is_rejected_with_the_cause() {
     does_not_load(
         "describe-trap",
         &["failed in describe", "describe on purpose"],
@@ -42,7 +42,7 @@ fn failure_in_describe_rejects_the_guest_and_shows_the_cause() {
 }
 
 #[test]
-fn invalid_descriptor_is_rejected_and_the_field_is_named() {
+fn invalid_guest_descriptor_is_rejected_and_the_error_names_the_field() {
     for (promise, words) in [
         ("no-commands", &["must have 1 to 256 commands", "has 0"][..]),
         ("many-commands", &["must have 1 to 256 commands", "has 300"]),
@@ -59,7 +59,7 @@ fn invalid_descriptor_is_rejected_and_the_field_is_named() {
 }
 
 #[test]
-fn failed_init_rejects_commands_with_the_reason_and_spares_other_services() {
+fn guest_whose_init_fails_rejects_commands_with_the_reason_while_other_services_work() {
     for (promise, why) in [
         ("init-trap", "init on purpose"),
         ("init-refuse", "the moon is in the wrong place"),

@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each crate uses a part")]
 
-/// The golden vectors whose kind starts with `prefix`, from one file's text.
+/// Extracts the golden vectors whose kind starts with `prefix` from the text of a vector file.
 pub(crate) fn golden(file: &str, prefix: &str) -> Vec<Vec<u8>> {
     let lines = file.lines().filter(|line| line.starts_with(prefix));
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();

@@ -21,7 +21,8 @@ pub(crate) struct Board {
     /// Nodes that have left the cluster and exited.
     pub(crate) gone: Vec<&'static str>,
     starts: BTreeMap<&'static str, u64>,
-    /// Each node's latest map since its last start, as cluster id and epoch.
+    /// The cluster id and epoch of the latest cluster map that each node has had since its last
+    /// start.
     epochs: BTreeMap<&'static str, (ClusterId, u64)>,
     /// The nodes that were restored from a backup, each with the cluster's newest map epoch at the
     /// time of the restore.

@@ -62,8 +62,8 @@ pub(crate) async fn run(run: Arc<Run>, plan: Plan, number: u32) -> turmoil::Resu
         sleep(Duration::from_millis(dice.number() % PAUSE_MS_MAX)).await;
         let mut open = match connection.take().filter(|_| !dice.percent(2)) {
             Some(open) => open,
-            // Connect before recording the operation, so that every unknown outcome was at least
-            // sent.
+            // Connect before recording the operation, so that a failed connection attempt is not
+            // recorded as an operation of unknown outcome.
             None => match Connection::open(run.entry_node(&mut dice)).await {
                 Ok(open) => open,
                 Err(_) => continue,

@@ -123,7 +123,8 @@ impl Deaths {
             Victim::Node(node) => Some(node),
             Victim::Claimant => board.claimant(),
         };
-        // If there is no claimant right now, stay armed for the next node that gets here.
+        // If the victim is the claimant and there is none right now, leave the failpoint armed for
+        // the next node that reaches it.
         if let Some(victim) = victim {
             board.note(node, &format!("is at {place}; {victim} dies"));
             *trap = None;

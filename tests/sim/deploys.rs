@@ -166,8 +166,8 @@ async fn roll_out(node: &Shared, name: &str, to: &Component, soak_ms: u64) {
     );
 }
 
-/// Adds 1 to new accounts until `stop` is set, and then reads all of them. Commands may fail while
-/// a node is down, but no reply may be wrong.
+/// A client that deposits 1 into one new account after another until `stop` is set, and then reads
+/// all balances. Commands may fail while a node is down, but no reply may be wrong.
 async fn teller(mut dice: Dice, stop: Rc<Cell<bool>>, checked: Rc<Cell<usize>>) -> turmoil::Result {
     let mut call = async |words: &[&str]| {
         sleep(Duration::from_millis(5)).await;

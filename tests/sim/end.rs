@@ -75,7 +75,8 @@ fn read(world: &mut World, history: &History) -> End {
             let words = End::command(service, &key);
             let reply = loop {
                 match connection.call(&words).await? {
-                    // A healed link may need a moment before it is used again.
+                    // Retry after an error, because nodes may need a moment to reconnect over a
+                    // healed link.
                     Reply::Error(_) => sleep(Duration::from_millis(50)).await,
                     reply => break reply,
                 }

@@ -44,7 +44,7 @@ struct Place {
     name: &'static str,
     /// The role of the node that reaches the failpoint.
     of: Role,
-    /// The most times that the failpoint is passed before it triggers.
+    /// The maximum number of times that nodes reach the failpoint without triggering it.
     passes: u64,
 }
 
@@ -100,8 +100,9 @@ const KNOWN: [(&str, Role, u64); 2] = [
     ("resize-flips", Role::Member, 3),
 ];
 
-/// The seeds to run for one failpoint and one victim role. Except in a soak run, new seeds are used
-/// only when the victim is the node that reaches the failpoint.
+/// The seeds to run for one failpoint and one role of the crashing node. Regression seeds run
+/// unless `SIM_FROM` is set. The other seeds run only in a soak run, or if the crashing node is the
+/// one that reaches the failpoint.
 fn seeds(place: &Place, dies: Role) -> Vec<u64> {
     let (first, count) = (number("SIM_FROM", 1), number("SIM_SEEDS", SEEDS));
     let known = KNOWN.iter().filter(|(name, role, _)| {
@@ -142,7 +143,7 @@ impl Case {
             _ => dice.percent(50),
         };
         match joins {
-            // The other nodes join the first node, so it cannot be the joiner.
+            // Never pick the first node to join, because the cluster forms around that node.
             true => Change::Join(NODES[1 + dice.index(NODES.len() - 1)]),
             false => Change::Leave(NODES[dice.index(NODES.len())]),
         }

@@ -251,7 +251,7 @@ async fn operate(name: &'static str, shared: Arc<Shared>, desired: Arc<Mutex<Des
     }
 }
 
-/// Joins the first desired member, if this node should be a member.
+/// If this node should be a cluster member, joins it to the first node in the desired member list.
 async fn join(name: &str, shared: &Shared, desired: &DesiredState) {
     let first = desired.members.first().filter(|first| **first != name);
     let Some(first) = first.filter(|_| desired.members.contains(name)) else {
@@ -271,7 +271,8 @@ async fn join(name: &str, shared: &Shared, desired: &DesiredState) {
     }
 }
 
-/// Stages the missing changes, and commits once all are staged. The next round retries any failure.
+/// Stages the leaves and the resize that the desired state needs, and commits the plan once all
+/// desired members have joined. The operator's next round retries any failure.
 async fn change(shared: &Shared, map: &ClusterMap, desired: &DesiredState) {
     let staged = map.staged();
     for (node, member) in map.members() {

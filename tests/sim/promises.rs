@@ -42,7 +42,7 @@ fn strict_quorums_give_read_your_writes_and_monotonic_reads() {
         println!("seed {seed}: {sessions}");
         require(&history, &[&sessions]);
     }
-    // The same faults must cause violations when fallbacks may answer.
+    // As a control, the same faults must violate the session guarantees under sloppy quorums.
     let sloppy = Served::default();
     let misses = |seed| {
         let sessions = Sessions::check(&read_heavy_history(seed, &sloppy));

@@ -211,7 +211,8 @@ fn a_large_cluster_settles_and_its_traffic_grows_only_with_the_number_of_peers()
     let open = fleet.connections.lock().unwrap().clone().into_values();
     let (_, open) = spread("connections of a node", open.map(|open| open as u64));
     assert!(bytes < 4000 + 200 * peers);
-    // One control link and one data link in each direction.
+    // Each peer accounts for at most four connections: a control link and a data link in each
+    // direction.
     assert!(open <= 4 * peers);
 
     drop(fleet.board.lock().unwrap().dies(last));

@@ -30,8 +30,9 @@ fn limits(dice: &mut Dice) -> Limits {
     }
 }
 
-/// The resizes of a run, as times and ring sizes. Half of the runs resize, and half of those later
-/// request the original size, which cancels the resize or starts another.
+/// The ring resizes of a run, each as a time and a new ring size. Half of the runs resize the ring.
+/// Half of those later request the original size again, which cancels the first resize or starts a
+/// second one.
 fn rings(seed: u64) -> Vec<(u64, u16)> {
     let mut dice = Dice::of(seed, 2);
     let mut rings = Vec::new();

@@ -205,12 +205,12 @@ fn strong_service_stays_linearizable_under_random_faults() {
 
 /// Regression test: a restored voter must not help elect a leader that lacks committed map changes.
 #[test]
-fn restored_voter_does_not_lose_committed_map_changes() {
+fn restoring_a_raft_voter_from_a_backup_loses_no_committed_cluster_map_changes() {
     run(381, &served(&["vault"]), true);
 }
 
 #[test]
-fn causal_service_is_not_linearizable_under_the_same_faults() {
+fn causal_service_is_not_linearizable_under_random_faults() {
     let served = served(&["vault"]);
     assert!((1..=4).any(|seed| run(seed, &served, false).judgement() == Judgement::Violated));
 }

@@ -190,7 +190,8 @@ impl World {
         self.desired.lock().unwrap().deploys = goal;
     }
 
-    /// Whether a node is a member according to the newest map among the desired members.
+    /// Whether a node is a cluster member, according to the newest cluster map that any of the
+    /// desired members has.
     pub(crate) fn is_member(&self, node: &str) -> bool {
         let board = self.board();
         let maps = self

@@ -139,8 +139,8 @@ impl Cluster {
         self.nodes[number - 1] = Some(self.starter(number, more).start());
     }
 
-    /// Starts a node, new or stopped, on [reserved ports](Starter::reserve_ports) or on its old
-    /// ones (`resp.port()`), and does not wait until it is ready.
+    /// Starts a new or stopped node without waiting until it is ready. `port` is the first of its
+    /// ports: either from [`Starter::reserve_ports`], or the node's previous `resp.port()`.
     pub fn spawn(&mut self, number: usize, port: u16, more: &[&str]) -> &mut Node {
         self.nodes
             .resize_with(self.nodes.len().max(number), || None);

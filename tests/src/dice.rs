@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_matches_published_splitmix64_values() {
+    fn random_generator_matches_published_splitmix64_values() {
         let mut dice = Dice::new(1_234_567);
         let numbers = [(); 3].map(|()| dice.number());
         let published = [
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn within_covers_its_range_and_percent_has_the_right_rate() {
+    fn random_numbers_cover_their_range_and_random_booleans_have_the_requested_probability() {
         let mut dice = Dice::new(1);
         let drawn: std::collections::BTreeSet<u64> =
             (0..200).map(|_| dice.within(&(3..=6))).collect();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn each_stream_number_gives_different_values() {
+    fn random_streams_derived_from_one_seed_give_different_values() {
         let first = |number| Dice::of(7, number).number();
         let drawn: std::collections::BTreeSet<u64> = (0..1_000).map(first).collect();
         assert_eq!(drawn.len(), 1_000);

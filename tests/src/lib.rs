@@ -91,7 +91,8 @@ pub fn guest(name: &str) -> PathBuf {
     path
 }
 
-/// [`PATIENCE`], or the seconds in `TEST_PATIENCE`, with which a failing test gives up sooner.
+/// The timeout for every wait. It is [`PATIENCE`], unless `TEST_PATIENCE` sets a number of seconds
+/// so that a failing test ends sooner.
 fn patience() -> Duration {
     let seconds = std::env::var("TEST_PATIENCE").map(|text| text.parse().expect("seconds"));
     seconds.map_or(PATIENCE, Duration::from_secs)
@@ -251,7 +252,8 @@ pub fn copy(from: &Path, to: &Path) {
 /// snapshot of the disk.
 pub fn snapshot(from: &Path, to: &Path) {
     copy(from, to);
-    // A real node keeps `marks` under `cluster`; a simulated node keeps it at the top level.
+    // Hard-link the `marks` file instead of copying it, so that the node does not detect the copy.
+    // A real node keeps that file under `cluster`, and a simulated node at the top level.
     for marks in ["cluster/marks", "marks"] {
         if std::fs::remove_file(to.join(marks)).is_ok() {
             std::fs::hard_link(from.join(marks), to.join(marks)).expect("a link");

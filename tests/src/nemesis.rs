@@ -95,7 +95,7 @@ pub enum Trouble {
 }
 
 impl Trouble {
-    /// All kinds.
+    /// All kinds of fault.
     pub const ALL: [Trouble; 6] = [
         Trouble::Kill,
         Trouble::Pause,

@@ -30,7 +30,8 @@ fn free_port() -> u16 {
     }
 }
 
-/// Time limits under which no command is refused because the machine is busy. Flags override them.
+/// Generous time limits, so that no command times out merely because the test machine is busy.
+/// Command-line flags override them.
 const PATIENT: [(&str, &str); 2] = [
     ("VNODE_REQUEST_TIMEOUT", "20s"),
     ("VNODE_COMMAND_BUDGET", "10s"),
@@ -67,7 +68,8 @@ impl Starter {
         }
     }
 
-    /// A node with these flags and the guests `kv`, `ping` and `counter`, on disk by default.
+    /// Configures a node with these flags and the guests `kv`, `ping` and `counter`. The node uses
+    /// disk storage by default.
     pub fn three(args: &[&str]) -> Starter {
         let guests = ["--vnode", "kv", "--vnode", "ping", "--vnode", "counter"];
         Starter::new(&[&guests[..], args].concat())
@@ -210,7 +212,8 @@ impl Starter {
     }
 }
 
-/// The RESP, HTTP and peer addresses from the flags. Those in the banner replace them later.
+/// The RESP, HTTP and peer addresses that the command's flags specify. They are used until the node
+/// prints its actual addresses at startup.
 fn addresses_in(command: &Command) -> [SocketAddr; 3] {
     let value = |flag: &str| {
         let mut from_flag = command.get_args().skip_while(|arg| *arg != flag);

@@ -18,7 +18,7 @@ impl RedisServer {
     /// Starts a server with these extra flags and waits until it accepts connections. Reports the
     /// test as skipped and returns `None` if `redis-server` is not installed.
     pub fn start(flags: &[&str]) -> Option<RedisServer> {
-        // Another process may take the port before the server binds it.
+        // Retry with a new port if another process takes the port before the server binds it.
         loop {
             let (folder, port) = (tempfile::tempdir(), Starter::reserve_ports());
             let folder = folder.expect("a temporary folder");
@@ -40,7 +40,8 @@ impl RedisServer {
         }
     }
 
-    /// `None` while the server is starting, and false if its port was taken.
+    /// Whether the server has started. Returns `None` while it is still starting, and false if it
+    /// exited because its port was in use.
     fn has_started(&mut self) -> Option<bool> {
         let status = self.child.try_wait().expect("a child");
         let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();

@@ -26,13 +26,14 @@ const STALE_PERCENT: u8 = 10;
 /// A kind of key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A set that only grows, for C1 and C5.
+    /// A grow-only set, for the acknowledged-set (C1) and session (C5) checkers.
     Set,
-    /// A causal register with siblings, whose writes carry a context, for C2 and C5.
+    /// A causal register with siblings, whose writes carry a context. It is for the causal (C2) and
+    /// session (C5) checkers.
     Causal,
-    /// A counter, for C3, C5 and C7.
+    /// A counter, for the counter (C3), session (C5) and duplicate-execution (C7) checkers.
     Counter,
-    /// A register, for C4 and C5.
+    /// A single-value register, for the linearizability (C4) and session (C5) checkers.
     Register,
 }
 
@@ -109,8 +110,8 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The workload of one client. Equal arguments, and equal outcomes of reads, give equal
-    /// requests.
+    /// Creates the workload of one client. Its requests are determined by these arguments and by
+    /// the results of its reads.
     pub fn new(plan: &Plan, seed: u64, client: u32) -> Workload {
         Workload {
             plan: plan.clone(),

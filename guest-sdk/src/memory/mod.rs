@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn returned_context_does_not_cover_unseen_siblings() {
+    fn causal_context_returned_by_a_write_does_not_cover_unseen_siblings() {
         let memory = &mut Memory::new(1, Merge::Siblings);
         let put = |memory: &mut Memory, value: &str, context: &[u8]| {
             within(memory, || put_object(b"k", value.as_bytes(), context)).unwrap()

@@ -5,7 +5,8 @@ use crate::bindings::vnode::host::ranges::Range;
 use crate::store::{Projection, Row};
 use crate::{Error, Result};
 
-/// The marker before the hash in a private prefix. The host uses a different marker.
+/// The first bytes of a private row's key, which are followed by the tag's hash. The real host uses
+/// different bytes.
 const PRIVATE: &[u8] = b"\xffprivate:";
 
 pub(crate) fn private_prefix(key: &[u8]) -> Result<Vec<u8>> {
@@ -13,7 +14,7 @@ pub(crate) fn private_prefix(key: &[u8]) -> Result<Vec<u8>> {
     Ok([PRIVATE, &hash(key).to_be_bytes()].concat())
 }
 
-/// The hash of a private row; `None` for any other key.
+/// The tag hash that is embedded in the key of a private row; `None` for any other key.
 pub(super) fn private_hash(key: &[u8]) -> Option<u64> {
     let hash = key.strip_prefix(PRIVATE)?.first_chunk()?;
     Some(u64::from_be_bytes(*hash))

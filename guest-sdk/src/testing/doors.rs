@@ -9,7 +9,7 @@ use crate::{Error, Format, Reply, Result, Vnode};
 /// The position of a declared key, and its new value or `None` for a delete.
 type Effect = (usize, Option<(Vec<u8>, Lifetime)>);
 
-/// The guest's answer to one frame.
+/// The guest's result for one command of a batch call.
 #[derive(Debug, PartialEq)]
 pub(super) enum Answer {
     /// The command succeeded, with these writes and this reply.
@@ -18,7 +18,7 @@ pub(super) enum Answer {
     Deferred,
 }
 
-/// Encodes one frame for `command`. `value` looks up a key's stored value.
+/// Encodes `command` as input for the batch interface. `value` looks up a key's stored value.
 pub(super) fn frame<T: Vnode>(
     command: &types::Command,
     spec: &CommandSpec,
@@ -58,7 +58,7 @@ pub(super) fn frame<T: Vnode>(
     frame
 }
 
-/// Decodes `answers`, which must hold exactly one answer.
+/// Decodes the output of a batch call, which must contain the result of exactly one command.
 pub(super) fn answer(answers: &[u8]) -> Result<Answer> {
     let mut reader = Reader(answers);
     let answer = reader
@@ -71,7 +71,7 @@ pub(super) fn answer(answers: &[u8]) -> Result<Answer> {
     }
 }
 
-/// Rebuilds one reply from a pre-order list of nodes.
+/// Rebuilds one nested reply from its flattened WIT representation.
 pub(super) fn raise(nodes: types::Reply) -> Result<Reply> {
     match <[Reply; 1]>::try_from(raise_all(nodes)?) {
         Ok([reply]) => Ok(reply),
@@ -82,7 +82,7 @@ pub(super) fn raise(nodes: types::Reply) -> Result<Reply> {
     }
 }
 
-/// Rebuilds all replies in a pre-order list of nodes.
+/// Rebuilds a sequence of nested replies from their flattened WIT representation.
 pub(super) fn raise_all(nodes: types::Reply) -> Result<Vec<Reply>> {
     let mut nodes = nodes.into_iter();
     let mut replies = Vec::new();
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_round_trip_through_nodes_and_resp3() {
+    fn replies_round_trip_through_the_wit_and_resp3_encodings() {
         for reply in replies() {
             assert_eq!(raise(convert::lower(reply.clone())), Ok(reply.clone()));
             let mut wire = Vec::new();
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_answer_is_rejected() {
+    fn truncated_batch_call_result_is_rejected() {
         let mut whole = vec![0, 1, 0, 0, 0, 1, 1, 0, 0, 0, b'v', 5, 0, 0, 0];
         whole.extend(b"+OK\r\n");
         let done = Answer::Done {

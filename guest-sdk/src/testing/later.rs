@@ -44,7 +44,8 @@ pub(super) struct Later {
 }
 
 impl Later {
-    /// Records an effect of a committed command with this tag.
+    /// Records one effect, such as a timer or message, of a committed command. `tag` is the hash of
+    /// that command's tag.
     pub(super) fn commit(&mut self, (service, tag): (&str, u64), now_ms: u64, effect: Effect) {
         let task = |due_ms: u64, every_ms: Option<u64>, call| Task {
             due_ms,

@@ -38,7 +38,8 @@ impl Vnode for Counter {
             "DECRBY" => -i128::from(command.int(2)?),
             "COUNT" => {
                 let sum = stored(key)?.sum();
-                // Concurrent increments may together overflow an `i64`.
+                // Clamp the sum, because concurrent increments on different replicas may together
+                // overflow an `i64`.
                 let sum = sum.clamp(i64::MIN.into(), i64::MAX.into());
                 return i64::try_from(sum).map(Reply::int).map_err(|_| Error::overflow());
             }

@@ -19,7 +19,8 @@ pub(crate) struct Tally(BTreeMap<u64, (u128, u128)>);
 impl Tally {
     /// The inverse of [`encode`](Self::encode); `None` for any other bytes.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
-        // The formats cannot be confused: only the narrow one has a length divisible by 8.
+        // The length identifies the encoding: it is divisible by 8 with 8-byte totals, and odd with
+        // 16-byte totals because of the marker byte.
         let (entries, size) = match bytes {
             [entries @ .., WIDE] if entries.len().is_multiple_of(40) => (entries, 16),
             _ if bytes.len().is_multiple_of(24) => (bytes, 8),
@@ -103,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn merge_is_commutative_associative_and_idempotent() {
+    fn counter_merge_is_commutative_associative_and_idempotent() {
         let join = |values: &[&Vec<u8>]| {
             merge(
                 b"k",
@@ -125,11 +126,12 @@ mod tests {
     }
 
     #[test]
-    fn encoding_round_trips() {
+    fn counter_state_round_trips_through_its_encoding() {
         for bytes in samples() {
             assert_eq!(Tally::decode(&bytes).unwrap().encode(), bytes);
         }
-        // Small totals keep the narrow format, which older versions merge during an upgrade.
+        // Small totals must keep the 8-byte encoding, because older guest versions still merge
+        // these values during an upgrade.
         assert!(samples()[..5].iter().all(|bytes| bytes.len() % 24 == 0));
         assert_eq!(Tally::decode(b"12345"), None);
         assert_eq!(Tally::decode(&[0; 25]), None);

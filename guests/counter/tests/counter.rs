@@ -12,7 +12,7 @@ fn replica(actor: u64) -> TestVnode<Counter> {
 }
 
 #[test]
-fn counts_up_and_down() -> Result<()> {
+fn counter_reflects_increments_and_decrements() -> Result<()> {
     for door in [Door::Batch, Door::Typed] {
         let mut counter = replica(1).through(door);
         assert_eq!(counter.call("COUNT hits")?, 0);
@@ -28,7 +28,7 @@ fn counts_up_and_down() -> Result<()> {
 }
 
 #[test]
-fn overflow_and_non_integers_are_rejected() -> Result<()> {
+fn counter_rejects_overflowing_and_non_integer_increments() -> Result<()> {
     let mut counter = replica(1);
     counter.call("INCRBY a 9223372036854775807")?;
     assert_eq!(counter.call("INCR a"), Err(Error::overflow()));
@@ -52,7 +52,7 @@ fn counter_still_works_after_its_totals_exceed_64_bits() -> Result<()> {
 }
 
 #[test]
-fn concurrent_increments_all_count() -> Result<()> {
+fn merging_counter_replicas_counts_each_concurrent_increment_once() -> Result<()> {
     let (mut east, mut west) = (replica(1), replica(2));
     east.call("INCRBY hits 3")?;
     west.call("INCRBY hits 4")?;

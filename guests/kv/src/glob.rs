@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_match_as_in_redis() {
+    fn glob_patterns_match_as_in_redis() {
         let table = [
             ("*", "", true),
             ("*", "anything", true),
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn many_stars_do_not_cause_exponential_backtracking() {
+    fn glob_with_many_wildcards_does_not_backtrack_exponentially() {
         let pattern = b"a*".repeat(500);
         let text = b"a".repeat(4000);
         assert!(matches(&pattern, &text));

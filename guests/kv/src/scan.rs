@@ -11,7 +11,7 @@ const SCAN_COUNT: u32 = 10;
 /// The cap on SCAN's COUNT, which is only a hint in Redis too.
 const SCAN_COUNT_MAX: u32 = 1000;
 
-/// `KEYS [pattern]`
+/// Runs one page of `KEYS [pattern]`, which lists the matching keys.
 pub(crate) fn keys(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     if command.words() > 2 {
         return Err(command.wrong_arity());
@@ -19,7 +19,7 @@ pub(crate) fn keys(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     matching_keys(cursor, PAGE_ROWS, command.get(1))
 }
 
-/// `VALUES`
+/// Runs one page of `VALUES`, which lists all values.
 pub(crate) fn values(cursor: Option<&[u8]>) -> Result<Page> {
     let scan = store::scan(cursor, PAGE_ROWS, Projection::Rows)?;
     Ok(Page::new(
@@ -28,13 +28,13 @@ pub(crate) fn values(cursor: Option<&[u8]>) -> Result<Page> {
     ))
 }
 
-/// `DBSIZE`
+/// Runs `DBSIZE`, which counts the keys.
 pub(crate) fn size() -> Result<Page> {
     let count = i64::try_from(store::count()?).unwrap_or(i64::MAX);
     Ok(Page::last([count]))
 }
 
-/// `CLEAR`
+/// Runs one page of `CLEAR`, which deletes all keys.
 pub(crate) fn clear(cursor: Option<&[u8]>) -> Result<Page> {
     let scan = store::scan(cursor, PAGE_ROWS, Projection::Keys)?;
     for row in scan.rows {

@@ -1,4 +1,4 @@
-//! Times to live, with Redis's replies.
+//! Tests that the expiry commands behave and reply as in Redis.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use guest_sdk::{Error, Identity, Reply, Result};
 use kv::Kv;
 
 #[test]
-fn a_key_lasts_until_its_deadline_through_both_interfaces() -> Result<()> {
+fn key_expires_at_its_deadline_in_both_the_batch_and_typed_interfaces() -> Result<()> {
     let (ok, int) = (Reply::ok, Reply::int);
     for door in [Door::Batch, Door::Typed] {
         let mut kv = TestVnode::<Kv>::new().through(door);

@@ -13,7 +13,7 @@ fn filled(keys: usize) -> Result<TestVnode<Kv>> {
 }
 
 #[test]
-fn values_are_readable_until_deleted() -> Result<()> {
+fn stored_values_survive_a_restart_and_are_readable_until_deleted() -> Result<()> {
     for door in [Door::Batch, Door::Typed] {
         let mut kv = TestVnode::<Kv>::new().through(door);
         assert_eq!(kv.call("GET a")?, Reply::nil());
@@ -71,7 +71,7 @@ fn unsupported_redis_options_are_rejected_not_ignored() {
 }
 
 #[test]
-fn coverage_sees_every_row_once() -> Result<()> {
+fn keys_scan_and_other_coverage_commands_see_every_row_once() -> Result<()> {
     let mut kv = filled(2500)?;
     let all: Vec<_> = kv.rows().into_keys().map(|key| String::from_utf8(key).unwrap()).collect();
     assert_eq!(sorted(&kv.call("KEYS")?), all);
@@ -90,7 +90,7 @@ fn coverage_sees_every_row_once() -> Result<()> {
 }
 
 #[test]
-fn scan_page_size_follows_count() -> Result<()> {
+fn scan_count_option_sets_the_page_size() -> Result<()> {
     let mut kv = filled(30)?;
     for (line, expected) in [
         ("SCAN 0", 10),
@@ -105,7 +105,7 @@ fn scan_page_size_follows_count() -> Result<()> {
 }
 
 #[test]
-fn concurrent_values_stay_until_a_context_replaces_them() -> Result<()> {
+fn siblings_remain_until_a_write_with_their_causal_context_replaces_them() -> Result<()> {
     let at = |node: &str, actor| {
         TestVnode::<Kv>::with(Identity {
             node: node.into(),
@@ -149,7 +149,7 @@ fn concurrent_values_stay_until_a_context_replaces_them() -> Result<()> {
 }
 
 #[test]
-fn vput_returns_the_context_for_the_next_vput() -> Result<()> {
+fn vput_returns_a_causal_context_that_the_next_vput_can_use() -> Result<()> {
     let mut kv = TestVnode::<Kv>::new();
     assert_eq!(
         kv.call("VGET k")?,

@@ -7,7 +7,7 @@ use guest_sdk::{Error, Reply, Result};
 use limiter::Limiter;
 
 #[test]
-fn a_window_begins_with_its_first_request_and_is_not_extended() -> Result<()> {
+fn rate_limit_window_starts_at_the_first_request_and_later_ones_do_not_extend_it() -> Result<()> {
     let mut limiter = TestVnode::<Limiter>::new();
     assert_eq!(limiter.call("TAKE ann 2 1000")?, Reply::int(1));
     limiter.advance(Duration::from_millis(999));

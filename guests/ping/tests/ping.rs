@@ -26,7 +26,7 @@ fn ping_replies_with_partition_and_node() -> Result<()> {
 }
 
 #[test]
-fn ping_with_a_number_replies_with_its_successor() -> Result<()> {
+fn ping_with_a_number_replies_with_that_number_plus_one() -> Result<()> {
     let reply = vnode().call("PING.PING 3")?;
     let expected = [
         Reply::simple("pong"),

@@ -26,7 +26,7 @@ pub(crate) fn out_of_range(min: i64, max: i64) -> Error {
     format!("value is out of range, value must between {min} and {max}").into()
 }
 
-/// A count of at least `min`. Anything else fails with `complaint`.
+/// Parses a count that must be at least `min`. Any other input fails with the message `complaint`.
 pub(crate) fn count(word: &[u8], min: i64, complaint: &'static str) -> Result<usize> {
     let count = integer(word).ok().filter(|count| *count >= min);
     count.map(magnitude).ok_or_else(|| complaint.into())
@@ -42,7 +42,7 @@ pub(crate) fn magnitude(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }
 
-/// A float that is not NaN, and that neither overflows nor underflows to zero.
+/// Parses a float. Returns `None` for NaN, and for a number that overflows or underflows to zero.
 pub(crate) fn float(word: &[u8]) -> Option<f64> {
     let number: f64 = parse(word)?;
     let mut mantissa = word.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));

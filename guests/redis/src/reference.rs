@@ -36,7 +36,7 @@ fn page() -> String {
         page += &format!("\n## {title}\n\n| Command | Arguments | Summary |\n|---|---|---|\n");
         page.extend(commands.iter().map(row));
     }
-    page += &format!("\n## {last_title}\n\nThese commands answer with an error that says so.\n\n");
+    page += &format!("\n## {last_title}\n\nThese commands return a \"not supported\" error.\n\n");
     page += "| Feature | Commands |\n|---|---|\n";
     for commands in unsupported::COMMANDS.chunk_by(|a, b| a.spec.summary == b.spec.summary) {
         let names: Vec<_> = commands.iter().map(|one| format!("`{}`", one.spec.name)).collect();

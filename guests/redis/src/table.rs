@@ -63,7 +63,7 @@ impl Definition {
         self
     }
 
-    /// Every `step`th argument is a key, and the host runs the command once for each.
+    /// Declares that every `step`th argument is a key. The host runs the command once per key.
     pub(crate) const fn per_key(mut self, step: u32, aggregate: Aggregate) -> Self {
         self.spec.aggregate = aggregate;
         self.keys(1, -1, step)
@@ -135,7 +135,7 @@ pub(crate) const fn get(mut index: usize) -> Option<&'static Definition> {
     None
 }
 
-#[expect(clippy::indexing_slicing, reason = "only the compiler runs this")]
+#[expect(clippy::indexing_slicing, reason = "evaluated only at compile time")]
 pub(crate) const fn names<const N: usize>(commands: &[Definition; N]) -> [&'static str; N] {
     let (mut names, mut index) = ([""; N], 0);
     while index < N {

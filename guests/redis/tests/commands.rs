@@ -77,7 +77,7 @@ fn small_collections_return_members_in_the_same_order_as_redis() {
 }
 
 #[test]
-fn floats_are_added_with_extended_precision() {
+fn incrbyfloat_adds_with_extended_precision() {
     check(&[
         ("SET n 0.1; INCRBYFLOAT n 0.2", "0.3"),
         ("SET n 5.0e3; INCRBYFLOAT n 2.0e2", "5200"),
@@ -119,7 +119,7 @@ fn blocking_commands_wait_only_if_there_is_nothing_to_pop() {
 }
 
 #[test]
-fn random_member_commands_can_return_every_member_and_return_nothing_else() {
+fn random_member_commands_return_only_existing_members_and_can_return_each_one() {
     let mut redis = TestVnode::<Redis>::new();
     let members: BTreeSet<_> = (0..600).map(|n| format!("member:{n}")).collect();
     for member in &members {
@@ -152,7 +152,7 @@ fn huge_counts_and_offsets_from_clients_cause_no_huge_allocation() {
 }
 
 #[test]
-fn memory_usage_is_close_to_the_stored_size() {
+fn memory_usage_command_estimates_the_stored_size_within_ten_percent() {
     let mut redis = TestVnode::<Redis>::new();
     run(
         &mut redis,

@@ -71,7 +71,7 @@ fn every_way_of_removing_a_collection_reclaims_all_its_rows() {
 }
 
 #[test]
-fn shrinking_collection_frees_its_pages_without_a_timer() {
+fn shrinking_a_collection_frees_its_storage_pages_immediately() {
     let mut redis = Vnode::new();
     fill(&mut redis, "RPUSH", b"list", 5000);
     fill(&mut redis, "ZADD", b"zset", 5000);
@@ -88,7 +88,7 @@ fn shrinking_collection_frees_its_pages_without_a_timer() {
 }
 
 #[test]
-fn reclaim_timers_do_not_touch_live_collections() {
+fn page_cleanup_timers_leave_existing_collections_unchanged() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"old", 500);
     let content = redis.call("HGETALL old").unwrap();
@@ -107,7 +107,7 @@ fn reclaim_timers_do_not_touch_live_collections() {
 }
 
 #[test]
-fn reclaim_is_harmless_with_any_arguments() {
+fn reclaim_command_with_forged_arguments_deletes_no_live_data() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"k", 500);
     // Act as a client that forges a collection's bookkeeping. Store a string whose bytes decode as
@@ -130,7 +130,7 @@ fn reclaim_is_harmless_with_any_arguments() {
 }
 
 #[test]
-fn keys_are_binary_safe() {
+fn collection_keys_are_binary_safe() {
     let keys: [&[u8]; 6] = [b"", b"a}b", b"{}x", b"{", b"\xff\x00\r\n", &[b'k'; 4096]];
     for (add, count) in TYPES {
         let mut redis = Vnode::new();
@@ -147,7 +147,7 @@ fn keys_are_binary_safe() {
 }
 
 #[test]
-fn members_may_be_almost_as_long_as_a_row() {
+fn collections_accept_members_close_to_the_row_size_limit() {
     let mut redis = Vnode::new();
     let members: Vec<_> = (b'a'..=b'h').map(|byte| vec![byte; 1_000_000]).collect();
     for member in &members {
@@ -174,7 +174,7 @@ fn members_may_be_almost_as_long_as_a_row() {
 }
 
 #[test]
-fn long_shared_prefixes_keep_a_sorted_set_usable() {
+fn sorted_set_members_with_long_common_prefixes_use_a_bounded_number_of_rows() {
     let mut redis = Vnode::new();
     let member = |n: usize| format!("{}{n:03}", "-".repeat(100_000));
     for n in 0..100 {

@@ -19,7 +19,7 @@ fn withdrawal_needs_a_sufficient_balance() -> Result<()> {
 }
 
 #[test]
-fn a_refused_transfer_changes_no_row() -> Result<()> {
+fn rejected_transfer_leaves_the_wallets_balances_and_statement_unchanged() -> Result<()> {
     let mut wallet = TestVnode::<Wallet>::new();
     wallet.call("DEPOSIT ann 10")?;
     wallet.call("SAVE ann 11").unwrap_err();

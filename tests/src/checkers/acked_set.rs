@@ -115,7 +115,8 @@ impl AckedSet {
     }
 }
 
-/// The most conclusive attempt to add each element: acknowledged, then unknown, then rejected.
+/// Picks one add operation for each element. Prefers an acknowledged attempt, then one of unknown
+/// outcome, then a rejected one.
 fn attempts<'a>(operations: &[&'a Operation]) -> BTreeMap<u64, &'a Operation> {
     let weight = |operation: &Operation| match operation {
         operation if operation.is_ok() => 2,
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledged_elements_are_required_and_unknown_ones_optional() {
+    fn set_checker_requires_acknowledged_elements_and_allows_those_of_unknown_outcome() {
         let history = history([
             done(1, add(1), 0..2),
             unknown(2, add(2), 1..5),
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_phantom_and_failed_elements_are_reported_separately() {
+    fn set_checker_reports_lost_never_added_and_rejected_elements_separately() {
         let history = history([
             done(1, add(1), 0..2),
             done(1, add(2), 3..4),
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_that_was_acknowledged_counts_once() {
+    fn set_checker_counts_a_retried_add_once_if_any_attempt_was_acknowledged() {
         let history = history([
             unknown(1, add(1), 0..2),
             done(1, add(1), 3..4),
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_final_read_or_empty_history_is_undecided() {
+    fn set_checker_is_undecided_without_a_final_read_or_with_an_empty_history() {
         let one = history([done(1, add(1), 0..2)]);
         let unread = AckedSet::check(&one, &BTreeMap::new());
         assert_eq!(unread.judgement(), Judgement::Undecided);
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn explanation_is_truncated_but_counts_are_complete() {
+    fn set_checker_truncates_its_list_of_violations_but_counts_all_of_them() {
         let history = history((0..25).map(|element| done(1, add(element), 0..2)));
         let verdict = AckedSet::check(&history, &end(&[]));
         assert_eq!(verdict.lost.len(), 25);

@@ -48,8 +48,8 @@ impl Ancestry {
         self.reach(numbers.copied().collect())
     }
 
-    /// The ancestors of these writes. It includes one of the writes only if another descends from
-    /// it.
+    /// The proper ancestors of the given writes. A given write is included only if another given
+    /// write descends from it.
     pub(crate) fn strict_past(&self, of: impl IntoIterator<Item = u64>) -> Past<'_> {
         let numbers = of.into_iter().filter_map(|id| self.numbers.get(&id));
         let parents = numbers.filter_map(|number| self.parents.get(*number));

@@ -114,8 +114,8 @@ impl Convergence {
         }
         let stray = range >= expected.ranges;
         let holders: BTreeSet<u32> = copies.iter().map(|(_, copy)| copy.partition).collect();
-        // If two nodes both claim one partition, the number of copies looks right although one is
-        // missing.
+        // Also check that the copies are on distinct partitions. Two nodes that report the same
+        // partition could otherwise hide a missing copy.
         let doubled = holders.len() != copies.len();
         if stray || doubled || copies.len() != expected.copies {
             let held = copies.iter();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn converged_cluster_passes() {
+    fn convergence_checker_accepts_a_cluster_with_equal_replicas() {
         let verdict = Convergence::check(THREE, &converged());
         assert_eq!(verdict.explanation(), "");
         assert_eq!(
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn explanation_lists_each_kind_of_divergence() {
+    fn convergence_checker_reports_each_kind_of_divergence() {
         let mut nodes = converged();
         nodes[1].replicas[0].digest = "other".into();
         nodes[2].fallback_bytes = 17;
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn range_with_no_copy_or_an_extra_copy_is_reported() {
+    fn convergence_checker_reports_a_range_with_no_replica_or_an_extra_replica() {
         let mut nodes = converged();
         for state in &mut nodes {
             state.replicas.retain(|replica| replica.range != 5);
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn two_owners_of_one_partition_do_not_make_up_for_a_missing_copy() {
+    fn convergence_checker_reports_a_missing_replica_even_if_another_is_reported_twice() {
         let mut nodes = converged();
         let replica = nodes[0].replicas[0].clone();
         let of_another = |each: &Replica| each.range != replica.range || each.partition == 1;
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_node_report_makes_the_verdict_undecided() {
+    fn convergence_checker_is_undecided_if_a_node_did_not_report() {
         let verdict = Convergence::check(THREE, &converged()[..2]);
         assert_eq!(verdict.judgement(), Judgement::Undecided);
         assert!(
@@ -286,7 +286,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_single_differing_digest_is_reported(
+        fn convergence_checker_reports_any_replica_whose_digest_differs(
             node in 0..3_usize,
             at in any::<prop::sample::Index>(),
         ) {

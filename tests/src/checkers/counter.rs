@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn final_count_must_lie_between_acknowledged_and_attempted_totals() {
+    fn final_counter_value_must_lie_between_the_acknowledged_and_attempted_totals() {
         let history = history([
             done(1, ONE, 0..2),
             done(2, Action::Increment { by: 5 }, 1..3),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_final_read_or_empty_history_does_not_pass() {
+    fn counter_checker_does_not_pass_without_a_final_read_or_with_an_empty_history() {
         let one = history([done(1, ONE, 0..2)]);
         let unread = Counter::check(&one, &BTreeMap::new());
         assert_eq!(unread.judgement(), Judgement::Undecided);
@@ -264,7 +264,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lost_or_repeated_increment_is_caught(
+        fn counter_checker_detects_a_lost_or_repeated_increment(
             unknown_applied in prop::collection::vec(any::<bool>(), 0..10),
             acked in 1..50_u64,
         ) {

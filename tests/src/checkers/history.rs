@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 /// The file format's version. Files of other versions are rejected.
 const FORMAT: u32 = 1;
 
-/// The most values of an answer that `Display` shows. The file has all of them.
+/// The maximum number of values that `Display` shows for one reply. The saved history file contains
+/// all values.
 const SHOWN_MAX: usize = 12;
 
 /// A client's request.
@@ -128,7 +129,7 @@ pub enum Outcome {
 /// One operation of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The client, whose operations are a session.
+    /// The id of the client that sent the operation. One client's operations form a session.
     pub client: u32,
     /// The key.
     pub key: String,
@@ -396,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn history_round_trips_through_a_file() {
+    fn operation_history_round_trips_through_a_file() {
         let history = every_kind();
         let text = written(&history);
         assert_eq!(text.lines().count(), 7);
@@ -409,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_or_unknown_format_file_is_rejected_with_a_line_number() {
+    fn truncated_or_unknown_format_history_file_is_rejected_with_a_line_number() {
         let text = written(&every_kind());
         let refused = |text: &str| History::read(text.as_bytes()).unwrap_err().to_string();
         let whole_lines: Vec<&str> = text.lines().collect();
@@ -428,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn display_truncates_long_answers() {
+    fn displaying_a_recorded_read_truncates_a_long_list_of_values() {
         let all: Vec<u64> = (0..14).collect();
         let long = read(1, &all, 0..1).to_string();
         let shown = "[0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11] and 2 more";
@@ -437,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn each_operation_is_displayed_on_one_line() {
+    fn each_recorded_operation_is_displayed_on_one_line() {
         let history = every_kind();
         let lines: Vec<String> = history
             .operations

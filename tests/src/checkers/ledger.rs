@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_runs_once_on_each_replica() {
+    fn duplicate_execution_checker_allows_one_run_of_a_command_per_replica() {
         let verdict = Ledger::check(&[
             row("kv/3@a", 0xbeef, 1, 1),
             row("kv/4@b", 0xbeef, 1, 1),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_before_and_after_a_guest_swap_count_as_a_duplicate() {
+    fn command_that_runs_before_and_after_a_guest_upgrade_is_reported_as_a_duplicate() {
         let verdict = Ledger::check(&[row("kv/3@a", 0xbeef, 1, 1), row("kv/3@a", 0xbeef, 2, 1)]);
         assert_eq!(verdict.judgement(), Judgement::Violated);
         assert_eq!(
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn two_commands_under_one_id_are_found() {
+    fn duplicate_execution_checker_reports_two_commands_that_share_a_request_id() {
         let mut other = row("kv/4@b", 1, 1, 1);
         other.digest = 8;
         let verdict = Ledger::check(&[row("kv/3@a", 1, 1, 1), other]);
@@ -183,13 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn empty_ledger_is_undecided() {
+    fn duplicate_execution_checker_is_undecided_without_recorded_executions() {
         assert_eq!(Ledger::check(&[]).judgement(), Judgement::Undecided);
     }
 
     proptest! {
         #[test]
-        fn any_duplicate_run_is_reported(
+        fn duplicate_execution_checker_reports_any_command_that_a_vnode_ran_twice(
             ran in prop::collection::btree_set((0..5_u32, 0..50_u128), 1..80),
             at in any::<prop::sample::Index>(),
             generation in 0..3_u64,

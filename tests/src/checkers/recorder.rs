@@ -57,7 +57,8 @@ impl Recorder {
     /// The history so far. Operations that have not completed have an unknown outcome.
     pub fn history(&self, note: impl Into<String>) -> History {
         let mut operations = self.operations().clone();
-        // Threads read the clock and take the lock in different orders.
+        // Sort by invocation time, because threads may acquire the lock in a different order than
+        // they read the clock.
         operations.sort_by_key(|operation| operation.invoked);
         History {
             note: note.into(),
@@ -80,7 +81,7 @@ mod tests {
     use crate::checkers::Answer;
 
     #[test]
-    fn operations_from_many_threads_are_sorted_by_invocation_time() {
+    fn recorder_sorts_operations_from_many_threads_by_invocation_time() {
         let (recorder, clock) = (Recorder::new(), AtomicU64::new(0));
         let tick = || clock.fetch_add(1, Ordering::SeqCst);
         std::thread::scope(|scope| {
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_operation_has_an_unknown_outcome() {
+    fn operation_that_never_completes_is_recorded_with_an_unknown_outcome() {
         let recorder = Recorder::new();
         drop(recorder.invoke(3, 1, "k", Action::Read));
         let history = recorder.history("");

@@ -16,7 +16,7 @@ pub struct VaultState {
     pub version: i64,
     /// The id of the last write, or 0.
     pub writer: i64,
-    /// The id of the write before that, or 0.
+    /// The id of the second-to-last write, or 0 if there is none.
     pub previous: i64,
     /// Two accounts between which money moves.
     pub accounts: [i64; 2],
@@ -82,7 +82,8 @@ impl VaultCall {
     }
 }
 
-/// Whether the history of each vault is linearizable, atomic over its rows, and free of repeats.
+/// The result of checking that each vault's commands were linearizable, atomic across rows, and
+/// applied at most once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Serial {
     /// The number of commands that succeeded.
@@ -248,14 +249,14 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_unknown_outcome_may_run_late() {
+    fn serial_order_checker_allows_a_timed_out_write_to_take_effect_later() {
         let lost = (Store(1), VaultOutcome::Unknown("timeout".into()));
         let calls = [lost, (Swap(2, 0), done(1, 2, 0)), (Peek, done(2, 1, 2))];
         assert_eq!(violation(calls), None);
     }
 
     #[test]
-    fn each_kind_of_violation_is_found() {
+    fn serial_order_checker_detects_each_kind_of_inconsistent_reply() {
         let after_one = |call| violation([(Store(1), done(1, 1, 0)), call]).unwrap();
         assert!(after_one((Peek, done(0, 0, 0))).contains("missing"));
         assert!(after_one((Store(2), done(1, 2, 0))).contains("two states"));

@@ -210,7 +210,7 @@ impl<'a> Key<'a> {
     }
 }
 
-/// A read, with all writes that it reflects.
+/// A read operation, with the writes that it returned and their causal ancestors.
 struct Read<'a> {
     operation: &'a Operation,
     values: BTreeSet<u64>,
@@ -262,7 +262,8 @@ impl<'a> Read<'a> {
 }
 
 impl Verdict for Sessions {
-    /// Any single violation fails. Use the rate methods where only the rates matter.
+    /// A single violation of a session guarantee fails the check. Tests that tolerate violations
+    /// use the `*_rate` methods instead.
     fn judgement(&self) -> Judgement {
         if !self.own_write_missing.is_empty() || !self.went_back.is_empty() {
             Judgement::Violated

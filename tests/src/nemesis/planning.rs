@@ -25,7 +25,8 @@ pub(super) fn steps(seed: u64, limits: &Limits) -> Vec<Step> {
         }
         planning.trouble();
     }
-    // At equal times repairs sort first; otherwise the limits would be exceeded briefly.
+    // Sort repairs before faults that have the same time. Otherwise the limits on concurrent faults
+    // would briefly be exceeded.
     let mut steps = planning.steps;
     steps.sort_by_key(|step| (step.at_ms, !step.heals));
     steps

@@ -60,7 +60,7 @@ fn limits() -> impl Strategy<Value = Limits> {
 
 proptest! {
     #[test]
-    fn schedule_respects_its_limits_and_heals_every_fault(
+    fn fault_schedule_respects_its_limits_and_heals_every_fault(
         seed in any::<u64>(),
         limits in limits(),
     ) {
@@ -82,14 +82,14 @@ proptest! {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_schedule_and_another_does_not() {
+fn equal_seeds_give_equal_fault_schedules_and_different_seeds_do_not() {
     let limits = Limits::new(5);
     assert_eq!(Schedule::new(7, &limits), Schedule::new(7, &limits));
     assert_ne!(Schedule::new(7, &limits), Schedule::new(8, &limits));
 }
 
 #[test]
-fn default_limits_produce_every_kind_of_fault() {
+fn default_fault_schedules_include_every_kind_of_fault() {
     let mut kinds = BTreeSet::new();
     for seed in 0..20 {
         let schedule = Schedule::new(seed, &Limits::new(5));
@@ -111,7 +111,7 @@ fn default_limits_produce_every_kind_of_fault() {
 }
 
 #[test]
-fn split_cuts_only_links_between_a_minority_and_the_majority() {
+fn network_split_cuts_only_links_between_the_minority_and_the_majority() {
     let limits = Limits {
         troubles: vec![Trouble::Split],
         cuts_max: 1,
@@ -129,7 +129,8 @@ fn split_cuts_only_links_between_a_minority_and_the_majority() {
                 .any(|(one, other)| one == node || other == node)
         };
         sizes.insert((1..=5).filter(whole).count());
-        // One node against four, or two against three.
+        // Splitting five nodes cuts at most six links, which happens with two nodes on one side and
+        // three on the other.
         assert!(active.cut.len() <= 6, "{active:?}");
     }
     assert!(sizes.contains(&0) && sizes.contains(&5), "{sizes:?}");
@@ -137,7 +138,7 @@ fn split_cuts_only_links_between_a_minority_and_the_majority() {
 
 /// Pins the schedule of one seed, because seeds in bug reports must stay reproducible.
 #[test]
-fn schedule_display_is_stable_for_a_given_seed() {
+fn fault_schedule_for_a_fixed_seed_matches_the_recorded_text() {
     let limits = Limits {
         length_ms: 8_000,
         ..Limits::new(3)

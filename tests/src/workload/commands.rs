@@ -212,7 +212,7 @@ pub struct End {
 }
 
 impl End {
-    /// The command that reads a key of [`keys`].
+    /// The command that reads the final value of a key returned by [`keys`].
     pub fn command<'a>(service: &str, key: &'a str) -> [&'a str; 2] {
         match service {
             "counter" => ["COUNT", key],

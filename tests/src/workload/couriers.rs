@@ -3,7 +3,7 @@
 use crate::dice::Dice;
 use crate::resp::Reply;
 
-/// The tags that send to each other.
+/// The keys between which the workload sends messages.
 pub const KEYS: [&str; 5] = ["k0", "k1", "k2", "k3", "k4"];
 
 /// A random command that sends a message, either immediately or through a timer.

@@ -73,7 +73,7 @@ fn run(plan: &Plan, loses: Option<u64>) -> (History, Store) {
 }
 
 #[test]
-fn correct_store_passes_the_checkers_and_a_lossy_one_fails() {
+fn checkers_accept_a_correct_store_and_reject_one_that_loses_writes() {
     for (loses, expected) in [(None, Judgement::Holds), (Some(97), Judgement::Violated)] {
         let (history, store) = run(&Plan::new(Kind::Set), loses);
         let verdict = AckedSet::check(&history, &store.values);
@@ -98,7 +98,7 @@ fn correct_store_passes_the_checkers_and_a_lossy_one_fails() {
 }
 
 #[test]
-fn correct_counter_passes_and_double_counting_fails() {
+fn counter_checker_accepts_a_correct_store_and_rejects_double_counting() {
     let (history, mut store) = run(&Plan::new(Kind::Counter), None);
     Counter::check(&history, &store.counts).require();
     Sessions::check(&history).require();
@@ -110,7 +110,7 @@ fn correct_counter_passes_and_double_counting_fails() {
 }
 
 #[test]
-fn requests_are_determined_by_seed_and_client() {
+fn workload_requests_are_determined_by_the_seed_and_client_id() {
     let plan = Plan::new(Kind::Causal);
     let requests = |seed, client| {
         let mut workload = Workload::new(&plan, seed, client);
@@ -128,7 +128,7 @@ fn requests_are_determined_by_seed_and_client() {
 }
 
 #[test]
-fn each_round_uses_a_fresh_set_of_keys() {
+fn workload_moves_to_new_keys_after_the_configured_number_of_requests() {
     let plan = Plan {
         keys: 2,
         turns_per_round: Some(10),
@@ -152,7 +152,7 @@ fn each_round_uses_a_fresh_set_of_keys() {
 }
 
 #[test]
-fn values_are_unique_among_clients() {
+fn workload_clients_never_write_the_same_value() {
     let plan = Plan::new(Kind::Set);
     let mut written = BTreeSet::new();
     for client in 0..4 {
@@ -165,7 +165,7 @@ fn values_are_unique_among_clients() {
 }
 
 #[test]
-fn async_and_sync_turns_record_the_same_history() {
+fn async_and_sync_workload_clients_record_the_same_history() {
     let plan = Plan::new(Kind::Counter);
     let (recorder, mut workload) = (Recorder::new(), Workload::new(&plan, 1, 1));
     let mut store = Store::default();

@@ -16,7 +16,7 @@ pub const VAULTS: usize = 8;
 /// The maximum number of attempts that a client makes with one idempotency token.
 const ATTEMPTS: usize = 4;
 
-/// The calls of all clients, on one logical clock.
+/// The recorded commands of all clients, timestamped by a shared logical clock.
 #[derive(Default)]
 pub struct Calls {
     clock: AtomicU64,
@@ -75,7 +75,7 @@ pub struct VaultClient {
 }
 
 impl VaultClient {
-    /// A client whose choices depend on `dice` alone.
+    /// Creates a client that takes all its random choices from the generator `dice`.
     pub fn new(dice: Dice, retries: bool) -> VaultClient {
         VaultClient {
             dice,

@@ -1,4 +1,4 @@
-//! Deadlines of keys of any type.
+//! The commands that set and read the expiry time of a key, whatever its type.
 
 use guest_sdk::prelude::*;
 
@@ -70,7 +70,7 @@ impl Time {
         Ok(deadline.ok_or_else(|| invalid_time(command))?.max(0).unsigned_abs())
     }
 
-    /// The deadline for commands that refuse an amount of zero or less.
+    /// Parses an expiry argument into a deadline, for commands that reject a zero or negative time.
     pub(super) fn positive_deadline(self, command: &Command, word: &[u8]) -> Result<u64> {
         match number::integer(word)? {
             ..=0 => Err(invalid_time(command)),

@@ -63,7 +63,8 @@ fn string(key: &[u8]) -> Result<Vec<u8>> {
     }
 }
 
-/// The runs of a longest common subsequence, last first.
+/// Computes a longest common subsequence of `a` and `b`, and returns its contiguous pieces in
+/// reverse order.
 fn common_runs(a: &[u8], b: &[u8]) -> Result<Vec<Run>> {
     if a.len().saturating_mul(b.len()) > CELLS_MAX {
         let why = format!("the product of the lengths of the strings must be at most {CELLS_MAX}");

@@ -296,7 +296,7 @@ fn lrem(command: &Command) -> Result<Reply> {
     );
     let mut found = search(&mut list, command.bytes(3)?, (end, usize::MAX), count)?;
     found.sort_unstable();
-    // Remove from the right, so that the other indexes stay valid.
+    // Remove the highest indexes first, so that the remaining indexes stay valid.
     for run in found.chunk_by(|a, b| a + 1 == *b).rev() {
         let start = run.first().copied().unwrap_or(0);
         list.elements().remove_range(start..start + run.len())?;

@@ -31,7 +31,7 @@ pub(crate) const GROUPS: &[(&str, &[Definition])] = &[
     ("Not supported", &unsupported::COMMANDS),
 ];
 
-/// Redis answers yes or no with 1 or 0, in RESP3 too.
+/// Converts a boolean to the integer reply 1 or 0, as Redis does even in RESP3.
 fn flag(is_true: bool) -> Reply {
     Reply::int(is_true.into())
 }

@@ -17,7 +17,8 @@ const PICKED_BYTES_MAX: usize = 8 << 20;
 /// function that formats each value.
 pub(super) type WithValues = (&'static str, fn(&[u8]) -> Reply);
 
-/// `key [count [option]]`. A negative count allows a member to be picked more than once.
+/// Runs HRANDFIELD, SRANDMEMBER or ZRANDMEMBER, whose arguments are `key [count [option]]`. A
+/// negative count allows a member to be picked more than once.
 pub(super) fn run(command: &Command, kind: Type, values: Option<WithValues>) -> Result<Reply> {
     let (key, mut random) = (command.bytes(1)?, Random::new(command));
     let Some(count) = command.get(2) else {

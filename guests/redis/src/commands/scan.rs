@@ -7,7 +7,8 @@ use crate::storage::{Collection, Entry, Type};
 use crate::{glob, number};
 
 const COUNT_DEFAULT: usize = 10;
-/// The cap on COUNT, which is only a hint.
+/// The upper limit for a scan's COUNT option. Larger values are clamped, because COUNT is only a
+/// hint.
 const COUNT_MAX: usize = 10_000;
 
 /// The options of a scan.

@@ -55,7 +55,8 @@ pub(super) const COMMANDS: &[Definition] = &[
     ),
 ];
 
-/// SETRANGE allocates no more than this. The host's limit for a value is usually lower.
+/// The maximum size to which SETRANGE pads a string. The host's limit on value size is usually
+/// lower.
 const PADDED_BYTES_MAX: usize = 8 << 20;
 
 fn load(key: &[u8]) -> Result<Option<Head>> {
@@ -94,7 +95,8 @@ enum Expiry<'a> {
 }
 
 impl<'a> Expiry<'a> {
-    /// Reads the next option. It may repeat an earlier one, but not contradict it.
+    /// Parses the next expiry option. Repeating an earlier option is allowed, but a conflicting
+    /// option is a syntax error.
     fn read(self, options: &mut Options<'a>, keyword: &str) -> Result<Self> {
         if matches!(self, Self::Default | Self::Keyword) && options.flag(keyword) {
             return Ok(Self::Keyword);

@@ -4,7 +4,8 @@ use guest_sdk::prelude::*;
 
 use crate::table::{self, Definition, Handler};
 
-/// Defines `COMMANDS` from features and their command names. The summary names the feature.
+/// Defines `COMMANDS` from a list of unsupported Redis features and their command names. Each
+/// command's summary names its feature.
 macro_rules! unsupported {
     ($($feature:literal: $($name:ident)+;)+) => {
         pub(crate) const COMMANDS: [Definition; [$($(stringify!($name)),+),+].len()] = [$($(
@@ -27,7 +28,7 @@ unsupported! {
     "object internals": OBJECT;
 }
 
-/// The feature to which one of these commands belongs.
+/// The Redis feature, such as streams, that an unsupported command belongs to.
 pub(crate) fn feature(command: &Definition) -> &'static str {
     command.spec.summary.trim_start_matches("Not supported: ")
 }

@@ -1,7 +1,7 @@
 //! A hash, list, set or sorted set, opened for one command.
 //!
-//! The body of its head is the prefix of its pages, the next page number, and the roots of two
-//! trees. Only a sorted set has entries in the second.
+//! The collection's head row stores the key prefix of its pages, the next page number, and the
+//! roots of two B+trees. Only a sorted set uses the second tree.
 
 use guest_sdk::prelude::*;
 
@@ -10,7 +10,8 @@ use super::node::Node;
 use super::pages::Pages;
 use super::{Dict, Head, Tree, Type, reclaim};
 
-/// Changes stay in memory until [`save`](Self::save). A missing key is an empty collection.
+/// An open collection. Changes stay in memory until [`save`](Self::save). A missing key opens as an
+/// empty collection.
 pub(crate) struct Collection<'a> {
     command: &'a Command<'a>,
     key: &'a [u8],
@@ -89,7 +90,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// The members of any other type, with their values or scores.
+    /// The members of a hash, set or sorted set, with their values or scores.
     pub(crate) fn members(&mut self) -> Dict<'_> {
         Dict(self.elements())
     }

@@ -14,7 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Direction, Entry, Target, Tree};
 
-/// A 48-bit cursor stays exact in clients that store it as a double.
+/// The number of bytes of a member's hash. The hash is also the scan cursor, and 48 bits stay exact
+/// in clients that store the cursor as a double.
 const HASH_BYTES: usize = 6;
 
 /// A tree used as a dictionary. Its methods take and return entries keyed by the member, without

@@ -112,7 +112,7 @@ impl Head {
         )
     }
 
-    /// Writes this head to `key` with another deadline.
+    /// Stores this value under `key` with the given deadline instead of its current one.
     pub(crate) fn put_until(&self, key: &[u8], deadline: Option<u64>) -> Result<()> {
         Self::put(key, self.kind, deadline, self.body())
     }
@@ -129,7 +129,7 @@ impl Head {
         store::delete(key)
     }
 
-    /// Moves this head to another key. Its pages stay where they are.
+    /// Moves this value's head row to another key. The rows that store its pages are not moved.
     pub(crate) fn rename(&self, from: &[u8], to: &[u8]) -> Result<()> {
         if let Some(prefix) = self.prefix() {
             reclaim::transfer(prefix, to)?;

@@ -1,8 +1,8 @@
-//! How values are stored in rows.
+//! How Redis values are stored in rows.
 //!
-//! Every key has one row, its [`Head`]. A [`Collection`] keeps the roots of its [`Tree`]s there,
-//! and all other nodes in private rows, its pages. [`reclaim`] deletes the pages that no head
-//! refers to any more.
+//! Every key has one main row, its [`Head`]. A [`Collection`] stores the roots of its [`Tree`]s in
+//! that row. Every other tree node is stored in a private row, called a page. [`reclaim`] deletes
+//! the pages that no head refers to any more.
 
 mod codec;
 mod collection;

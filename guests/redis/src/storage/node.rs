@@ -24,15 +24,15 @@ pub(crate) struct Entry<'a> {
 /// How an entry is looked up.
 #[derive(Clone, Copy)]
 pub(crate) enum Target<'a> {
-    /// By the number of entries before it.
+    /// Looks up an entry by its index in the tree.
     Rank(usize),
-    /// By key, among sorted entries.
+    /// Looks up an entry by key, in a sorted tree.
     Key(&'a [u8]),
-    /// By key, in a single leaf in any order. A new entry belongs at the end.
+    /// Looks up an entry by key, in a tree that is a single unsorted leaf. A new entry is appended.
     Unsorted(&'a [u8]),
 }
 
-/// Where a target is in a leaf.
+/// The result of looking up an entry in a leaf.
 pub(super) struct Place<'a> {
     /// The entry's byte range. For a missing entry, an empty range at its insertion point.
     pub(super) span: Range<usize>,
@@ -50,7 +50,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Translates a target in the branch into the same target in the child.
+    /// Converts a lookup in the parent branch into the equivalent lookup in this child, by making a
+    /// rank relative to the child.
     pub(super) fn narrow<'a>(&self, target: Target<'a>) -> Target<'a> {
         match target {
             Target::Rank(rank) => Target::Rank(rank - self.ranks.start),
@@ -112,7 +113,7 @@ impl Node {
         self.bytes.len()
     }
 
-    /// The entries with their spans.
+    /// Iterates over the node's entries, each with its byte range in the node.
     fn spans(&self) -> impl Iterator<Item = (Range<usize>, Entry<'_>)> {
         self.spans_in(0..self.size())
     }
@@ -167,7 +168,7 @@ impl Node {
         }
     }
 
-    /// The links of a branch, each with its separator.
+    /// Iterates over a branch's child links, each with its separator key.
     pub(super) fn links(&self) -> impl Iterator<Item = (&[u8], Link)> {
         self.spans().scan(0, |before, (span, entry)| {
             let mut reader = Reader(entry.value);
@@ -253,7 +254,8 @@ impl Node {
         self.size() > PAGE_BYTES && self.entries().nth(2 * self.entries_min() - 1).is_some()
     }
 
-    /// Halves the node until no part needs a split. Each part goes to `emit` with its separator.
+    /// Splits the node in half repeatedly, until every part is small enough. Calls `emit` with each
+    /// part and its separator key.
     pub(super) fn split(mut self, separator: &[u8], emit: &mut impl FnMut(&[u8], Self)) {
         match self.split_off_half() {
             None => emit(separator, self),

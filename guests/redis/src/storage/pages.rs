@@ -1,4 +1,4 @@
-//! The nodes of one collection that lie outside its head, cached for one command.
+//! The B+tree nodes of one collection that are stored outside its head row, cached for one command.
 //!
 //! A page is the private row whose key is the collection's prefix followed by a page number.
 
@@ -47,7 +47,8 @@ impl Pages {
         }
     }
 
-    /// Takes a page out to be edited. It must then be [put](Self::put) or [freed](Self::free).
+    /// Removes a page from the cache for editing. The caller must then [put](Self::put) it back or
+    /// [free](Self::free) it.
     pub(super) fn take(&mut self, page: u64) -> Result<Node> {
         self.cache.remove(&page).map_or_else(|| load(&self.prefix, page), Ok)
     }

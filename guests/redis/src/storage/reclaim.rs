@@ -1,8 +1,8 @@
 //! Deletes the pages of collections that no longer exist.
 //!
-//! SET, expiry and FLUSHALL replace or remove a head without looking at its pages. So every
-//! collection with pages has an owner row, which names its key, and a timer, which checks whether
-//! that key still refers to the pages.
+//! SET, expiry and FLUSHALL remove a collection's head row but leave its pages behind. To find such
+//! pages, every collection with pages has an owner row, which records the collection's key. A timer
+//! periodically checks whether that key still refers to the pages.
 
 use guest_sdk::effects::Call;
 use guest_sdk::prelude::*;
@@ -15,7 +15,8 @@ const CHECK_AFTER_MS_MIN: u64 = 5_000;
 const CHECK_AFTER_MS_MAX: u64 = 3_600_000;
 const PAGES_PER_STEP: u32 = 256;
 
-/// A collection's owner row. Its key is the collection's prefix itself, so it precedes the pages.
+/// The row that records which collection owns a set of pages. Its key is the pages' key prefix, so
+/// it sorts just before them.
 struct Owner {
     created_ms: u64,
     /// The key that the prefix was derived from.

@@ -24,7 +24,7 @@ pub(super) fn count_page_access() {
     PAGE_ACCESSES.set(PAGE_ACCESSES.get() + 1);
 }
 
-/// A tree in this thread's store.
+/// A B+tree whose pages are kept in this thread's in-memory store.
 struct Stored {
     root: Node,
     pages: Pages,
@@ -58,7 +58,7 @@ impl Stored {
         store::Range::prefix(&self.pages.prefix).keys().unwrap().len()
     }
 
-    /// Checks the structure, and that every stored page is part of it.
+    /// Checks the tree's invariants, and that every stored page is reachable from the root.
     fn check(&mut self) {
         self.commit();
         assert_eq!(self.pages_below(&self.root), self.page_count());
@@ -128,7 +128,7 @@ proptest! {
     })]
 
     #[test]
-    fn tree_addressed_by_key_matches_a_sorted_map(steps in steps()) {
+    fn btree_accessed_by_key_behaves_like_a_sorted_map(steps in steps()) {
         let (mut stored, mut model) = (Stored::new(), BTreeMap::new());
         for (step, a, b) in steps {
             match step {
@@ -158,7 +158,7 @@ proptest! {
     }
 
     #[test]
-    fn tree_addressed_by_rank_matches_a_vector(steps in steps()) {
+    fn btree_accessed_by_index_behaves_like_a_vector(steps in steps()) {
         let (mut stored, mut model) = (Stored::new(), Vec::new());
         for (step, a, b) in steps {
             let chosen = ranks(a, b, model.len());
@@ -192,7 +192,7 @@ proptest! {
 }
 
 #[test]
-fn sparse_pages_are_merged() {
+fn underfull_btree_pages_are_merged_after_removals() {
     let (mut stored, value) = (Stored::new(), &[0; 48]);
     stored.tree().insert(0, (0..50_000).map(|_| Entry { key: &[], value })).unwrap();
     assert_eq!(stored.root.height, 2);

@@ -12,7 +12,7 @@ use super::codec::corrupt;
 use super::node::{Entry, Link, Node, PAGE_BYTES, Target};
 use super::pages::Pages;
 
-/// A tree up to this size is a single leaf in the head.
+/// A tree of up to this many bytes is stored as a single leaf in the collection's head row.
 const INLINE_BYTES: usize = 4096;
 /// A node that shrinks below this size is merged with a neighbour, if both fit on one page.
 const SPARSE_BYTES: usize = PAGE_BYTES / 3;
@@ -54,7 +54,8 @@ impl<'a> Tree<'a> {
         self.root.is_leaf()
     }
 
-    /// The rank that `target` has or would have, and its entry.
+    /// Looks up `target`. Returns its rank and entry, or the rank at which it would be inserted if
+    /// it is missing.
     fn locate(self, mut target: Target) -> Result<(usize, Option<Entry<'a>>)> {
         let (mut page, mut before) = (None, 0);
         for _ in 0..self.root.height {
@@ -88,7 +89,7 @@ impl<'a> Tree<'a> {
         Ok(self.locate(Target::Key(key))?.0)
     }
 
-    /// Calls `visit` on the entries with these ranks, until it breaks.
+    /// Calls `visit` on the entries with these ranks, and stops early if `visit` returns `Break`.
     pub(crate) fn walk(
         &self,
         ranks: Range<usize>,
@@ -307,7 +308,8 @@ fn free(pages: &mut Pages, page: u64, height: u8) -> Result<()> {
     Ok(())
 }
 
-/// Puts an edited child back: frees, splits or merges it as needed, and updates its link.
+/// Stores an edited child node and updates its link in `parent`. The child is first freed, split or
+/// merged if its size requires it.
 fn settle(pages: &mut Pages, parent: &mut Node, link: &Link, child: Node) -> Result<()> {
     if child.count == link.ranks.len() && !(child.is_dirty && child.needs_split()) {
         pages.put(link.page, child);

@@ -5,7 +5,7 @@ use guest_sdk::testing::TestVnode;
 use {{crate}}::Counter;
 
 #[test]
-fn counts_and_survives_a_restart() -> Result<()> {
+fn counter_keeps_its_value_across_a_restart() -> Result<()> {
     let mut counter = TestVnode::<Counter>::new();
     assert_eq!(counter.call("COUNT hits")?, 0);
     assert_eq!(counter.call("INCR hits")?, 1);

@@ -5,7 +5,7 @@ use guest_sdk::testing::{TestVnode, sorted};
 use {{crate}}::Kv;
 
 #[test]
-fn values_are_readable_until_deleted() -> Result<()> {
+fn stored_values_survive_a_restart_and_are_readable_until_deleted() -> Result<()> {
     let mut kv = TestVnode::<Kv>::new();
     assert_eq!(kv.call("GET greeting")?, Reply::nil());
     assert_eq!(kv.call(["SET", "greeting", "hello world"])?, "OK");
@@ -17,7 +17,7 @@ fn values_are_readable_until_deleted() -> Result<()> {
 }
 
 #[test]
-fn keys_lists_the_keys_of_all_pages() -> Result<()> {
+fn keys_command_lists_all_keys_when_they_span_several_pages() -> Result<()> {
     let mut kv = TestVnode::<Kv>::new();
     for key in 0..2500 {
         kv.call(format!("SET {key} x"))?;

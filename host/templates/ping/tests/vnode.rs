@@ -17,7 +17,7 @@ fn ping_replies_with_partition_and_node() -> Result<()> {
 }
 
 #[test]
-fn restart_resets_the_fields() -> Result<()> {
+fn restart_resets_the_in_memory_call_count() -> Result<()> {
     let mut ping = TestVnode::<Ping>::new();
     ping.call("PING somewhere")?;
     assert_eq!(ping.call("CALLS somewhere")?, 2);

@@ -56,8 +56,8 @@ impl Vnode for Clerk {
         };
     #[cfg(feature = "two")]
     const COMMANDS: &'static [CommandSpec] = &[
-        // The order differs from version 1, because command indexes must not matter across
-        // versions.
+        // Version 2 lists its commands in a different order than version 1, to test that the host
+        // does not rely on command indexes across versions.
         write("DOUBLE").arity(2).key(1).syntax("key").summary("Twice as much"),
         WHO,
         TOTAL,
@@ -136,8 +136,8 @@ impl Vnode for Clerk {
                 store::put(key, String::from_iter(digits).as_bytes())?;
                 Ok(Reply::int(1))
             }
-            // Stores a wrong balance: always with `stray`, and for one key in a hundred with
-            // `rare`.
+            // The `stray` variant stores a wrong balance for every key. The `rare` variant does so
+            // for one key in a hundred.
             "ADD" if cfg!(feature = "stray") || cfg!(feature = "rare") && key.ends_with(b"42") => {
                 let right = balance(key)? + command.int(2)?;
                 store::put(key, (right + 1000).to_string().as_bytes())?;
@@ -192,7 +192,7 @@ impl Migrate for Clerk {
     }
 }
 
-/// In the `migrates-slow` variant, takes longer than an executor allows for a command.
+/// In the `migrates-slow` variant, busy-loops for longer than an executor allows for one command.
 #[cfg(feature = "migrates")]
 fn maybe_spin() {
     let rounds = if cfg!(feature = "migrates-slow") {

@@ -20,7 +20,8 @@ use bindings::exports::vnode::host::vnode::{
 use bindings::exports::vnode::host::{batch, vnode};
 use bindings::vnode::host::types::{Command, Error, Reply};
 
-/// Tests search for the ten-byte prefix and overwrite the mode after it.
+/// The rule that this guest breaks. Tests find the `liar-mode:` prefix in the compiled component
+/// and overwrite the text after it.
 static MODE: [u8; 32] = *b"liar-mode:honest................";
 
 /// Whether the component's mode is `promise`, the name of the rule to break.

@@ -1,8 +1,9 @@
-//! Vaults whose replies include their whole state, so that checking a history needs no search.
+//! A test guest that stores multi-row objects, called vaults. Every reply includes the vault's
+//! whole state, so a history can be checked without a search.
 //!
-//! A vault is spread over rows that no command declares: a version, an entry for each version with
-//! the id of the write that made it, and two accounts whose sum is zero. The guest declares no
-//! consistency, so tests can run it in either mode.
+//! A vault's rows are not declared as keys of any command. They are a version number, one entry per
+//! version with the id of its write, and two accounts whose sum is zero. Tests run this guest both
+//! as a causal service, which is its default, and as a strong service.
 
 use guest_sdk::prelude::*;
 

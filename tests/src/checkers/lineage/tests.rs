@@ -12,7 +12,7 @@ fn ids(versions: &[Version]) -> Vec<u64> {
 }
 
 #[test]
-fn version_may_be_absent_if_a_surviving_version_descends_from_it() {
+fn causal_checker_allows_a_missing_version_if_a_surviving_version_descends_from_it() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         done(2, put(2, &[1]), 3..5),
@@ -32,7 +32,7 @@ fn version_may_be_absent_if_a_surviving_version_descends_from_it() {
 }
 
 #[test]
-fn last_write_wins_loses_a_concurrent_write() {
+fn causal_checker_reports_a_concurrent_write_lost_to_last_write_wins() {
     let history = history([done(1, put(1, &[]), 0..2), done(2, put(2, &[]), 0..2)]);
     let verdict = Lineage::check(&history, &end(&[2]));
     assert_eq!(verdict.judgement(), Judgement::Violated);
@@ -78,7 +78,7 @@ fn a_deletion_may_remove_only_the_versions_that_its_client_had_read() {
     // Riak's "doomstone" bug: a garbage-collected tombstone comes back from a fallback and deletes
     // a newer write.
     assert_eq!(ids(&Lineage::check(&history, &end(&[])).lost), [3]);
-    // The tombstone was garbage-collected too early.
+    // Version 1 reappears after its deletion, as when a tombstone is garbage-collected too early.
     let verdict = Lineage::check(&history, &end(&[1, 3]));
     assert_eq!(ids(&verdict.resurrected), [1]);
     assert_eq!(
@@ -88,7 +88,7 @@ fn a_deletion_may_remove_only_the_versions_that_its_client_had_read() {
 }
 
 #[test]
-fn a_superseded_version_must_not_stay_beside_its_successor() {
+fn causal_checker_reports_a_superseded_version_that_survives_as_a_sibling() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         done(2, put(2, &[1]), 3..5),
@@ -103,7 +103,7 @@ fn a_superseded_version_must_not_stay_beside_its_successor() {
 }
 
 #[test]
-fn reading_an_unwritten_or_failed_version_is_a_violation() {
+fn causal_checker_reports_reads_of_versions_that_were_never_written_or_were_rejected() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         fail(2, put(2, &[]), 0..2),
@@ -117,7 +117,7 @@ fn reading_an_unwritten_or_failed_version_is_a_violation() {
 }
 
 #[test]
-fn missing_final_read_or_empty_history_is_undecided() {
+fn causal_checker_is_undecided_without_a_final_read_or_with_an_empty_history() {
     let one = history([done(1, put(1, &[]), 0..2)]);
     let unread = Lineage::check(&one, &BTreeMap::new());
     assert_eq!(unread.judgement(), Judgement::Undecided);
@@ -202,7 +202,7 @@ fn played(moves: &[Move]) -> (History, BTreeSet<u64>) {
 
 proptest! {
     #[test]
-    fn a_causal_register_passes_until_it_drops_or_revives_a_version(
+    fn causal_checker_accepts_a_correct_register_and_detects_lost_or_resurrected_versions(
         moves in moves(),
         chosen in any::<prop::sample::Index>(),
     ) {

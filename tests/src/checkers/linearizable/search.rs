@@ -51,8 +51,8 @@ pub(super) enum SearchResult {
     GaveUp,
 }
 
-/// The most operations open at once: one per bit of a [`Configuration`]. More would take too many
-/// steps anyway.
+/// The maximum number of concurrent operations, one for each bit of a [`Configuration`]. A search
+/// with more would exceed its step limit anyway.
 const OPEN_MAX: usize = 128;
 
 /// The register's content, and a bit set of the open operations that are already linearized.
@@ -157,7 +157,8 @@ fn prepared(
 
 struct Search<'a> {
     values: BTreeMap<Content, ValueStats>,
-    /// Open calls, by the bit that stands for them.
+    /// The operations that are invoked but not yet completed, indexed by their bit in a
+    /// [`Configuration`].
     open: [Option<Call>; OPEN_MAX],
     configurations: BTreeSet<Configuration>,
     steps_left: &'a mut usize,

@@ -21,7 +21,7 @@ fn judgement(operations: impl IntoIterator<Item = Operation>) -> Judgement {
 /// The examples in figure 1 of Herlihy and Wing 1990, as registers, plus cases from Porcupine's
 /// tests.
 #[test]
-fn published_example_histories_get_their_published_verdicts() {
+fn linearizability_checker_agrees_with_example_histories_from_the_literature() {
     use Judgement::{Holds, Violated};
     let sequential = [done(1, write(1), 0..1), read(2, &[1], 2..3)];
     let stale = [
@@ -78,7 +78,7 @@ fn a_write_of_unknown_outcome_may_take_effect_late_or_never_but_not_twice() {
 }
 
 #[test]
-fn a_refused_write_must_not_be_seen() {
+fn reading_the_value_of_a_rejected_write_violates_linearizability() {
     let seen = [fail(1, write(1), 0..3), read(2, &[1], 1..2)];
     assert_eq!(judgement(seen), Judgement::Violated);
     let unseen = [fail(1, write(1), 0..3), read(2, &[], 1..5)];
@@ -86,7 +86,7 @@ fn a_refused_write_must_not_be_seen() {
 }
 
 #[test]
-fn a_violation_report_shows_only_the_shortest_run_of_operations_that_proves_it() {
+fn linearizability_violation_is_reported_with_a_minimal_sequence_of_operations() {
     let mut operations = Vec::new();
     for value in 1..=100 {
         let at = value * 10;
@@ -110,7 +110,7 @@ fn a_violation_report_shows_only_the_shortest_run_of_operations_that_proves_it()
 }
 
 #[test]
-fn step_limit_or_empty_history_is_undecided() {
+fn linearizability_checker_is_undecided_at_its_step_limit_or_with_an_empty_history() {
     let operations = (1..=8).map(|value| done(1, write(value), 0..100 + value));
     let reads = (1..=8).map(|value| read(2, &[value], 100..200));
     let history = history(operations.chain(reads));
@@ -274,7 +274,7 @@ proptest! {
     }
 
     #[test]
-    fn stale_read_is_caught(
+    fn linearizability_checker_detects_a_stale_read(
         plan in plan(10..80),
         slack in 0..30_u64,
         chosen in any::<prop::sample::Index>(),
@@ -350,7 +350,7 @@ proptest! {
 }
 
 #[test]
-fn thousands_of_operations_of_a_few_clients_take_few_steps() {
+fn linearizability_search_checks_thousands_of_operations_in_few_steps() {
     let plan: Vec<Step> = (0..6_000_u64)
         .map(|number| Step {
             kind: u8::try_from(number * number % 97 % 10).unwrap(),

@@ -35,7 +35,7 @@ fn set_read_must_include_own_adds_and_previously_read_elements() {
 }
 
 #[test]
-fn overlapping_failed_or_unknown_writes_need_not_be_visible() {
+fn read_your_writes_does_not_apply_to_concurrent_failed_or_unacknowledged_writes() {
     let operations = [
         done(1, add(1), 0..5),
         read(1, &[], 4..6),
@@ -70,7 +70,7 @@ fn a_causal_read_must_return_the_clients_own_write_or_a_descendant_of_it() {
 }
 
 #[test]
-fn register_read_may_return_any_possibly_newer_value() {
+fn session_checker_allows_a_register_read_to_return_any_value_that_may_be_newer() {
     let own = done(1, write(1), 10..20);
     let older = done(2, write(2), 0..5);
     let perhaps = done(2, write(3), 15..30);
@@ -87,7 +87,7 @@ fn register_read_may_return_any_possibly_newer_value() {
 }
 
 #[test]
-fn a_count_never_falls_and_has_the_clients_own_increments() {
+fn counter_reads_must_not_decrease_and_must_include_the_clients_own_increments() {
     let one = || done(1, Action::Increment { by: 1 }, 0..1);
     let seen = |counts: [u64; 2]| {
         let [first, second] = counts;
@@ -124,7 +124,7 @@ fn staleness_is_the_age_of_the_oldest_write_that_a_read_misses() {
 }
 
 #[test]
-fn explanation_shows_the_read_and_the_operation_it_missed() {
+fn session_violation_report_shows_the_stale_read_and_the_operation_it_missed() {
     let verdict = judged([done(1, add(1), 0..2), read(1, &[], 3..4)]);
     assert_eq!(
         verdict.explanation(),
@@ -136,7 +136,7 @@ fn explanation_shows_the_read_and_the_operation_it_missed() {
 
 proptest! {
     #[test]
-    fn single_copy_store_passes_and_a_lost_own_write_is_caught(
+    fn session_checker_accepts_a_single_copy_store_and_detects_a_read_your_writes_violation(
         clients in prop::collection::vec((1..4_u32, any::<bool>()), 2..60),
         chosen in any::<prop::sample::Index>(),
     ) {

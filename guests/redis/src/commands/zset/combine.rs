@@ -54,7 +54,7 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// The function from a member's stored value to its weighted score.
+    /// Returns a function that converts a member's stored value to its weighted score.
     fn weigher(&self) -> impl Fn(&[u8]) -> f64 + use<> {
         let (is_plain, weight) = (self.collection.kind() == Type::Set, self.weight);
         move |value| {

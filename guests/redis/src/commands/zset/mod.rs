@@ -44,7 +44,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         "key cursor [MATCH pattern] [COUNT count]",
         "List members and scores page by page",
     ),
-    // Ranges
+    // Commands that query or remove a range of members.
     read("ZRANGE", -4, |c| range::get(c, None)).flat_pairs().doc(
         "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
         "Get a range of members",
@@ -98,7 +98,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc("key min max", "Remove a range of scores"),
     write("ZREMRANGEBYLEX", 4, |c| range::remove(c, By::Lex))
         .doc("key min max", "Remove a lexicographic range"),
-    // Pops
+    // Commands that pop the lowest or highest members.
     write("ZPOPMIN", -2, |c| zpop(c, Forward))
         .flat_pairs()
         .doc("key [count]", "Remove and get the lowest members"),
@@ -121,7 +121,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         "timeout numkeys key [key ...] MIN | MAX [COUNT count]",
         "ZMPOP that waits for a member",
     ),
-    // Combinations
+    // Commands that compute unions, intersections and differences.
     read("ZUNION", -3, |c| combine::get(c, Union))
         .counted_keys(1)
         .flat_pairs()
@@ -296,7 +296,8 @@ fn zrandmember(command: &Command) -> Result<Reply> {
 
 fn zscan(command: &Command) -> Result<Reply> {
     scan::members(command, Type::SortedSet, |mut found| {
-        // Redis returns a small sorted set by score. Encoded scores sort like the numbers.
+        // Sort by score, because Redis scans a small sorted set in that order. The encoded scores
+        // have the same byte order as their numeric order.
         found.sort_unstable_by(|a, b| (&a.1, &a.0).cmp(&(&b.1, &b.0)));
         let text = |score: &[u8]| decode_score(score).to_string().into_bytes();
         Reply::array(found.into_iter().flat_map(|(member, score)| [member, text(&score)]))

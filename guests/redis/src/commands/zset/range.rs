@@ -27,7 +27,7 @@ enum Cut {
 }
 
 impl Cut {
-    /// Parses `1.5` or `(1.5`.
+    /// Parses a score bound, which is inclusive (`1.5`) or exclusive (`(1.5`).
     fn at_score(word: &[u8], is_max: bool) -> Result<Self> {
         let exclusive = word.strip_prefix(b"(");
         let score = number::lenient_float(exclusive.unwrap_or(word));
@@ -40,7 +40,7 @@ impl Cut {
         })
     }
 
-    /// Parses `-`, `+`, `[member` or `(member`.
+    /// Parses a lexicographic bound: `-`, `+`, `[member` or `(member`.
     fn at_member(word: &[u8], is_max: bool) -> Result<Self> {
         match (word, is_max) {
             (b"-", _) => Ok(Self::Start),
@@ -53,7 +53,7 @@ impl Cut {
         }
     }
 
-    /// The number of members before this cut.
+    /// The number of members that sort before this range bound.
     fn rank(&self, set: &mut SortedSet) -> Result<usize> {
         match self {
             Self::Start => Ok(0),

@@ -127,7 +127,7 @@ fn rank_key(score: f64, member: &[u8]) -> Vec<u8> {
     [&encode_score(score).to_be_bytes(), member].concat()
 }
 
-/// Maps scores to integers in the same order.
+/// Encodes a score as an integer, so that the integers sort in the same order as the scores.
 fn encode_score(score: f64) -> u64 {
     // Adding zero turns -0 into 0.
     let bits = (score + 0.0).to_bits();
