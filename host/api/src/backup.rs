@@ -65,8 +65,8 @@ pub struct ServiceDefinition {
     pub is_removed: bool,
     /// Whether the service may have timers, messages or HTTP requests.
     pub has_tasks: bool,
-    /// The generation number by which the receivers of this service's messages identify it as their
-    /// sender.
+    /// The service's generation number as the sender of messages. Receiving services use it to
+    /// identify the sender.
     pub sender_generation: u32,
 }
 

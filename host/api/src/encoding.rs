@@ -118,14 +118,14 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_enum_value_is_kept() {
+    fn unknown_enum_value_survives_a_json_round_trip() {
         assert_eq!(round_trip::<Verdict>(r#""ok""#), Verdict::Ok);
         let unknown = round_trip::<Verdict>(r#""paused""#);
         assert_eq!(unknown, Verdict::Other("paused".into()));
     }
 
     #[test]
-    fn a_null_location_differs_from_a_missing_one() {
+    fn cluster_change_json_distinguishes_a_null_location_from_a_missing_location() {
         let cleared: Change = round_trip(r#"{"action":"location","node":"a","location":null}"#);
         assert_eq!(cleared.location, Some(None));
         let other: Change = round_trip(r#"{"action":"leave","node":"a"}"#);

@@ -143,7 +143,7 @@ pub struct RolloutPlan {
     pub to: Release,
     /// How the commands differ.
     pub changes: CommandChanges,
-    /// Whether the rollout can be rolled back without loss.
+    /// Whether the rollout can be rolled back without losing data.
     pub way_back: bool,
     /// The partitions that switch first.
     pub canaries: Vec<u16>,
@@ -194,7 +194,7 @@ impl From<Changes> for CommandChanges {
 pub struct ChangedCommand {
     /// The name of the command.
     pub command: String,
-    /// The differences.
+    /// Descriptions of how the two declarations of the command differ.
     #[schema(example = json!(["arity 2 -> 3"]))]
     pub what: Vec<String>,
 }
@@ -223,7 +223,7 @@ pub struct Rollout {
     pub from: Release,
     /// The new version.
     pub to: Release,
-    /// The overall state.
+    /// The overall state of the rollout.
     pub state: RolloutState,
     /// The name of the current stage.
     pub stage: String,
@@ -278,7 +278,7 @@ string_enum! {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Gate {
-    /// The assessment so far.
+    /// The current result of the stage's health check.
     pub state: GateState,
     /// An explanation of the state.
     pub text: String,

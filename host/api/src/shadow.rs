@@ -44,7 +44,7 @@ pub struct ShadowReport {
     pub shadow: GuestVersion,
     /// The partitions whose commands the shadow receives.
     pub partitions: Vec<u16>,
-    /// The requested duration.
+    /// The requested duration of the shadow run.
     pub for_milliseconds: u64,
     /// How long the shadow has run.
     pub ran_milliseconds: u64,

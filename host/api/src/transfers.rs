@@ -18,7 +18,7 @@ pub struct Transfers {
     /// Rows that the queried node keeps temporarily after handing their partition off to a new
     /// owner.
     pub retained: Vec<RetainedRows>,
-    /// The limits on the queried node.
+    /// The transfer limits in effect on the queried node.
     pub limits: Limits,
 }
 
@@ -129,9 +129,10 @@ pub struct Limits {
     pub bytes_per_second: u64,
     /// Whether transfers are paused.
     pub paused: bool,
-    /// The overrides for all nodes.
+    /// The transfer limits that an operator has set for all nodes.
     pub cluster: LimitOverrides,
-    /// The overrides for this node, until it restarts.
+    /// The transfer limits that an operator has set for this node only. They last until the node
+    /// restarts.
     pub node: LimitOverrides,
 }
 

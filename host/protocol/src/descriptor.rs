@@ -343,21 +343,21 @@ impl CommandSpec {
     fn validation_error(&self) -> Option<String> {
         use CommandKind::{Coverage, CoverageWrite, Each, Read, Write};
         if self.arity == 0 {
-            return Some("arity 0 leaves no room for the name; the minimum is 1".into());
+            return Some("arity 0 is invalid: the arity counts the command name, so the minimum is 1".into());
         }
         let keyed = matches!(self.kind, Read | Write | Each);
         match &self.keys {
-            None if keyed => return Some(format!("kind {:?} needs its keys declared", self.kind)),
+            None if keyed => return Some(format!("a command of kind {:?} must declare its keys", self.kind)),
             Some(_) if matches!(self.kind, Coverage | CoverageWrite) => {
-                return Some("a coverage command has no keys".into());
+                return Some("a coverage command must not declare keys".into());
             }
             Some(keys) if keys.first == 0 || keys.step == 0 => {
                 return Some("key positions start at 1 and steps are at least 1".into());
             }
-            None if self.blind => return Some("only a command with keys can be blind".into()),
+            None if self.blind => return Some("only a command with keys can be declared `blind`".into()),
             Some(keys) if keyed && self.arity.unsigned_abs() <= keys.first => {
                 return Some(format!(
-                    "arity {} has no room for the key at position {}",
+                    "arity {} is too small for a key at position {}",
                     self.arity, keys.first
                 ));
             }
@@ -373,8 +373,8 @@ impl CommandSpec {
                     && self.aggregate != Aggregate::Single =>
             {
                 return Some(
-                    "a command that runs once for each key must count its last key from the end; \
-                     -1 is the last argument"
+                    "a command that runs once for each key must give its last key as a negative \
+                     position; -1 is the last argument"
                         .into(),
                 );
             }
@@ -382,7 +382,7 @@ impl CommandSpec {
         }
         let wanted = self.quorum.r.max(self.quorum.w);
         if let Some(n) = self.quorum.n.filter(|n| wanted > Some(*n)) {
-            return Some(format!("r or w waits for more replicas than n={n}"));
+            return Some(format!("r and w must not exceed the replica count n={n}"));
         }
         let covers = matches!(self.kind, Coverage | CoverageWrite);
         match self.aggregate {
@@ -393,7 +393,8 @@ impl CommandSpec {
                 Some("the cursor aggregate needs a command of kind `coverage`".into())
             }
             Aggregate::Cursor if !self.takes(2) => {
-                Some("the cursor aggregate needs argument 1 for the cursor".into())
+                Some("a command with the cursor aggregate must accept a cursor as its first \
+                    argument".into())
             }
             _ => None,
         }
@@ -445,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn splitting_a_multi_key_call_gives_each_key_its_own_arguments_and_the_shared_ones() {
+    fn multi_key_command_is_split_into_per_key_calls_that_keep_the_common_arguments() {
         for (keys, line, expected) in [
             ((1, -1, 1), "DEL a b", ["DEL a", "DEL b"]),
             ((1, -1, 2), "MSET a 1 b 2", ["MSET a 1", "MSET b 2"]),
@@ -459,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn per_key_command_refuses_a_key_without_its_value() {
+    fn arity_check_of_a_multi_key_command_refuses_a_key_without_its_value() {
         let takes = |aggregate, words| write(-3, (1, -1, 2), aggregate).takes(words);
         assert!(takes(Aggregate::AllOk, 3) && takes(Aggregate::AllOk, 5));
         assert!(!takes(Aggregate::AllOk, 2) && !takes(Aggregate::AllOk, 4));
@@ -486,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn unroutable_command_declarations_are_refused() {
+    fn command_declaration_with_an_invalid_key_prefix_or_key_range_is_refused() {
         let one = write(2, (1, 1, 1), Aggregate::Single);
         assert_eq!(one.check(), Ok(()));
         let mut prefixed = one.clone();

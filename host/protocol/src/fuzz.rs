@@ -157,6 +157,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn fuzz_properties_hold_for_the_seeds_and_their_mutations() {
+fn resp_fuzz_target_passes_on_its_seed_inputs_and_their_mutations() {
     seeds::exercise(&seeds(), check);
 }

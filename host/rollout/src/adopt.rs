@@ -46,8 +46,8 @@ impl RolloutManager {
             || !self.runtime.view().map().services().is_empty()
     }
 
-    /// Adds those of this node's services to the cluster map that the cluster has never had.
-    /// Returns false if they cannot be added yet.
+    /// Adds this node's services to the cluster map, except those that the cluster has or once had.
+    /// Returns false if the services cannot be added yet.
     ///
     /// # Errors
     /// If the proposal is not committed.
@@ -147,9 +147,9 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
         && current.digest != **own.digest()
     {
         tracing::info!(
-            "the cluster's version of {name} ({} {:.12}) overrides that of --vnode ({} {:.12}); to \
-             roll this one out, run `host guest upgrade FILE`, or `host guest upgrade {name}` for a \
-             built-in guest",
+            "the cluster's version of {name} ({} {:.12}) overrides the version given with --vnode \
+             ({} {:.12}); to roll out the --vnode version, run `host guest upgrade FILE`, or `host \
+             guest upgrade {name}` for a built-in guest",
             current.version,
             current.digest,
             own.version(),
@@ -171,7 +171,7 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
         .is_some_and(|flags| flags.placement == Placement::Single)
         && entry.settings.placement == Placement::Sharded
     {
-        tracing::warn!("{name} stays sharded: a placement applies only to the first deploy");
+        tracing::warn!("{name} stays sharded: the placement can be set only when a service is first deployed");
     }
     if entry.pinned
         && service

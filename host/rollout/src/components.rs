@@ -160,7 +160,7 @@ impl RolloutManager {
             let (size, part) = part?;
             if size > self.components.bytes_max() as u64 {
                 return Err(format!(
-                    "the component has {size} bytes (component_bytes_max)"
+                    "the component has {size} bytes, which exceeds component_bytes_max"
                 ));
             }
             if part.is_empty() {

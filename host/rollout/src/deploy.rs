@@ -48,7 +48,7 @@ pub enum DeployError {
     #[error(transparent)]
     Propose(#[from] ProposeError),
     /// The change is committed, but one node has not applied it yet.
-    #[error("the cluster has the change, but {node} has not applied it yet: {why}")]
+    #[error("the change is committed, but {node} has not applied it yet: {why}")]
     Behind {
         /// The node that is behind.
         node: NodeName,
@@ -212,8 +212,9 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Wraps an event so that the cluster map refuses to convert a service to strong and roll it
-    /// out at the same time. The event is left unwrapped unless every member supports this check.
+    /// Wraps an event so that the cluster map refuses it if a service's rollout would overlap with
+    /// its conversion to strong consistency. The event is left unwrapped unless every member
+    /// supports this check.
     fn exclusive(&self, event: ServiceEvent) -> MapEvent {
         match self.has_leases() {
             true => LeaseEvent::Exclusive(Box::new(event)).into(),
@@ -297,8 +298,8 @@ impl RolloutManager {
         for (setting, unit, value, least, most) in ranges {
             if let Some(value) = value.filter(|one| *one > 0 && !(least..=most).contains(one)) {
                 return Err(ServiceError::Setting(format!(
-                    "{setting} of {value} {unit}: a service may have {least} to {most} {unit}; the \
-                     maximum is the node's own limit"
+                    "{setting} of {value} {unit} is out of range: a service may have {least} to \
+                     {most} {unit}, where the maximum is the node's own limit"
                 ))
                 .into());
             }
@@ -306,7 +307,7 @@ impl RolloutManager {
         let started = self.try_start(guest.configured(name, settings), settings.replicas());
         started.await.map_err(|why| {
             DeployError::Unfit(format!(
-                "a trial of {name} with these settings failed: {why}"
+                "a test start of {name} with these settings failed: {why}"
             ))
         })
     }

@@ -119,7 +119,7 @@ impl RolloutManager {
                 self.set_gate(
                     (service, rollout.id),
                     "good",
-                    "everything runs the new version".into(),
+                    "all partitions run the new version".into(),
                 );
                 None
             }

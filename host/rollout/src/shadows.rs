@@ -66,7 +66,7 @@ pub struct ShadowRun {
     pub ended: Option<(Duration, String)>,
 }
 
-/// The released name of [`ShadowRun`].
+/// Alias of [`ShadowRun`], kept for API compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `ShadowRun`")]
 pub type Asked = ShadowRun;
 
@@ -140,7 +140,7 @@ impl RolloutManager {
     /// Stops the operator-requested shadow of a service.
     pub fn end_shadow(&self, service: &Service) {
         let mut table = self.shadows.lock();
-        table.end(service.name(), "an operator asked for it");
+        table.end(service.name(), "requested by an operator");
         drop(table);
         self.shadows.changed.send_replace(());
     }
@@ -151,7 +151,7 @@ impl RolloutManager {
         // End an expired shadow here, so that callers need not wait for the loop to notice.
         let over = table.requested.get(service.name());
         if over.is_some_and(|requested| requested.comparison.is_over()) {
-            table.end(service.name(), "its time is over");
+            table.end(service.name(), "the requested duration has elapsed");
         }
         table.requested.get(service.name()).cloned()
     }
@@ -246,7 +246,8 @@ impl RolloutManager {
         }
         let requested = table.requested.get(service.name());
         let open = requested.filter(|one| one.ended.is_none());
-        // A rollout in stage `Done` only awaits finalization, so it does not end a shadow.
+        // An active rollout ends an operator's shadow run. A rollout in stage `Done` does not,
+        // because it only awaits finalization.
         let moving = rollout.filter(|rollout| rollout.stage != Stage::Done);
         let serves = |requested: &ShadowRun| {
             let done = rollout.map(|rollout| &rollout.to);
@@ -255,11 +256,11 @@ impl RolloutManager {
         };
         match open {
             Some(requested) if requested.comparison.is_over() => {
-                table.end(service.name(), "its time is over")
+                table.end(service.name(), "the requested duration has elapsed")
             }
             Some(_) if moving.is_some() => table.end(service.name(), "a rollout has begun"),
             Some(requested) if !serves(requested) => {
-                table.end(service.name(), "another version serves")
+                table.end(service.name(), "the serving version has changed")
             }
             _ => {}
         }

@@ -62,7 +62,8 @@ impl RolloutManager {
         let (view, mut writes) = (self.runtime.view(), Writes::default());
         if view.map().guarding(service) == Guarding::Lifted {
             let gap =
-                "after the guard has lifted, writes are recorded only for newly added commands";
+                "the rollout is no longer guarded; since the guard was lifted, only the writes of \
+                 newly added commands have been recorded";
             writes.gaps.push(gap.into());
         }
         for node in view.nodes() {
@@ -83,8 +84,8 @@ impl RolloutManager {
         writes
     }
 
-    /// Waits, up to a timeout, for nodes that are still rolling back, because they may record more
-    /// keys.
+    /// Waits, up to a timeout, until the live nodes have finished rolling back. Until then they may
+    /// add keys to their undo records.
     async fn await_rolled_back(&self, service: &str) {
         let mut views = self.runtime.router.views();
         let returned = views.wait_for(|view| {
@@ -132,7 +133,7 @@ impl RolloutManager {
                     );
                 }
                 (None, count, _) => {
-                    return Err(format!("the undo record had no room for {count} writes"));
+                    return Err(format!("the undo record was full, so {count} writes were not recorded"));
                 }
             }
         }
@@ -173,7 +174,7 @@ impl RolloutManager {
                 .iter()
                 .map(|(range, keys)| self.restore(service, &guard, *range, keys));
             for restored in join_all(restores.collect()).await {
-                restored.map_err(|failure| format!("restoring failed, run it again: {failure}"))?;
+                restored.map_err(|failure| format!("restoring the keys failed; run the restore again: {failure}"))?;
             }
         }
         page.keys = entries()

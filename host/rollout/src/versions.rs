@@ -133,7 +133,7 @@ impl RolloutManager {
         let mut unfit = None;
         for partition in self.order(rollout) {
             if is_outdated(&self.runtime.view(), service, versions) {
-                return Err("the map has changed".into());
+                return Err("the cluster map has changed".into());
             }
             match self.follow_vnode(view, service, versions, partition).await {
                 Ok(()) => {}
@@ -300,13 +300,13 @@ impl RolloutManager {
         let (name, running) = (guest.declared_name(), service.base_version());
         if name != service.name() && name != running.guest.declared_name() {
             return Err(format!(
-                "the component is a guest of {name}, not of {}",
+                "the component declares the service name {name}, not {}",
                 service.name()
             ));
         }
         if guest.is_strong() && !running.guest.is_strong() && !service.is_strong() {
             return Err(format!(
-                "the guest declares strong consistency, and {0} is causal; convert the service \
+                "the guest declares strong consistency, but {0} is causal; convert the service \
                  first with `host service set {0} --consistency strong`",
                 service.name()
             ));

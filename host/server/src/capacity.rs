@@ -22,14 +22,15 @@ const ADDRESS_SPACE_MAX: u64 = 1 << 46;
 /// An operating system limit that is too low for the requested number of vnodes.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Shortage {
-    #[error("{vnodes} vnodes need about {needed} memory mappings, and vm.max_map_count is {limit}")]
+    #[error("{vnodes} vnodes need about {needed} memory mappings, but vm.max_map_count is {limit}")]
     Mappings {
         vnodes: u64,
         needed: u64,
         limit: u64,
     },
     #[error(
-        "{vnodes} vnodes need about {needed} of address space, and this process may use {limit}"
+        "{vnodes} vnodes need about {needed} of address space, but this process may use only \
+         {limit}"
     )]
     AddressSpace {
         vnodes: u64,
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_max_map_count_fits_three_services_on_the_largest_ring() {
+    fn default_kernel_memory_mapping_limit_allows_three_services_on_the_largest_ring() {
         let check = |services: usize, mappings| {
             Capacity {
                 mappings: Some(mappings),

@@ -152,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificate_is_reported_once_its_warning_period_starts() {
+    fn certificate_close_to_expiry_is_reported_as_a_health_problem() {
         let expiry = Expiry {
             certificate: "peer",
             file: "/certs/node.pem".into(),

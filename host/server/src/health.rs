@@ -135,8 +135,8 @@ impl HealthReport {
         if view.claimant().is_none() {
             problems.push(Problem::new(
                 "no_claimant",
-                "no claimant is known: cluster changes are blocked, but causal services still \
-                 answer",
+                "no claimant (Raft leader) is known: cluster changes are blocked, but causal \
+                 services still serve commands",
                 "start the voters that are down: a majority has to be up; if the majority is \
                  permanently lost, stop a surviving node and run `host recover --data DIR`",
             ));
@@ -150,7 +150,8 @@ impl HealthReport {
             && moving > 0
         {
             let text =
-                format!("{moving} partitions wait for their new owners: transfers are paused");
+                format!("{moving} partitions cannot move to their new owners because transfers are \
+                    paused");
             problems.push(Problem::new("transfers_paused", text, why));
         }
         self.set_first_seen(&mut problems);
@@ -225,8 +226,8 @@ impl HealthReport {
             problems.push(Problem::new(
                 "substitutes_incomplete",
                 format!("{count} partitions of dead nodes have not been copied here yet"),
-                "stop no other node; copying needs a fifth of the store to be free, and \
-                 `host transfers` shows the progress",
+                "do not stop another node; copying needs 20% of the store to be free, and `host \
+                 transfers` shows the progress",
             ));
         }
         for (service, why) in self.rollouts.missing_services() {
@@ -255,7 +256,8 @@ impl HealthReport {
                 Problem::new(
                     "vnodes_down",
                     format!(
-                        "{count} vnodes do not start, for example {service} {partition}: {why}"
+                        "{count} vnodes do not start, for example partition {partition} of \
+                         {service}: {why}"
                     ),
                     "check the guest's init function; the node keeps trying to start the vnodes",
                 )
@@ -268,7 +270,7 @@ impl HealthReport {
     fn joining(&self) -> Option<Problem> {
         let awaits = self.runtime.cluster.awaits();
         let text = format!(
-            "this node has asked to join a cluster and waits for its map: {}",
+            "this node has asked to join a cluster and is waiting for the cluster map from: {}",
             awaits.join(", ")
         );
         let hint =
@@ -297,8 +299,9 @@ fn membership_lost() -> Problem {
         "another cluster counts this node as a member, but the data directory has no record of \
          that: the directory was emptied, is not mounted, or is a copy from before the other \
          members joined",
-        "restart the node on its old directory, or with --join to take its old place and refill; \
-         if that cluster is gone for good, delete the file `<data directory>.member`",
+        "restart the node on its old data directory, or restart it with --join to rejoin and copy \
+         its data from other replicas; if that cluster is gone for good, delete the file `<data \
+         directory>.member`",
     )
     .stopping(true)
 }
@@ -306,8 +309,8 @@ fn membership_lost() -> Problem {
 fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
     let problem = Problem::new(
         "restored_voter",
-        "the data directory is an older copy, so this node takes no part in cluster changes or \
-         strong services until enough of the other voters have answered",
+        "the data directory was restored from an older copy, so this node takes no part in cluster \
+         changes or strong services until enough other Raft voters have responded",
         "start the other voters; if they are lost for good, stop the survivor with the highest \
          epoch and run `host recover --data DIR --force` on it",
     );
@@ -321,7 +324,7 @@ fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
 fn describe_fallbacks(view: &View, member: &NodeName) -> String {
     let partitions = view.ring().partitions_of(member).count();
     let dead = match view.map().is_dead(member) {
-        true => "; it counts as dead, so spare nodes restore its copies",
+        true => "; the node counts as dead, so other nodes are rebuilding its replicas",
         false => "",
     };
     format!("{partitions} partitions are on fallbacks{dead}")
@@ -335,8 +338,8 @@ fn unreachable(view: &View) -> impl Iterator<Item = Problem> {
         let hint = match view.claimant() {
             None => "restart that node".into(),
             Some(_) => format!(
-                "restart that node; if it is lost permanently: host cluster down {name}, then \
-                 replace or force-remove it"
+                "restart that node; if it is lost permanently, run `host cluster down {name}`, \
+                 then replace or force-remove it"
             ),
         };
         Problem::new(
@@ -358,7 +361,8 @@ fn marked_down(view: &View) -> impl Iterator<Item = Problem> {
             Problem::new(
                 "member_down",
                 format!("{name} is down: {}", describe_fallbacks(view, name)),
-                format!("host cluster force-replace {name} NODE, or force-remove {name}, then plan and commit; or restart that node"),
+                format!("restart that node; or run `host cluster force-replace {name} NODE` or \
+                    `host cluster force-remove {name}`, then plan and commit"),
             )
             .about(name.as_str())
         })
@@ -389,7 +393,8 @@ fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
             Problem::new(
                 "rollout_paused",
                 format!("the rollout of {service} to {to} is paused: {why}"),
-                "`host guest advance` resumes it, `host guest rollback` returns to the old version",
+                "`host guest advance` resumes the rollout; `host guest rollback` returns to the \
+                 old version",
             )
             .about(service),
         )

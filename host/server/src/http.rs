@@ -93,7 +93,8 @@ pub fn router(shared: Arc<Shared>) -> Router {
         .with_state(shared)
 }
 
-/// The handlers and their documentation. `routes!` only accepts a documented handler.
+/// Builds the router from the handlers and their OpenAPI descriptions. The `routes!` macro accepts
+/// only handlers that have such a description.
 fn routes(component_bytes_max: usize) -> OpenApiRouter<Arc<Shared>> {
     let component_limit = DefaultBodyLimit::max(component_bytes_max);
     let rows_limit = DefaultBodyLimit::max(vnode_backup::format::CHUNK_BYTES_MAX);

@@ -407,7 +407,7 @@ impl NodeCollector {
             ),
             (
                 "storage_writable",
-                "1 while the store takes writes",
+                "1 while the store accepts writes",
                 i64::from(writable),
             ),
             (
@@ -578,7 +578,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classic_format_adds_total_suffix_to_counter_metadata() {
+    fn prometheus_text_format_adds_the_total_suffix_to_counter_metadata_lines() {
         let newer = "\
 # HELP vnode_commands Commands, by outcome.
 # TYPE vnode_commands counter

@@ -39,7 +39,7 @@ pub(crate) fn fit(limits: &mut Limits) -> Result<()> {
     let limit = soft_limit();
     if limit < LIMIT_MIN {
         return Err(Error::other(format!(
-            "the open-file limit is {limit}, and a node needs {LIMIT_MIN}\n  \
+            "the open-file limit is {limit}, but a node needs {LIMIT_MIN}\n  \
              next: raise it with `ulimit -n` or LimitNOFILE="
         )));
     }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn resp_and_http_limits_leave_the_reserved_descriptors_free() {
+    fn client_connection_limits_leave_the_reserved_file_descriptors_free() {
         for (limit, resp, http) in [
             (1024, 448, 64),
             (20_000, 10_000, 5904),

@@ -1,4 +1,4 @@
-//! Per-second statistics of the last 15 minutes, for charts that need no Prometheus.
+//! Per-second statistics of the last 15 minutes, so that charts can be drawn without Prometheus.
 //!
 //! The command counters are read every second, and each sample holds their increase.
 
@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentile_is_the_upper_bound_of_its_histogram_bucket() {
+    fn latency_percentile_is_the_upper_bound_of_its_histogram_bucket() {
         let mut counts = [0; DURATION_BUCKETS_US.len() + 1];
         assert_eq!(percentile(&counts, 50), None);
         counts[1] = 98;
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn sample_is_the_difference_between_two_counter_readings() {
+    fn statistics_sample_is_the_difference_between_two_counter_readings() {
         let mut before = CommandTotals {
             ok: 5,
             trap: 1,
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn history_keeps_the_last_15_minutes() {
+    fn statistics_history_keeps_only_the_last_15_minutes_of_samples() {
         let stats = Stats::default();
         for second in 1..=1_000 {
             let (clients, services) = (0, Vec::new());

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_task_that_panics_is_restarted_and_reported() {
+    async fn supervisor_restarts_and_reports_a_background_task_that_panics() {
         let supervisor = Supervisor::default();
         let state = Arc::new((AtomicU64::new(0), Notify::new()));
         supervisor.spawn("flaky", &state, async |state| {

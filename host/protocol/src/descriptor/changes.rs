@@ -43,23 +43,23 @@ impl Changes {
             if new.command(&spec.name).is_none() {
                 let name = &spec.name;
                 changes.needs_force.push(format!(
-                    "command {name} is removed; its clients will be refused"
+                    "command {name} is removed; calls to it will be refused"
                 ));
                 changes.removed.push(spec.name.clone());
             }
         }
         if new.merge != old.merge {
             changes.needs_force.push(format!(
-                "concurrent writes are merged by {} instead of {}; replicas of both versions would \
-                 differ",
+                "concurrent writes are merged by {} instead of {}; replicas that run different \
+                 versions would diverge",
                 word(&new.merge),
                 word(&old.merge)
             ));
         }
         if new.schema_reads_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version reads schemas from {} on, but stored values have schema {} and \
-                 would be unreadable",
+                "the new version reads only schema {} and newer, but stored values have schema {} \
+                 and would be unreadable",
                 new.schema_reads_from, old.schema_writes
             ));
         } else if new.schema_writes < old.schema_writes {
@@ -70,9 +70,9 @@ impl Changes {
             ));
         } else if stores_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version stores schema {stores_from}, but the old one reads only up to {}: \
-                 there is no way back. First roll out a version that reads both, or use one that \
-                 migrates back",
+                "the new version stores schema {stores_from}, but the old version reads only up to \
+                 schema {}, so there is no way back. First roll out a version that reads both \
+                 schemas, or use a version that can convert its writes to the old schema",
                 old.schema_writes
             ));
         }
@@ -112,7 +112,7 @@ impl Changes {
         }
         if narrower {
             self.needs_force.push(format!(
-                "command {name} has a stricter arity; some of its clients will be refused"
+                "command {name} has a stricter arity; some calls that are valid now will be refused"
             ));
         }
         if !what.is_empty() {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn added_commands_and_wider_arity_need_no_force() {
+    fn guest_upgrade_that_adds_commands_or_relaxes_an_arity_does_not_need_the_force_flag() {
         let old = guest(vec![command("GET", 2), command("SET", 3)]);
         let new = guest(vec![
             command("SET", -3),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_that_break_clients_or_stored_values_need_force() {
+    fn guest_upgrade_that_breaks_clients_or_stored_values_needs_the_force_flag() {
         let old = guest(vec![command("GET", 2), command("SET", -3)]);
         let reasons = |new: &Descriptor| Changes::new(&old, new, new.schema_writes).needs_force;
         let cases: [(&str, Descriptor); 6] = [

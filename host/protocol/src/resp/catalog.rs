@@ -159,8 +159,8 @@ impl Catalog {
         self.names.get(&*lower).copied()
     }
 
-    /// The descriptor and the command behind a [`GuestCommand`]; `None` when it comes from another
-    /// catalog.
+    /// Returns the service descriptor and the command declaration that a [`GuestCommand`] refers
+    /// to. Returns `None` if its indexes are out of range for this catalog.
     pub fn guest(&self, guest: GuestCommand) -> Option<(&Arc<Descriptor>, &CommandSpec)> {
         let service = self.services.get(guest.service)?;
         Some((service, service.commands.get(guest.command)?))

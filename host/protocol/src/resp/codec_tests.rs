@@ -129,7 +129,7 @@ fn malformed_requests_get_the_same_errors_as_in_redis() {
 }
 
 #[test]
-fn size_limits_are_enforced_before_the_payload_arrives() {
+fn request_size_limits_are_enforced_before_the_payload_arrives() {
     let limits = Limits {
         arg_bytes_max: 100,
         args_max: 4,
@@ -184,7 +184,7 @@ fn size_limits_are_enforced_before_the_payload_arrives() {
 }
 
 #[test]
-fn large_value_is_not_reparsed_for_every_received_byte() {
+fn request_with_a_large_value_is_not_reparsed_for_every_received_byte() {
     let request = format!(
         "*2\r\n$3\r\nSET\r\n$1000000\r\n{}\r\n",
         "x".repeat(1_000_000)
@@ -203,7 +203,7 @@ fn large_value_is_not_reparsed_for_every_received_byte() {
 }
 
 #[test]
-fn arguments_can_be_counted_indexed_and_skipped() {
+fn parsed_request_arguments_can_be_counted_indexed_and_skipped() {
     let mut args = Args::default();
     let buf = b"vnode.with n 3 -- get k\r\n";
     assert!(matches!(
@@ -252,7 +252,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn parse_result_does_not_depend_on_chunking(bytes in near_requests(), cuts in proptest::collection::vec(any::<proptest::sample::Index>(), 0..8)) {
+    fn request_parser_gives_the_same_result_however_the_input_is_chunked(bytes in near_requests(), cuts in proptest::collection::vec(any::<proptest::sample::Index>(), 0..8)) {
         let whole = read([bytes.as_slice()], &tight_limits());
         prop_assert_eq!(&whole, &read(bytes.chunks(1), &tight_limits()));
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(bytes.len() + 1)).collect();
@@ -264,13 +264,13 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn request_parser_does_not_panic_on_random_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         read([bytes.as_slice()], &Limits::default());
         read([[b"*2\r\n".as_slice(), &bytes].concat().as_slice()], &Limits::default());
     }
 
     #[test]
-    fn valid_requests_parse_as_in_the_reference_decoder(
+    fn request_parser_agrees_with_the_redis_protocol_crate_on_valid_requests(
         words in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..40), 1..8),
     ) {
         let bytes = multibulk_of(&words);
@@ -287,7 +287,7 @@ proptest! {
     }
 
     #[test]
-    fn quoted_inline_arguments_round_trip(words in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..20), 1..5)) {
+    fn quoted_arguments_of_an_inline_request_parse_back_to_the_original_bytes(words in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..20), 1..5)) {
         let quote = |word: &Vec<u8>| {
             let bytes: String = word.iter().map(|byte| format!("\\x{byte:02x}")).collect();
             format!("\"{bytes}\"")

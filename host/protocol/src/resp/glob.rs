@@ -78,7 +78,7 @@ mod tests {
     use super::matches;
 
     #[test]
-    fn patterns_match_as_in_redis() {
+    fn glob_patterns_match_the_same_strings_as_in_redis() {
         let table = [
             ("*", "", true),
             ("", "", true),

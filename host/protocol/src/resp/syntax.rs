@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn parsed_syntax_lines_render_as_in_redis_cli() {
+    fn parsed_command_syntax_is_rendered_as_in_redis_cli() {
         let table = [
             ("", ""),
             ("key", "key"),

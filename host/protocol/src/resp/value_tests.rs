@@ -83,13 +83,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn resp3_round_trips(value in tree()) {
+    fn value_encoded_as_resp3_parses_back_unchanged(value in tree()) {
         let bytes = encoded(&value, Protocol::Resp3);
         prop_assert_eq!(&Value::parse(&bytes, &ReplyLimits::default()).unwrap(), &value);
     }
 
     #[test]
-    fn resp3_encoding_is_read_by_the_reference_decoder(value in plain_tree()) {
+    fn value_encoded_as_resp3_is_decoded_correctly_by_the_redis_protocol_crate(value in plain_tree()) {
         let bytes = encoded(&value, Protocol::Resp3);
         let (frame, consumed) = redis_protocol::resp3::decode::complete::decode(&bytes).unwrap().unwrap();
         prop_assert_eq!(consumed, bytes.len());
@@ -116,7 +116,7 @@ proptest! {
 }
 
 #[test]
-fn values_convert_to_plain_json() {
+fn resp_values_convert_to_plain_json() {
     let value = Value::map([
         ("ok", Value::ok()),
         ("raw", Value::bulk(vec![0xff, 0])),
@@ -163,7 +163,7 @@ fn doubles_are_formatted_as_resp3_specifies() {
 }
 
 #[test]
-fn line_breaks_in_text_do_not_break_the_framing() {
+fn line_breaks_in_reply_text_do_not_break_resp_framing() {
     let value = Value::array([Value::simple("a\r\n+b"), Value::error("ERR", "x\r\n-y")]);
     assert_eq!(
         encoded(&value, Protocol::Resp2),

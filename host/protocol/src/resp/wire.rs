@@ -42,16 +42,16 @@ pub enum ReplyError {
     #[error("reply ends in the middle of a value")]
     Truncated,
     /// This many extra bytes follow the value.
-    #[error("{0} bytes follow the reply's only value")]
+    #[error("reply has {0} extra bytes after its value")]
     Trailing(usize),
     /// The type byte is unknown, or not allowed in guest replies.
-    #[error("no value may start with byte {0:#04x}")]
+    #[error("reply contains the invalid type byte {0:#04x}")]
     Kind(u8),
     /// The value is malformed for its type.
     #[error("malformed {0}")]
     Malformed(&'static str),
     /// Aggregates nest deeper than [`DEPTH_MAX`].
-    #[error("aggregates nest deeper than {DEPTH_MAX}")]
+    #[error("reply is nested more than {DEPTH_MAX} levels deep")]
     TooDeep,
     /// The reply has more than `values_max` values.
     #[error("reply of more than {0} values")]
@@ -212,7 +212,7 @@ pub fn transcode(resp3: &[u8], proto: Protocol, out: &mut Vec<u8>) {
     downgrade(resp3, out);
 }
 
-/// How the RESP2 form of a reply differs from the plain downgrade of its RESP3 form.
+/// Special RESP2 encodings of a reply, which replace the default conversion from RESP3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resp2Form {
     /// Whether an array of arrays is flattened into one array.
@@ -245,7 +245,7 @@ fn flatten(array: &[u8], out: &mut Vec<u8>) {
     parts().for_each(|(members, _)| downgrade(members, out));
 }
 
-/// The members of a checked aggregate, one by one.
+/// Iterates over the encoded members of a validated RESP3 array, set or map.
 pub fn each_member(aggregate: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = token(aggregate).map_or(&[][..], |(_, members)| members);
     std::iter::from_fn(move || {

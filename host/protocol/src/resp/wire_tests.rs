@@ -7,7 +7,7 @@ fn checked(text: &str) -> Result<(), ReplyError> {
 }
 
 #[test]
-fn well_formed_replies_are_accepted() {
+fn well_formed_guest_replies_pass_validation() {
     let values = [
         "_\r\n",
         "#t\r\n",
@@ -36,7 +36,7 @@ fn well_formed_replies_are_accepted() {
 }
 
 #[test]
-fn malformed_replies_are_refused() {
+fn malformed_guest_replies_fail_validation() {
     use ReplyError::{Kind, Malformed, Trailing, Truncated};
     let table = [
         ("", Truncated),
@@ -142,7 +142,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn random_bytes_do_not_panic(bytes in "[-*$+:_#,(=%~0-9a\r\n]{0,60}") {
+    fn reply_validation_and_transcoding_do_not_panic_on_random_bytes(bytes in "[-*$+:_#,(=%~0-9a\r\n]{0,60}") {
         let verdict = checked(&bytes);
         let mut out = Vec::new();
         transcode(bytes.as_bytes(), Protocol::Resp2, &mut out);

@@ -18,8 +18,8 @@ use crate::observe::query_node;
 
 /// How often the clocks are compared for skew reports.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// How often the members' clocks are compared while this node ignores its system clock or has not
-/// yet verified its time.
+/// How often the members' clocks are compared while this node's time is in doubt. The time is in
+/// doubt before the first check, and while the node ignores its system clock.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Timeout for a clock RPC. A slower reply is too imprecise to use.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -91,7 +91,8 @@ pub(super) fn own_problem(runtime: &Runtime) -> Option<Problem> {
     let distance = distance(error_ms);
     Some(Problem::new(
         "clock_ignored",
-        format!("the system clock is {distance} the time that this node uses, and is ignored"),
+        format!("the system clock is {distance} the time that this node uses, so the node ignores \
+            the system clock"),
         "correct this clock; if it is already right, correct the clocks of most other members and \
          wait up to 5 minutes",
     ))

@@ -21,13 +21,14 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             let text =
                 format!("{count} timers, messages or requests of {name} have failed permanently");
             let hint =
-                format!("`host service dead-letters {name}` lists, retries and deletes them");
+                format!("`host service dead-letters {name}` lists, retries and deletes the failed \
+                    tasks");
             problems.push(Problem::new("dead_letters", text, hint).about(name));
         }
         if let Some(stranded) = census::stranded(runtime, service, &census).first() {
             let hint = format!(
-                "deploy a version that has the command, or its pending tasks become dead letters; \
-                 `host effects pause {name}` keeps them from running until then"
+                "deploy a version that has the command, or the pending tasks that call it will \
+                 become dead letters; `host effects pause {name}` suspends the tasks until then"
             );
             problems.push(Problem::new("effects_stranded", stranded.to_string(), hint).about(name));
         }
@@ -41,7 +42,7 @@ pub(super) fn paused(view: &View) -> impl Iterator<Item = Problem> {
     let paused = names.filter(|(name, _)| view.map().has_paused_effects(name));
     paused.map(|(name, _)| {
         let text = format!("the timers, messages and requests of {name} are paused");
-        let hint = format!("`host effects resume {name}` lets them run");
+        let hint = format!("run `host effects resume {name}` to resume the service's effects");
         Problem::new("effects_paused", text, hint).about(name)
     })
 }

@@ -11,7 +11,7 @@ use crate::health::Problem;
 /// is reported. Flap damping can delay marking the node as up by several seconds.
 const HANDOVER_PATIENCE: Duration = Duration::from_secs(15);
 
-/// The checks of `/readyz` by name, each with whether it passes.
+/// Returns the name and the result of each readiness check that `/readyz` reports.
 pub(crate) fn checks(runtime: &Runtime) -> Vec<(&'static str, bool)> {
     let view = runtime.view();
     let mut vnodes = runtime.scheduler.cells().views(view.ring().size());
@@ -49,7 +49,8 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
     let (code, text) = match (state.incomplete().len(), state.awaited().first()) {
         _ if state.is_quarantined() => (
             "restored_copy",
-            "the data directory is an older copy and is being checked for deleted keys".into(),
+            "the data directory was restored from an older copy, and is being checked for keys \
+             that have since been deleted".into(),
         ),
         (0, None) => return None,
         (0, Some(peer)) => (
@@ -63,7 +64,7 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
             ),
         ),
     };
-    let wait = || "stop no other node until `host cluster wait` returns".into();
+    let wait = || "do not stop another node until `host cluster wait` returns".into();
     Some(Problem::new(
         code,
         text,
@@ -77,7 +78,8 @@ pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
     let peer = runtime.handover.blocked_by(HANDOVER_PATIENCE)?;
     Some(Problem::new(
         "handover_pending",
-        format!("{peer} still routes around this node, so this node forwards commands to others"),
+        format!("{peer} does not route commands to this node yet, so this node forwards its \
+            commands to other nodes"),
         format!("check that {peer} can reach this node's peer address; see `host status` there"),
     ))
 }

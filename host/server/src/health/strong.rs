@@ -17,7 +17,7 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
                 format!(
                     "{count} of {total} ranges of {name} have fewer in-sync copies than they should"
                 ),
-                "stop no other node until `host cluster wait` returns",
+                "do not stop another node until `host cluster wait` returns",
             ),
             (count, _) => Problem::new(
                 "ranges_unavailable",
@@ -37,8 +37,8 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
         if entry.settings.mode == Mode::Converting {
             let text = format!("{name} is being converted to strong, so its commands are delayed");
             let hint = format!(
-                "this needs every member up and no transfers; `host service set {name} \
-                 --consistency causal` cancels the conversion"
+                "the conversion needs all members to be up and all transfers to be finished; `host \
+                 service set {name} --consistency causal` cancels the conversion"
             );
             problems.push(Problem::new("service_converting", text, hint).about(name));
         }

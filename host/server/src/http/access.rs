@@ -30,7 +30,7 @@ use crate::shared::Shared;
 #[derive(Clone)]
 pub(super) struct Identity {
     node: Arc<Shared>,
-    /// `None` in a cluster without users.
+    /// The authenticated user; `None` if the cluster has no users.
     caller: Option<Caller>,
 }
 

@@ -88,16 +88,16 @@ fn describe(
         versions.any(|version| version.guest.uses_effects())
     });
     let obstacle = if entry.restore.is_some() {
-        Some("its restore has not finished")
+        Some("the service's restore has not finished")
     } else if view.map().resize().is_some() {
         Some("the ring is being resized")
     } else if entry.settings.mode == Mode::Converting {
-        Some("it is being converted to strong")
+        Some("the service is being converted to strong consistency")
     } else if versions
         .under_way()
         .is_some_and(|one| !one.to.leads_back_to(release))
     {
-        Some("its rollout stores values that the old version cannot read")
+        Some("a rollout of the service is storing values that the old version cannot read")
     } else {
         None
     };
@@ -136,15 +136,15 @@ fn shortfall(view: &View, settings: &Settings) -> Option<String> {
         let down = Vec::from_iter(BTreeSet::from_iter(down));
         (down.len() >= w as usize).then(|| {
             format!(
-                "with w={w}, a write may be only on nodes that are down: {}",
+                "with w={w}, an acknowledged write may exist only on nodes that are down: {}",
                 down.join(", ")
             )
         })
     })
 }
 
-/// Returns a warning if a member is down and may have causal writes that it accepted while this
-/// node was also down.
+/// Returns a warning if this node has not caught up with a member that is down. That member may
+/// hold causal writes that it accepted while this node was down.
 fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Option<String> {
     let members = view.map().members().iter();
     let mut members = members.filter(|_| settings.mode == Mode::Causal);
@@ -154,8 +154,8 @@ fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Optio
             && !node.runtime().replica_state.has_caught_up_with(name)
     })?;
     Some(format!(
-        "{name} is down, and has not passed its writes on since {} started; if it has no \
-         unreplicated writes, run `host cluster down {name}`",
+        "{name} is down and may have writes that {} has not received since starting; if {name} has \
+         no unreplicated writes, run `host cluster down {name}`",
         view.me()
     ))
 }
@@ -212,7 +212,7 @@ pub(super) async fn read_rows(
 ) -> Result<Vec<u8>, Problem> {
     let service = hosted(&node, &name)?;
     let position = position.ok().and_then(|bytes| Position::from_bytes(&bytes));
-    let position = position.ok_or_else(|| invalid("the body is not a position"))?;
+    let position = position.ok_or_else(|| invalid("the request body is not a valid page position"))?;
     let survey = match service.is_strong() {
         true => None,
         false => Some(survey(node.handoff()).await.map_err(unavailable)?),
@@ -249,7 +249,7 @@ pub(super) async fn read_rows(
     tag = "backups",
     request_body = HoldRequest,
     responses(
-        (status = 200, description = "The pause was begun, renewed or ended on every range", body = StepDone),
+        (status = 200, description = "Every range has paused or resumed delivery", body = StepDone),
         (status = 409, description = "The pause was interrupted, or too many backups are running"),
         (status = 503, description = "A range is unavailable"),
     ),
@@ -284,8 +284,8 @@ async fn hold_all(
         if !held.map_err(unavailable)? {
             let name = service.name();
             let detail = match step {
-                HoldStep::Begin => format!("too many backups hold the messages of {name}"),
-                _ => format!("the messages of {name} were not held back for the whole backup"),
+                HoldStep::Begin => format!("too many backups are pausing the message delivery of {name}"),
+                _ => format!("the message delivery of {name} did not stay paused for the whole backup"),
             };
             return Err(Problem::new(StatusCode::CONFLICT, detail).hint("start the backup again"));
         }

@@ -155,8 +155,8 @@ async fn abandon_join(node: &Shared) -> Result<ChangeOutcome, Problem> {
         let detail =
             format!("the cluster has admitted {name}, but this node has no cluster map yet");
         Problem::new(StatusCode::CONFLICT, detail).hint(format!(
-            "ask another member: host cluster leave {name} --endpoint URL; force-remove {name} \
-                 if no member can reach it"
+            "run `host cluster leave {name} --endpoint URL` against another member; if no member \
+             can reach {name}, use force-remove instead"
         ))
     })?;
     Ok(ChangeOutcome {
@@ -194,7 +194,8 @@ fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem>
         && let Some(budget) = node.engine.memory_budget()
         && budget.max().is_some_and(|max| budget.used() > max / 2)
     {
-        let detail = "a resize copies every row, and rows take more than half of memory_max";
+        let detail = "not enough memory to resize: a resize copies every row, and the rows already \
+            take more than half of memory_max";
         return Err(refuse(detail.into()).hint("delete keys, add nodes or raise --memory-max"));
     }
     Ok(partitions)
@@ -210,11 +211,11 @@ fn common_replica_count(node: &Shared) -> Result<u16, Problem> {
         Some(other) => {
             let (name, found) = (other.name(), other.n());
             let detail = format!(
-                "{name} has n={found} and another service n={n}; a ring can be resized only if all \
-                 services have the same n"
+                "{name} has n={found}, but another service has n={n}; a ring can be resized only \
+                 if all services have the same n"
             );
             Err(Problem::new(StatusCode::CONFLICT, detail)
-                .hint("`host service set NAME --n N` changes the replicas of a service"))
+                .hint("`host service set NAME --n N` changes the replica count of a service"))
         }
     }
 }

@@ -38,7 +38,7 @@ use super::{Node, services};
 use crate::shared::Shared;
 
 /// The hint for a request that exceeds a size limit.
-const SIZE_LIMIT_HINT: &str = "send less at once; `host config show` has the limits";
+const SIZE_LIMIT_HINT: &str = "send a smaller request; `host config show` lists the size limits";
 /// Number of stream parts buffered for a slow client.
 const STREAM_PARTS: usize = 4;
 
@@ -180,7 +180,8 @@ fn long_array(pieces: Vec<Items>, replicas: Option<Vec<TraceStep>>) -> Response 
     (kind, Body::from_stream(parts)).into_response()
 }
 
-/// Runs the command. Returns its reply and, with `trace`, the replicas that answered.
+/// Runs the command and returns its reply. If the request sets `trace`, also returns what each
+/// replica did.
 async fn answer(
     node: &Shared,
     target: GuestCommand,
@@ -261,7 +262,7 @@ fn refused(code: String, message: String) -> Problem {
         ),
         "CROSSSLOT" => (
             StatusCode::UNPROCESSABLE_ENTITY,
-            "give the keys one {tag}, or deploy the service with --placement single",
+            "give all keys the same {tag}, or deploy the service with --placement single",
         ),
         "IDREUSED" => (
             StatusCode::UNPROCESSABLE_ENTITY,
@@ -278,7 +279,7 @@ fn refused(code: String, message: String) -> Problem {
         ),
         _ => (
             StatusCode::BAD_REQUEST,
-            "GET /v1/services has the arguments of each command",
+            "GET /v1/services lists the arguments of each command",
         ),
     };
     Problem::new(status, message).code(code).hint(hint)

@@ -124,7 +124,7 @@ fn unknown(id: &str) -> Problem {
         StatusCode::NOT_FOUND,
         format!("there is no dead letter {id:.80}"),
     )
-    .hint("`host service dead-letters SERVICE` lists them")
+    .hint("`host service dead-letters SERVICE` lists the dead letters")
 }
 
 fn unavailable(failure: Failure) -> Problem {

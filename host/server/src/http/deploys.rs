@@ -27,7 +27,8 @@ use super::{Node, services};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
 
-/// Body limit that fits a whole configuration, even if JSON escapes every byte of it.
+/// Maximum request body size. It is large enough for a service's whole configuration, even if JSON
+/// escapes every byte.
 const CHANGE_BYTES_MAX: usize = 8 * vnode_ring::service::CONFIG_BYTES_MAX;
 /// How long a request to lower `n` or to make a service strong waits for all replicas to catch up.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
@@ -139,7 +140,8 @@ fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
     if old == new {
         return Ok(());
     }
-    let detail = format!("{name} has kept the rows of a guest named {old}, but this is {new}");
+    let detail = format!("the removed service {name} still has rows of the guest {old}, but the \
+        new guest is named {new}");
     let hint =
         format!("choose another name with --as, or run `host service remove {name} --purge --yes`");
     Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
@@ -272,7 +274,7 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
             api::Consistency::Causal => Ok(Mode::Causal),
             api::Consistency::Strong => Ok(Mode::Strong),
             other => Err(invalid(format!(
-                "consistency is causal or strong, not {:.64}",
+                "consistency must be causal or strong, not {:.64}",
                 other.as_str()
             ))),
         });
@@ -283,7 +285,7 @@ fn to_change(requested: ServiceChange) -> Result<Change, Problem> {
             api::Placement::Sharded => Ok(Placement::Sharded),
             api::Placement::Single => Ok(Placement::Single),
             other => Err(invalid(format!(
-                "placement is sharded or single, not {:.64}",
+                "placement must be sharded or single, not {:.64}",
                 other.as_str()
             ))),
         });
@@ -333,7 +335,7 @@ fn check_endpoint(url: &str) -> Result<(), Problem> {
 pub(super) fn component(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
     body.map_err(|rejection| {
         Problem::new(rejection.status(), rejection.body_text())
-            .hint("the body is the component; component_bytes_max limits its size")
+            .hint("send the component as the request body; component_bytes_max limits its size")
     })
 }
 
@@ -362,6 +364,6 @@ pub(super) fn refused(error: DeployError) -> Problem {
         DeployError::Store(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
             .hint("check the disk of this node"),
         DeployError::Behind { .. } => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail)
-            .hint("that node keeps trying; `host status` shows its problems"),
+            .hint("that node keeps trying to apply the change; `host status` shows its problems"),
     }
 }

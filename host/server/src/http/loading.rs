@@ -25,10 +25,9 @@ use crate::certificates::ListenerTls;
 use crate::peer_address::PEER_HEADER;
 use crate::shared::Shared;
 
-const HINT: &str = "the node keeps trying; check that the nodes behind --join are running and \
-                    reachable (a new cluster needs all of them); if most members have lost their \
-                    data, run `host recover` on a survivor; only a new node may omit --join to \
-                    serve alone";
+const HINT: &str = "the node keeps trying to join. Check that the nodes listed in --join are \
+    running and reachable; a new cluster needs all of them. If most members have lost their data, \
+    run `host recover` on a survivor. Only a new node may omit --join to serve alone";
 
 /// The HTTP server of a node.
 pub(crate) struct Server {

@@ -48,7 +48,8 @@ pub(super) async fn read_logs(
 fn parse_cursor(text: &str) -> Result<Cursor, Problem> {
     Cursor::parse(text).ok_or_else(|| {
         Problem::new(StatusCode::BAD_REQUEST, "after: not a valid log position")
-            .hint("send the `next` of an earlier response, or omit it to get the newest entries")
+            .hint("set `after` to the `next` value of an earlier response, or omit it to get the \
+                newest entries")
     })
 }
 
@@ -122,7 +123,8 @@ pub(super) async fn set_log_level(
     let control = node.coordinator.observer.log_level.get().ok_or_else(|| {
         let detail = "this node does not control the logging of its process";
         Problem::new(StatusCode::CONFLICT, detail).hint(
-            "retry if the node has just started; if it is embedded, configure the host program",
+            "retry if the node has just started; if the node is embedded in another program, \
+             configure that program's logging",
         )
     })?;
     control.set(&wanted.level).map_err(|why| {

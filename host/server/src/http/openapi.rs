@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn every_operation_has_a_summary_a_unique_id_and_an_error_response() {
+    fn every_openapi_operation_has_a_summary_a_unique_id_and_an_error_response() {
         let mut document = document();
         let mut ids = BTreeSet::new();
         for path in members(document.get_mut("paths")) {
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn schema_marks_fields_sent_as_null_as_required_and_omitted_fields_as_optional() {
+    fn openapi_schema_marks_a_field_as_required_only_if_it_is_always_present() {
         let schemas = &document()["components"]["schemas"];
         assert_eq!(schemas["Storage"]["required"], json!(["backend", "sync"]));
         assert_eq!(schemas["ChangeRequest"]["required"], json!(["action"]));

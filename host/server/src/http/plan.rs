@@ -97,7 +97,8 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
     });
     let force_removed = force_removed.map(|staged| {
         format!(
-            "{} is up, but its data will be discarded; `leave` or `replace` would hand it over",
+            "{} is up, but its data will be discarded; use `leave` or `replace` to transfer the \
+             data instead",
             staged.node
         )
     });
@@ -111,11 +112,12 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
         let gives = plan.moves.iter().filter(|step| step.from == *node).count();
         let does = match (gets, gives) {
             (0, 0) => return None,
-            (_, 0) => format!("gets {gets}"),
-            (0, _) => format!("gives {gives}"),
-            _ => format!("gets {gets} and gives {gives}"),
+            (_, 0) => format!("receives {gets}"),
+            (0, _) => format!("sends {gives}"),
+            _ => format!("receives {gets} and sends {gives}"),
         };
-        Some(format!("{node} is not up and {does} partitions: their transfers wait until it is back or is force-removed"))
+        Some(format!("{node} is not up, but {does} partitions in this plan; those transfers wait \
+            until the node is back or is force-removed"))
     });
     let moving = view.map().versions().iter();
     let moving = moving.filter_map(|(service, versions)| Some((service, versions.under_way()?)));
@@ -269,8 +271,8 @@ fn transfers(
     (pairs.collect(), total)
 }
 
-/// Describes a change that would spread the replicas safely. If members have locations, the text
-/// also says in which location new nodes must be.
+/// Describes a change that would spread the replicas over enough nodes and locations. If members
+/// have locations, the text also says in which location new nodes must be.
 fn cure(cure: &Cure, located: bool) -> String {
     match cure {
         Cure::AddNodes { count, location } => {
@@ -308,7 +310,8 @@ pub(super) async fn commit_plan(
     let id: PlanId = match (id.as_str(), shown) {
         ("shown", Some(shown)) => shown,
         ("shown", None) => {
-            let detail = "no plan was shown by this node, or nothing was staged at the time";
+            let detail = "there is no plan to commit: this node has not shown a plan, or no \
+                changes were staged when a plan was requested";
             return Err(Problem::new(StatusCode::CONFLICT, detail)
                 .hint("review the plan first: `host cluster plan`"));
         }
@@ -319,7 +322,8 @@ pub(super) async fn commit_plan(
     };
     let plan = plan_with_id(&node, id).await?;
     if let Some(why) = objection(node.handoff(), &plan).await {
-        let hint = "then plan and commit again; `host cluster force-remove` discards a node's rows";
+        let hint = "fix the problem, then plan and commit again; to discard a node's rows instead, \
+            use `host cluster force-remove`";
         return Err(Problem::new(StatusCode::CONFLICT, why).hint(hint));
     }
     let epoch = propose(&node, plan.commit()).await?;
@@ -351,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn advice_to_add_nodes_says_in_which_location_to_add_them() {
+    fn plan_advice_to_add_nodes_names_the_location_for_the_new_nodes() {
         let nodes = |count, location: Option<&str>, located| {
             let location = location.map(str::to_owned);
             cure(&Cure::AddNodes { count, location }, located)

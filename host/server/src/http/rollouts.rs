@@ -84,7 +84,7 @@ pub(super) async fn start_rollout(
     // `force`, so the search is skipped for other changes.
     if !changes.needs_force.is_empty() && (query.plan || !query.force) {
         let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
-        let why = |tasks| format!("{tasks}; they would become dead letters");
+        let why = |tasks| format!("{tasks}; these tasks would become dead letters");
         changes.needs_force.extend(stranded.iter().map(why));
     }
     let terms = terms(&node, &service, &query, &guest)?;
@@ -130,7 +130,8 @@ fn unverified_members(view: &View, to: &Release) -> Option<String> {
     let unreachable: Vec<&str> = unreachable.map(NodeName::as_str).collect();
     (to.schema_reads_from > FIRST_SCHEMA && !unreachable.is_empty()).then(|| {
         format!(
-            "{} cannot be checked for values older than schema {}, which {} does not read",
+            "unreachable nodes ({}) may hold values older than schema {}, which version {} cannot \
+             read",
             unreachable.join(", "),
             to.schema_reads_from,
             to.version
@@ -157,7 +158,7 @@ pub(super) async fn load(
         .is_some_and(|entry| entry.pinned);
     match n.filter(|n| *n != has && u32::from(view.map().n()) != has && !is_pinned) {
         Some(n) => Err(unfit(format!(
-            "the component wants n={n}, but the service has {has} replicas; a rollout cannot \
+            "the component declares n={n}, but the service has {has} replicas; a rollout cannot \
              change the replica count, so use `host service set --n`"
         ))),
         None => Ok(guest),
@@ -283,7 +284,7 @@ pub(super) async fn control_rollout(
     let event = match action {
         RolloutAction::Pause => RolloutEvent::Paused {
             id,
-            why: "an operator asked for it".into(),
+            why: "requested by an operator".into(),
         },
         RolloutAction::Advance if rollout.paused.is_some() => RolloutEvent::Resumed { id },
         RolloutAction::Advance => RolloutEvent::Advanced {
@@ -294,7 +295,7 @@ pub(super) async fn control_rollout(
         RolloutAction::Finalize => RolloutEvent::Finalized { id },
         RolloutAction::Rollback => RolloutEvent::RolledBack {
             id,
-            why: "an operator asked for it".into(),
+            why: "requested by an operator".into(),
         },
         RolloutAction::Other(other) => {
             let detail = format!("there is no action {other:?}");
@@ -327,7 +328,7 @@ pub(super) async fn control_rollout(
     responses(
         (status = 200, description = "The keys", body = api::Writes),
         (status = 404, description = "The service has had no rollout"),
-        (status = 409, description = "The rollout is unguarded or final, and has no record"),
+        (status = 409, description = "An unguarded or finalized rollout has no record of writes"),
     ),
 )]
 pub(super) async fn list_writes(
@@ -337,9 +338,9 @@ pub(super) async fn list_writes(
     let (service, view) = (services::find(&node, &service)?, node.runtime().view());
     let rollout = rollout_of(&view, &service)?;
     if rollout.stage == Stage::Finalized || view.map().guarding(service.name()) == Guarding::Off {
-        let detail = "the rollout is unguarded or final, so there is no record of its writes";
+        let detail = "the rollout is unguarded or finalized, so there is no record of its writes";
         return Err(
-            Problem::new(StatusCode::CONFLICT, detail).hint("`host guest show` shows its state")
+            Problem::new(StatusCode::CONFLICT, detail).hint("`host guest show` shows the state of the rollout")
         );
     }
     let writes = node
@@ -363,7 +364,7 @@ pub(super) fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Ro
     let versions = view.map().versions().get(service.name());
     versions.and_then(Versions::rollout).ok_or_else(|| {
         let detail = format!("{} has had no rollout", service.name());
-        Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest upgrade FILE` begins one")
+        Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest upgrade FILE` starts a rollout")
     })
 }
 

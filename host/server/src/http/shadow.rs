@@ -49,7 +49,7 @@ const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
         (status = 202, description = "The shadow has begun", body = ShadowReport),
-        (status = 409, description = "Another shadow or a rollout is in progress"),
+        (status = 409, description = "Another shadow run or a rollout is in progress"),
         (status = 422, description = "The component or an option is invalid"),
     ),
 )]
@@ -75,15 +75,17 @@ pub(super) async fn start_shadow(
     );
     if reads > written {
         let detail = format!(
-            "version {} reads schemas from {reads} on, but stored values have schema {written}",
+            "version {} reads only schema {reads} and newer, but stored values have schema \
+             {written}",
             guest.descriptor().version
         );
         return Err(Problem::new(StatusCode::CONFLICT, detail)
-            .hint("try a version that reads what is stored; an upgrade would be refused as well"));
+            .hint("use a version that reads the stored schema; an upgrade to this version would \
+                also be refused"));
     }
     let within = query.for_ms.map_or(DEFAULT_DURATION, Duration::from_millis);
     if within.is_zero() || within > DURATION_MAX {
-        let detail = "for_ms: must be more than 0, and a day at most";
+        let detail = "for_ms: must be more than 0 and at most one day";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
     }
     let partitions = chosen(&view, &query)?;
@@ -107,7 +109,7 @@ pub(super) async fn start_shadow(
     params(("service" = String, Path, description = "The name of the service")),
     responses(
         (status = 200, description = "The report", body = ShadowReport),
-        (status = 404, description = "The service does not exist or has had no shadow"),
+        (status = 404, description = "The service does not exist or has had no shadow run"),
     ),
 )]
 pub(super) async fn shadow_report(
@@ -126,7 +128,7 @@ pub(super) async fn shadow_report(
     params(("service" = String, Path, description = "The name of the service")),
     responses(
         (status = 200, description = "The final report", body = ShadowReport),
-        (status = 404, description = "The service does not exist or has had no shadow"),
+        (status = 404, description = "The service does not exist or has had no shadow run"),
     ),
 )]
 pub(super) async fn stop_shadow(
@@ -149,8 +151,8 @@ fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> 
                 rollout.to.version, rollout.stage
             );
             Err(Problem::new(StatusCode::CONFLICT, detail).hint(
-                "its canaries are compared with the old version; `host guest show` shows the \
-                 results",
+                "the rollout already compares both versions on its canaries; `host guest show` \
+                 shows the results",
             ))
         }
         _ => Ok(()),
@@ -166,7 +168,7 @@ fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Pro
     let owned: Vec<PartitionId> = view.ring().partitions_of(view.me()).collect();
     let count = match (&query.partitions, query.share) {
         (Some(_), Some(_)) => {
-            return Err(unfit("either partitions or share, not both".into()));
+            return Err(unfit("specify either `partitions` or `share`, not both".into()));
         }
         (Some(listed), None) => {
             let size = view.ring().size();
@@ -198,7 +200,7 @@ fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Pro
 
 fn current_report(node: &Shared, service: &Service) -> Result<ShadowReport, Problem> {
     let asked = node.rollouts().shadow(service).ok_or_else(|| {
-        let detail = format!("no version of {} was tried on this node", service.name());
+        let detail = format!("no shadow version of {} has been run on this node", service.name());
         Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest shadow FILE` starts a shadow")
     })?;
     Ok(body(node, service, &asked))
@@ -270,10 +272,10 @@ fn not_compared(asked: &ShadowRun, service: &Service) -> Vec<SkippedCommand> {
     let mut left_out = Vec::new();
     for (number, known) in (0..).zip(service.commands()) {
         let why = match (running.command(number), tried.command(number)) {
-            (Some(own), Some(_)) if own.covers() => "it covers the whole ring",
+            (Some(own), Some(_)) if own.covers() => "the command covers the whole ring",
             (Some(own), Some(others)) if own.behaves_like(others) => continue,
-            (Some(_), Some(_)) => "the versions declare it differently",
-            (Some(_), None) => "the new version does not have it",
+            (Some(_), Some(_)) => "the two versions declare the command differently",
+            (Some(_), None) => "the new version does not have the command",
             (None, _) => continue,
         };
         left_out.push(SkippedCommand {
@@ -283,7 +285,7 @@ fn not_compared(asked: &ShadowRun, service: &Service) -> Vec<SkippedCommand> {
     }
     let has = |spec: &&CommandSpec| running.guest.descriptor().command(&spec.name).is_none();
     for spec in tried.guest.descriptor().commands.iter().filter(has) {
-        let why = "only the new version has it";
+        let why = "only the new version has the command";
         left_out.push(SkippedCommand {
             command: spec.name.clone(),
             why: why.into(),

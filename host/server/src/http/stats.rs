@@ -44,7 +44,7 @@ fn parse_since(text: &str) -> Result<u64, Problem> {
     let time = humantime::parse_rfc3339_weak(text).map_err(|_| {
         let detail = format!("since: {text:?} is not a time");
         Problem::new(StatusCode::BAD_REQUEST, detail)
-            .hint("write it as 2026-01-31T12:00:00Z, or omit it to get all samples")
+            .hint("write the time as 2026-01-31T12:00:00Z, or omit it to get all samples")
     })?;
     Ok(milliseconds(
         time.duration_since(UNIX_EPOCH).unwrap_or_default(),

@@ -142,7 +142,7 @@ pub(super) async fn limit_transfers(
     if request.out == Some(0) || request.r#in == Some(0) {
         let detail = "with a limit of 0 no transfer would finish; transfers can be paused instead";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
-            .hint("`host transfers pause` holds them until `host transfers resume`"));
+            .hint("`host transfers pause` suspends transfers until `host transfers resume`"));
     }
     change(&node, request.here, |limits| {
         limits.out_max = request.out.or(limits.out_max);

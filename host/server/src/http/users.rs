@@ -90,7 +90,7 @@ pub(super) async fn add_user(
     responses(
         (status = 200, description = "The user is changed", body = UserChanged),
         (status = 404, description = "The user does not exist"),
-        (status = 409, description = "No admin would be left"),
+        (status = 409, description = "The change would leave the cluster without an admin"),
         (status = 422, description = "A field is invalid"),
     ),
 )]
@@ -102,7 +102,8 @@ pub(super) async fn change_user(
     let grant = grant(&request)?;
     if request.name.is_some() || grant.is_none() && request.password.is_none() {
         return Err(invalid(
-            "a change needs a role, a password or both, and must not have a name",
+            "a request to change a user needs a role, a password or both, and must not include \
+             `name`",
         ));
     }
     let password = match &request.password {
@@ -114,7 +115,7 @@ pub(super) async fn change_user(
 
 /// Remove a user
 ///
-/// Its connections are closed.
+/// The user's connections are closed.
 #[utoipa::path(
     delete,
     path = "/v1/users/{user}",
@@ -123,7 +124,7 @@ pub(super) async fn change_user(
     responses(
         (status = 200, description = "The user is removed", body = UserChanged),
         (status = 404, description = "The user does not exist"),
-        (status = 409, description = "No admin would be left"),
+        (status = 409, description = "The change would leave the cluster without an admin"),
     ),
 )]
 pub(super) async fn remove_user(
@@ -137,7 +138,7 @@ pub(super) async fn remove_user(
 
 /// Issue a token
 ///
-/// It has the rights of its user until it is revoked.
+/// The token has the rights of its user until it is revoked.
 #[utoipa::path(
     post,
     path = "/v1/users/{user}/tokens",
@@ -187,12 +188,13 @@ fn grant(request: &UserRequest) -> Result<Option<Grant>, Problem> {
         return match limits.iter().all(|limit| limit.is_empty()) {
             true => Ok(None),
             false => Err(invalid(
-                "limits are replaced together with the role; specify the role too",
+                "a user's services, prefixes and channels can be set only together with the role; \
+                 specify the role too",
             )),
         };
     };
     let role = Role::ALL.into_iter().find(|one| one.name() == role);
-    let role = role.ok_or_else(|| invalid("the role is read, write, deploy or admin"))?;
+    let role = role.ok_or_else(|| invalid("the role must be read, write, deploy or admin"))?;
     for service in &request.services {
         check_service_name(service).map_err(|error| invalid(error.to_string()))?;
     }

@@ -106,7 +106,7 @@ fn guests(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result
     let help = "Number of guest instance restarts after a failure or an exceeded time budget";
     counters(encoder, "guest_restarts", help, series)?;
 
-    let help = "Time of a command inside its guest, for a sample of the calls";
+    let help = "Time that a command runs in its guest, measured on a sample of the calls";
     let name = "guest_call_duration_seconds";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
     for service in runtime.services() {

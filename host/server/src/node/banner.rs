@@ -52,7 +52,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         )?;
         if service.is_strong() {
             let atomic = match service.settings().placement {
-                Placement::Sharded => "sharded: keys of one {tag}",
+                Placement::Sharded => "sharded: keys with the same {tag}",
                 Placement::Single => "single placement: any keys",
             };
             writeln!(out, "          strong, {atomic} change atomically")?;
@@ -60,7 +60,8 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         if service.settings().last_write_wins {
             writeln!(
                 out,
-                "          note: last write wins for {}: only one of concurrent writes survives",
+                "          note: last write wins for {}: if writes are concurrent, only one is \
+                 kept",
                 descriptor.name
             )?;
         }
@@ -161,7 +162,7 @@ fn storage(shared: &super::Shared) -> String {
             "disk, sync always: acknowledged writes are on disk".into()
         }
         (StorageKind::Disk, SyncMode::Interval) => format!(
-            "disk, sync interval: a crash loses at most the last {} of causal services",
+            "disk, sync interval: a crash loses at most the last {} of writes to causal services",
             humantime::format_duration(shared.config.sync_interval)
         ),
         (StorageKind::Disk, SyncMode::Never) => {

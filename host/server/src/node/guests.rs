@@ -35,13 +35,14 @@ pub const BUILT_IN: &[(&str, &[u8])] = &[
 pub enum GuestError {
     /// No guest was named.
     #[error(
-        "a node needs a guest\n  next: --vnode FILE.wasm, or one that is built in: {}",
+        "a node needs a guest\n  next: pass --vnode FILE.wasm, or name a built-in guest: {}",
         names()
     )]
     None,
     /// No built-in guest has that name.
     #[error(
-        "no guest named {name:?} is built in\n  next: one of {}, or a path with a / or .wasm in it",
+        "no guest named {name:?} is built in\n  next: use one of {}, or a path that contains / or \
+         .wasm",
         names()
     )]
     NotBuiltIn {
@@ -69,8 +70,8 @@ pub enum GuestError {
     },
     /// Two guests declare the same name.
     #[error(
-        "two guests are named {name:?}: {first} and {second}\n  next: one service has one guest; \
-         give only one of them"
+        "two guests are named {name:?}: {first} and {second}\n  next: a service has only one \
+         guest, so pass only one of the two"
     )]
     Twice {
         /// The duplicate name.
@@ -187,8 +188,8 @@ fn engine(config: &Config, gc: bool) -> Result<Engine, GuestError> {
         value_bytes_max: limits.value_bytes_max,
     };
     let instances_max = match Capacity::of_process().limits_address_space() {
-        // Declaring an unlimited number of instances makes the engine reserve only as much address
-        // space for each instance as its memory limit.
+        // The process has an address space limit, so declare an unlimited number of instances. The
+        // engine then reserves no more address space per instance than the instance's memory limit.
         true => usize::MAX,
         // Allow for the largest ring, because the ring may be resized while the node runs.
         false => config.vnodes.len().max(1) * RingSize::MAX as usize,

@@ -1,4 +1,5 @@
-//! What `--join` does: finding the cluster at start, and finding members that have moved later.
+//! Implements `--join`: finds the cluster at startup, and later finds members whose addresses have
+//! changed.
 //!
 //! The decisions are made in [`vnode_cluster::join`]. This module runs the retry loops around them.
 
@@ -29,7 +30,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// that restarts with an empty data directory creates a new cluster unless it is probed within
 /// `QUIET_PERIOD`.
 const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long a node waits for its cluster before it warns, and between warnings.
+/// How long a joining node waits before it warns that the join has stalled, and the interval
+/// between such warnings.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 /// How long an admitted node waits for its join to complete before it serves anyway.
 const COMPLETE_WITHIN: Duration = Duration::from_secs(30);
@@ -90,7 +92,7 @@ impl Search {
     /// new cluster.
     pub(super) async fn ring(&mut self) -> Result<Option<(RingSize, HashId)>, NodeError> {
         let outcome = self.decide().await?;
-        self.progress("it is loading its guests and opening its store");
+        self.progress("loading the guests and opening the store");
         Ok(match self.outcome.insert(outcome) {
             Outcome::Join(target) => Some(target.ring),
             Outcome::Found => None,
@@ -114,7 +116,7 @@ impl Search {
         if let Some(view) = node.cluster.first_view() {
             Vnodes::publish(&*node.coordinator, view);
         }
-        self.progress("it is catching up with the cluster's log");
+        self.progress("catching up with the cluster's Raft log");
         self.listener.shutdown().await;
         Ok(())
     }

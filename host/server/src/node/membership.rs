@@ -95,7 +95,7 @@ pub(super) async fn open(
         cluster.assume_restored();
     }
     let Some(first_view) = cluster.first_view() else {
-        // Not expected: an opened cluster always has a map.
+        // This should be unreachable, because an opened cluster always has a cluster map.
         let contacts = Vec::new();
         return Err(ClusterError::NobodyAnswers { contacts }.into());
     };
@@ -282,7 +282,7 @@ pub(super) fn keep_ring(data_dir: &mut DataDir, size: RingSize) -> Result<(), Da
     })
 }
 
-/// Returns a callback that calls `keep_ring` while the node runs.
+/// Returns a callback that records a new ring size in the data directory while the node runs.
 pub(super) fn ring_keeper(data_dir: &Arc<Mutex<DataDir>>) -> KeepRing {
     let data_dir = Arc::downgrade(data_dir);
     Box::new(move |size| match data_dir.upgrade() {

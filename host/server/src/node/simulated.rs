@@ -43,8 +43,8 @@ pub struct Setup {
     pub storage: Simulated,
 }
 
-/// Runs a node until it leaves its cluster. `ready` is called with the node before it starts
-/// participating.
+/// Runs a simulated node until it leaves its cluster. Calls `ready` with the node's state before
+/// the node starts talking to its peers.
 ///
 /// # Errors
 /// As for [`Node::start`](super::Node::start).

@@ -48,7 +48,7 @@ impl Startup<'_> {
         Ok(ring)
     }
 
-    /// Joins a cluster if the node has to, and starts taking part in it.
+    /// Joins a cluster if necessary, and then starts communicating with the other members.
     pub(super) fn enter_cluster(
         mut self,
         membership: Membership,

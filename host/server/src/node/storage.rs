@@ -59,7 +59,8 @@ fn disk_settings(config: &Config, budget: Option<u64>) -> DiskSettings {
             _ => cache_bytes,
         },
         block_cache_bytes: defaults.block_cache_bytes.min(budget / 12),
-        // Up to six write buffers are in use when the disk falls behind.
+        // Give each write buffer a twelfth of the memory budget, because up to six buffers are in
+        // use when the disk falls behind.
         write_buffer_bytes: (budget / 12)
             .clamp(WRITE_BUFFER_BYTES_MIN, defaults.write_buffer_bytes),
         ..defaults

@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "not simulated")]
-    fn short_time_slice_keeps_the_thread_priority() {
+    fn requesting_a_short_scheduler_time_slice_does_not_change_the_thread_priority() {
         let thread = std::thread::spawn(|| {
             let mut low_priority = attributes().unwrap();
             low_priority.sched_nice = 5;

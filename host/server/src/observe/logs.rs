@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn request_without_a_cursor_returns_the_newest_log_lines_and_a_cursor_past_all_lines() {
+    fn log_request_without_a_cursor_returns_the_newest_lines_and_a_cursor_at_the_end() {
         let pages = [page("a", 10, &[1, 2]), page("b", 20, &[3, 4])];
         let logs = merge(&pages, Vec::new(), None, 2);
         assert_eq!(messages(&logs), ["b3", "b4"]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn request_with_a_cursor_skips_no_log_lines_and_keeps_the_position_of_a_down_node() {
+    fn log_paging_skips_no_lines_and_keeps_the_cursor_position_of_a_down_node() {
         let pages = [page("a", 10, &[5, 1, 9]), page("b", 20, &[3, 7])];
         let before = cursor(&[("a", 10), ("b", 20), ("down", 30), ("removed", 40)]);
         let logs = merge(&pages, vec!["down".into()], before, 3);

@@ -242,8 +242,8 @@ fn client_id(word: &[u8]) -> Option<u64> {
     u64::try_from(integer(word)?).ok().filter(|id| *id > 0)
 }
 
-/// Whether connections match the client type `word`. Every connection has the type `normal`.
-/// Returns `None` if `word` is not a Redis client type.
+/// Evaluates the `TYPE` filter of a CLIENT command. Only `normal` matches, because every connection
+/// has that type. Returns `None` if `word` is not a Redis client type.
 fn has_type(word: &[u8]) -> Option<bool> {
     let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     if ["master", "replica", "slave", "pubsub"].into_iter().any(is) {

@@ -48,7 +48,7 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
             "GET <pattern>",
             "    Return parameters matching the glob-like <pattern> and their values.",
             "SET <directive> <value>",
-            "    Refused: settings are fixed when the node starts.",
+            "    Not supported: settings are fixed when the node starts.",
         ],
     )
 }

@@ -55,16 +55,16 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "auth", arity: -2, syntax: "[username] password", summary: "Authenticate to the server", run: Run::Local(connection::auth), ..OPEN },
     Builtin { name: "quit", arity: -1, summary: "Close the connection", run: Run::Local(connection::quit), ..OPEN },
     Builtin { name: "reset", arity: 1, summary: "Reset the connection", run: Run::Local(connection::reset), ..OPEN },
-    Builtin { name: "select", arity: 2, syntax: "index", summary: "Change the selected database; there is only 0", run: Run::Local(connection::select), ..BASE },
+    Builtin { name: "select", arity: 2, syntax: "index", summary: "Select a database; only database 0 exists", run: Run::Local(connection::select), ..BASE },
     Builtin { name: "client", arity: -2, summary: "Inspect and manage connections", subcommands: CLIENT, ..BASE },
     Builtin { name: "command", arity: -1, summary: "Get details about all commands", subcommands: COMMAND, run: Run::Local(command::all), ..SERVER },
     Builtin { name: "info", arity: -1, syntax: "[section [section ...]]", summary: "Get information and statistics about the node", run: Run::Local(info::info), ..SERVER },
     Builtin { name: "time", arity: 1, summary: "Return the node's time", run: Run::Local(connection::time), ..SERVER },
     Builtin { name: "config", arity: -2, summary: "Inspect the node's settings", subcommands: CONFIG, ..SERVER },
     Builtin { name: "slowlog", arity: -2, summary: "Inspect the node's slow log", subcommands: SLOWLOG, ..SERVER },
-    Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until replicas have this connection's writes, and count them", run: Run::Local(connection::wait), ..BASE },
-    Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Receive what is published to these channels", ..PUBSUB },
-    Builtin { name: "psubscribe", arity: -2, syntax: "pattern [pattern ...]", summary: "Receive what is published to matching channels", ..PUBSUB },
+    Builtin { name: "wait", arity: 3, group: "generic", syntax: "numreplicas timeout", summary: "Wait until this connection's writes are replicated, and return the number of replicas", run: Run::Local(connection::wait), ..BASE },
+    Builtin { name: "subscribe", arity: -2, syntax: "channel [channel ...]", summary: "Subscribe to the given channels", ..PUBSUB },
+    Builtin { name: "psubscribe", arity: -2, syntax: "pattern [pattern ...]", summary: "Subscribe to the channels that match the given patterns", ..PUBSUB },
     Builtin { name: "unsubscribe", arity: -1, syntax: "[channel [channel ...]]", summary: "Unsubscribe from the given channels, or from all channels", ..PUBSUB },
     Builtin { name: "punsubscribe", arity: -1, syntax: "[pattern [pattern ...]]", summary: "Unsubscribe from the given patterns, or from all patterns", ..PUBSUB },
     Builtin { name: "publish", arity: 3, syntax: "channel message", summary: "Send a message to the subscribers of all nodes", run: Run::Node(NodeCommand::Publish), ..PUBSUB },
@@ -82,7 +82,7 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "vnode.replicas", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "Show what each replica currently stores for a key", run: Run::Node(NodeCommand::Replicas), ..VNODE },
     Builtin { name: "vnode.ring", arity: 1, summary: "The ring's size and partition owners", run: Run::Node(NodeCommand::Ring), ..VNODE },
     Builtin { name: "vnode.status", arity: 1, summary: "The cluster's health and current problems", run: Run::Node(NodeCommand::Status), ..VNODE },
-    Builtin { name: "vnode.help", arity: 1, summary: "The commands of this node", run: Run::Local(command::vnode_help), ..VNODE },
+    Builtin { name: "vnode.help", arity: 1, summary: "List the commands that this node offers", run: Run::Local(command::vnode_help), ..VNODE },
 ];
 
 #[rustfmt::skip]
@@ -96,7 +96,7 @@ static CLIENT: &[Builtin] = &[
     Builtin { name: "client|kill", arity: -3, syntax: "<ip:port | [ID client-id] [ADDR ip:port] [LADDR ip:port] [USER username] [TYPE type] [SKIPME yes/no]>", summary: "Close connections", run: Run::Local(client::kill), ..BASE },
     Builtin { name: "client|no-evict", arity: 3, syntax: "<ON | OFF>", summary: "Has no effect, because connections are never evicted", run: Run::Local(client::no_evict), ..BASE },
     Builtin { name: "client|no-touch", arity: 3, syntax: "<ON | OFF>", summary: "Has no effect, because keys have no LRU age", run: Run::Local(client::no_touch), ..BASE },
-    Builtin { name: "client|reply", arity: 3, syntax: "<ON | OFF | SKIP>", summary: "Choose which commands are answered", run: Run::Local(client::reply), ..BASE },
+    Builtin { name: "client|reply", arity: 3, syntax: "<ON | OFF | SKIP>", summary: "Turn replies on or off for this connection, or skip the next reply", run: Run::Local(client::reply), ..BASE },
     Builtin { name: "client|help", arity: 2, summary: "Show the subcommands", run: Run::Local(client::help), ..BASE },
 ];
 
@@ -113,9 +113,9 @@ static COMMAND: &[Builtin] = &[
 #[rustfmt::skip]
 static CONFIG: &[Builtin] = &[
     Builtin { name: "config|get", arity: -3, syntax: "parameter [parameter ...]", summary: "The values of settings", run: Run::Local(config::get), ..SERVER },
-    Builtin { name: "config|set", arity: -4, syntax: "parameter value [parameter value ...]", summary: "Refused: settings are fixed when the node starts", run: Run::Local(config::refuse), ..SERVER },
-    Builtin { name: "config|resetstat", arity: 2, summary: "Refused: counters only grow", run: Run::Local(config::refuse), ..SERVER },
-    Builtin { name: "config|rewrite", arity: 2, summary: "Refused: the node writes no configuration", run: Run::Local(config::refuse), ..SERVER },
+    Builtin { name: "config|set", arity: -4, syntax: "parameter value [parameter value ...]", summary: "Not supported: settings are fixed when the node starts", run: Run::Local(config::refuse), ..SERVER },
+    Builtin { name: "config|resetstat", arity: 2, summary: "Not supported: counters cannot be reset", run: Run::Local(config::refuse), ..SERVER },
+    Builtin { name: "config|rewrite", arity: 2, summary: "Not supported: the node never writes its configuration file", run: Run::Local(config::refuse), ..SERVER },
     Builtin { name: "config|help", arity: 2, summary: "Show the subcommands", run: Run::Local(config::help), ..SERVER },
 ];
 
@@ -130,8 +130,8 @@ static SLOWLOG: &[Builtin] = &[
 #[rustfmt::skip]
 static CLUSTER: &[Builtin] = &[
     Builtin { name: "cluster|info", arity: 2, summary: "Whether the ring has hash slots", ..SLOTS },
-    Builtin { name: "cluster|slots", arity: 2, summary: "The node of each slot range", ..SLOTS },
-    Builtin { name: "cluster|shards", arity: 2, summary: "The slots of each node", ..SLOTS },
+    Builtin { name: "cluster|slots", arity: 2, summary: "List the hash slot ranges and the node that serves each", ..SLOTS },
+    Builtin { name: "cluster|shards", arity: 2, summary: "List the hash slots of each node", ..SLOTS },
     Builtin { name: "cluster|nodes", arity: 2, summary: "The nodes and their slots, as text", ..SLOTS },
     Builtin { name: "cluster|myid", arity: 2, summary: "The id of this node", ..SLOTS },
     Builtin { name: "cluster|keyslot", arity: 3, syntax: "key", summary: "The slot of a key", ..SLOTS },

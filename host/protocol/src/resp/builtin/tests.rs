@@ -149,7 +149,7 @@ fn counters() -> Counters {
 }
 
 #[test]
-fn error_messages_match_redis() {
+fn built_in_commands_return_the_same_error_messages_as_redis() {
     let long = "x".repeat(140);
     let table = [
         (
@@ -306,7 +306,7 @@ fn simple_built_in_commands_reply_as_in_redis() {
 }
 
 #[test]
-fn command_name_resolves_to_a_built_in_first_and_then_to_the_earliest_service() {
+fn command_lookup_prefers_built_ins_and_then_the_first_service_that_has_the_command() {
     let mut node = Node::new();
     for (line, service, command) in [
         ("get k", 0, 0),
@@ -381,7 +381,7 @@ fn password_blocks_commands_until_the_client_authenticates() {
 }
 
 #[test]
-fn clients_are_listed_and_killed() {
+fn client_list_shows_connections_and_client_kill_closes_them() {
     let mut node = Node::new();
     node.send("get k");
     let list = node.send("client list");
@@ -414,7 +414,7 @@ fn clients_are_listed_and_killed() {
 }
 
 #[test]
-fn replies_can_be_switched_off() {
+fn client_reply_off_and_skip_suppress_replies() {
     let mut node = Node::new();
     assert_eq!(node.send("client reply skip"), "");
     assert_eq!(node.send("ping"), "");
@@ -452,7 +452,7 @@ fn command_info_and_docs_describe_guest_commands_in_redis_format() {
 }
 
 #[test]
-fn info_has_all_sections_and_strips_line_breaks_from_guest_text() {
+fn info_command_returns_all_sections_and_strips_line_breaks_from_guest_text() {
     let mut node = Node::new();
     let all = node.send("info everything");
     for section in [
@@ -482,7 +482,7 @@ fn info_has_all_sections_and_strips_line_breaks_from_guest_text() {
 }
 
 #[test]
-fn built_ins_reply_with_one_valid_value_for_arbitrary_arguments() {
+fn built_in_commands_reply_with_one_valid_resp_value_for_arbitrary_arguments() {
     let table = TABLE
         .iter()
         .flat_map(|builtin| std::iter::once(builtin).chain(builtin.subcommands));

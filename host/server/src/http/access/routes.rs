@@ -8,8 +8,8 @@ use self::Needs::{AllServices, Cluster, Service};
 /// The role that a route requires, and the scope that the grant must cover.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::http) enum Needs {
-    /// Requires the role, however the user's grant is limited. Used for routes that show no stored
-    /// data, or whose handler checks the limits itself.
+    /// Requires the role, and ignores any service or key restrictions of the user. Used for routes
+    /// that show no stored data, or whose handler checks those restrictions itself.
     Cluster(Role),
     /// Requires the role for all keys of the `{service}` named in the path.
     Service(Role),

@@ -54,7 +54,7 @@ pub(in crate::http) async fn log_in(
         .await
         // The parser's error could quote the password.
         .map_err(|_| {
-            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the body is not a login")
+            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the request body is not a valid login request")
                 .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#)
         })?;
     let credentials = Credentials::new(Some(login.user.as_bytes()), login.password.0.as_bytes());

@@ -32,12 +32,12 @@ use super::{DONE, invalid, unavailable};
 use crate::capacity::Capacity;
 use crate::shared::Shared;
 
-/// Body limit that fits the definitions of the maximum number of services.
+/// Maximum request body size. It is large enough for a restore of the maximum number of services.
 const DEFINITIONS_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Upload a component for a later restore
 ///
-/// The nodes keep it for five minutes.
+/// The nodes keep the component for five minutes.
 #[utoipa::path(
     post,
     path = "/v1/backups/components",
@@ -72,7 +72,7 @@ pub(in crate::http) async fn offer_component(
     params(RestoreQuery),
     request_body = RestoreRequest,
     responses(
-        (status = 200, description = "The rows can be loaded", body = StepDone),
+        (status = 200, description = "The restore is ready to receive rows", body = StepDone),
         (status = 409, description = "A service already exists or is busy, a member is down, or the backup uses another key hash"),
         (status = 422, description = "A definition is invalid"),
     ),
@@ -259,7 +259,7 @@ pub(in crate::http) async fn import_rows(
         change.row.hash = service.placement.hash_of(change.row.key);
         check_imported(&service, change).map_err(|why| {
             let key = change.row.key.escape_ascii().to_string();
-            invalid(format!("the row \"{key:.80}\" {why}")).hint("correct or remove its line")
+            invalid(format!("the row \"{key:.80}\" {why}")).hint("correct or remove the row's line in the import file")
         })?;
     }
     if !query.dry_run {
@@ -278,12 +278,12 @@ fn check_imported(service: &Service, change: &Change<'_>) -> Result<(), String> 
         .and_then(|object| ObjectRef::parse(object).ok());
     let key = change.row.key;
     if !is_private(key) && key.len() > limits.key_bytes_max {
-        return Err("has a key above key_bytes_max".into());
+        return Err("has a key longer than key_bytes_max".into());
     }
     for version in object.ok_or("has no value")?.versions() {
         let content = version.content();
         if content.value.ok_or("has no value")?.len() > limits.value_bytes_max {
-            return Err("has a value above value_bytes_max".into());
+            return Err("has a value longer than value_bytes_max".into());
         }
         if !schemas.contains(&content.schema) {
             return Err(format!(

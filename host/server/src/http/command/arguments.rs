@@ -17,7 +17,8 @@ pub(super) fn into_command_args(
 ) -> Result<CommandArgs, Problem> {
     let too_big = || {
         let detail = format!(
-            "more than {} arguments, or one of more than {} bytes (args_max, value_bytes_max)",
+            "the request has more than {} arguments (args_max), or an argument of more than {} \
+             bytes (value_bytes_max)",
             limits.args_max, limits.arg_bytes_max
         );
         refused("TOOBIG".into(), detail)
@@ -42,11 +43,12 @@ fn into_bytes(argument: Argument) -> Result<Vec<u8>, Problem> {
         Argument::Text(text) => Ok(text.into_bytes()),
         Argument::Binary(Binary { base64 }) => BASE64_STANDARD.decode(base64).map_err(|error| {
             invalid(format!("an argument is not base64: {error}"))
-                .hint("send text as a string, other bytes in the standard alphabet with padding")
+                .hint("send text as a JSON string, and binary data as padded standard base64")
         }),
         Argument::Inexact(number) => {
             let hint =
-                "send numbers with a point or an exponent, and those beyond 64 bits, as strings";
+                "send a number as a string if it has a decimal point or an exponent, or exceeds 64 \
+                 bits";
             Err(invalid(format!("the number {number:?} may have lost precision")).hint(hint))
         }
     }

@@ -55,8 +55,8 @@ pub(super) fn plan(
         ));
         if view.map().guarding(service.name()) == Guarding::On {
             warnings.push(format!(
-                "{to} is still guarded, but will be accepted as correct without further checks; \
-                 roll it back first if in doubt"
+                "version {to} is still guarded (checked against the previous version), and this \
+                 rollout ends those checks; if in doubt, roll {to} back first"
             ));
         }
     }
@@ -66,7 +66,7 @@ pub(super) fn plan(
     let (_, unreachable) = nodes(view, service.name(), &preview);
     for node in unreachable {
         warnings.push(format!(
-            "{node} cannot be reached; it gets the version when it is back"
+            "{node} cannot be reached; it will get the new version when it is back"
         ));
     }
     RolloutPlan {

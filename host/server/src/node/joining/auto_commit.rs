@@ -46,7 +46,7 @@ pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
         {
             if let Some(why) = objection(node.handoff(), &plan).await {
                 if !held_back.load(Ordering::Relaxed) {
-                    tracing::warn!(%why, "this node's join stays staged");
+                    tracing::warn!(%why, "cannot commit this node's join automatically, so the join stays staged");
                     held_back.store(true, Ordering::Relaxed);
                 }
             } else if let Err(error) = node.cluster.propose(plan.commit()).await

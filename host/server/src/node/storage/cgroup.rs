@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn cgroup_v2_uses_the_lowest_limit_of_all_ancestors() {
+    fn cgroup_v2_memory_limit_is_the_lowest_limit_among_the_ancestor_cgroups() {
         let files = [
             ("a/b/c/memory.max", "max"),
             ("a/b/memory.max", "9"),
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn cgroup_v1_limit_is_found_in_a_container() {
+    fn cgroup_v1_memory_limit_is_found_inside_a_container() {
         let membership = "5:cpu,cpuacct:/docker/1\n4:memory:/docker/1\n0::/\n";
         let file = "memory/memory.limit_in_bytes";
         assert_eq!(limit(membership, &[(file, "4096")]), Some(4096));
