@@ -83,8 +83,8 @@ impl Acknowledge {
         }
     }
 
-    /// Waits until a commit may have become acknowledgeable, or the disk has failed. Never returns
-    /// if acknowledgements never wait.
+    /// Waits until another commit may be ready to acknowledge, or the disk has failed. Never
+    /// returns if the durability setting does not make acknowledgements wait.
     pub async fn changed(&mut self) {
         let gone = match &mut self.progress {
             Some(progress) => progress.changed().await.is_err(),

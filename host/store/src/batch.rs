@@ -283,7 +283,7 @@ mod tests {
     };
 
     #[test]
-    fn changes_are_read_back_in_insertion_order() {
+    fn write_batch_returns_its_changes_in_insertion_order() {
         let mut batch = Batch::new();
         let row = RowKey { hash: 7, key: b"k" };
         batch.put(row, b"object", ADDED).unwrap();
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn forgetting_a_row_removes_only_its_change_before_the_given_position() {
+    fn removing_a_row_from_a_write_batch_keeps_its_changes_after_the_given_position() {
         let mut batch = Batch::new();
         let [a, b, c] = [b"a", b"b", b"c"].map(|key| RowKey { hash: 7, key });
         for (row, object) in [(a, "a1"), (b, "b1"), (c, "c1")] {
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn truncated_batch_is_detected() {
+    fn truncated_write_batch_is_detected_when_parsed() {
         let mut batch = Batch::new();
         batch
             .put(
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn key_over_the_size_limit_is_refused() {
+    fn write_batch_refuses_a_key_over_the_size_limit() {
         let key = vec![0; KEY_BYTES_MAX + 1];
         let refused = Batch::new().put(RowKey { hash: 0, key: &key }, b"", ADDED);
         assert!(matches!(

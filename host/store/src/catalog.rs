@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sequence_numbers_of_an_actor_are_never_reserved_twice() {
+    fn catalog_never_reserves_the_same_sequence_number_twice_for_one_actor() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("catalog.toml");
         let mut catalog = Catalog::open(path).unwrap();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn every_start_gives_partitions_new_actor_ids() {
+    fn every_node_start_gives_partitions_new_actor_ids() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("catalog.toml");
         let mut actors = std::collections::BTreeSet::new();

@@ -61,7 +61,7 @@ pub struct Identity {
 #[non_exhaustive]
 pub enum DataDirError {
     /// Another process has locked the directory.
-    #[error("data directory {path} is in use by another process; stop that one, or give this node a directory of its own", path = .0.display())]
+    #[error("data directory {path} is in use by another process; stop that process, or use another directory", path = .0.display())]
     Locked(PathBuf),
     /// The directory belongs to a node with another name.
     #[error(
@@ -74,11 +74,11 @@ pub enum DataDirError {
         path: PathBuf,
         /// The node name stored in the directory.
         found: String,
-        /// The node that was to be started.
+        /// The name of the node that tried to open the directory.
         wanted: String,
     },
     /// A newer version of this program wrote the directory.
-    #[error("data directory {path} has format {found}, this program reads up to {known}; start the newer program", path = path.display())]
+    #[error("data directory {path} has format {found}, but this program reads up to {known}; start the newer program", path = path.display())]
     Newer {
         /// The directory.
         path: PathBuf,
@@ -89,8 +89,8 @@ pub enum DataDirError {
     },
     /// The directory contains unrelated files.
     #[error(
-        "{path} is not a data directory: it has no node.toml, but contains {found:?}; give an \
-         empty or a new directory",
+        "{path} is not a data directory: it has no node.toml, but contains {found:?}; use \
+         an empty or new directory",
         path = path.display()
     )]
     Foreign {
@@ -100,12 +100,12 @@ pub enum DataDirError {
         found: String,
     },
     /// The path is not a directory.
-    #[error("{path} is not a directory; give a directory, or a path that does not exist yet", path = .0.display())]
+    #[error("{path} is not a directory; specify a directory, or a path that does not exist yet", path = .0.display())]
     NotADirectory(PathBuf),
     /// The identity cannot be read.
     #[error(
         "the node's identity file {path} is damaged: {what}; restore it from a backup, or start \
-         with an empty directory and let the other replicas fill it",
+         with an empty directory and let the other replicas repair this node",
         path = path.display()
     )]
     Damaged {
@@ -115,10 +115,10 @@ pub enum DataDirError {
         what: String,
     },
     /// The node name is invalid.
-    #[error("{0:?} cannot be the name of a node: 1 to 255 printable characters without spaces")]
+    #[error("invalid node name {0:?}: use 1 to 255 printable characters without spaces")]
     Name(String),
     /// An I/O operation failed.
-    #[error("cannot {action} {path}; check that it exists, its permissions and its disk", path = path.display())]
+    #[error("cannot {action} {path}; check the path, its permissions and the disk", path = path.display())]
     Io {
         /// The failed operation.
         action: &'static str,
@@ -128,8 +128,8 @@ pub enum DataDirError {
         #[source]
         source: io::Error,
     },
-    /// No random bytes for the node's id.
-    #[error("cannot generate a node id: the operating system gives no random numbers ({0})")]
+    /// The operating system could not supply random bytes for the node's id.
+    #[error("cannot generate a node id: the system's random number generator failed ({0})")]
     Random(getrandom::Error),
 }
 
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_survives_reopening() {
+    fn node_identity_survives_reopening_the_data_directory() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("a/b");
         assert_eq!(DataDir::name_of(&path).unwrap(), None);
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn locked_directory_cannot_be_opened_twice() {
+    fn data_directory_cannot_be_opened_while_it_is_locked() {
         let parent = tempfile::tempdir().unwrap();
         let held = DataDir::open(parent.path(), "a").unwrap();
         assert!(matches!(
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_node_name_is_refused_and_the_error_shows_the_stored_name() {
+    fn data_directory_of_another_node_is_refused_with_an_error_that_names_that_node() {
         let parent = tempfile::tempdir().unwrap();
         drop(DataDir::open(parent.path(), "a").unwrap());
         let refused = DataDir::open(parent.path(), "b").unwrap_err();
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_with_unrelated_files_is_refused_and_left_unchanged() {
+    fn data_directory_with_unrelated_files_is_refused_and_left_unchanged() {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join("thesis.txt"), "x").unwrap();
         let refused = DataDir::open(parent.path(), "a").unwrap_err();
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn directory_with_a_newer_format_or_a_damaged_identity_file_is_refused() {
+    fn data_directory_with_a_newer_format_or_a_damaged_identity_file_is_refused() {
         let parent = tempfile::tempdir().unwrap();
         drop(DataDir::open(parent.path(), "a").unwrap());
         let file = parent.path().join(IDENTITY);
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn first_start_tolerates_a_leftover_temp_file_and_known_subdirectories() {
+    fn new_data_directory_may_contain_a_leftover_temp_file_lost_and_found_or_a_cache() {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join(TEMPORARY), "format = ").unwrap();
         fs::create_dir(parent.path().join(LOST_AND_FOUND)).unwrap();

@@ -261,8 +261,8 @@ impl DiskStore {
         }
     }
 
-    /// If a scan failed because it would wait for the disk, registers a background load of the
-    /// first rows with this hash. Returns the error for the caller.
+    /// If a scan failed because it would have to wait for the disk, schedules a background read of
+    /// the first rows with this hash. Returns the error to pass to the caller.
     fn note_scan_error(&mut self, error: StoreError, hash: u64) -> StoreError {
         if !matches!(error, StoreError::WouldBlock) {
             return error;

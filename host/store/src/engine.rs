@@ -173,7 +173,8 @@ impl Engine {
         }
     }
 
-    /// The directory for files that must last exactly as long as the rows.
+    /// The directory for metadata files that must be kept and deleted together with the rows.
+    /// `None` for the memory backend.
     pub fn directory(&self) -> Option<&Path> {
         match &self.backend {
             Backend::Memory(..) => None,
@@ -253,8 +254,9 @@ impl Engine {
         }
     }
 
-    /// A handle that decides when writes may be acknowledged. The memory backend never waits. A
-    /// disk that is not synced on every commit is synced on request.
+    /// Returns a handle that decides when writes may be acknowledged. With the memory backend,
+    /// acknowledgements never wait. If the durability setting does not sync every commit, the
+    /// handle can request a sync.
     pub fn acknowledge(&self) -> Acknowledge {
         let durability = match &self.backend {
             Backend::Memory(_) => Durability::Never,
@@ -438,8 +440,8 @@ impl Disk {
         })
     }
 
-    /// The failure that blocks all writes, if any. A full store still accepts deletes while its
-    /// flushes fail.
+    /// Reports the failure that blocks all writes, if there is one. Flush failures are ignored
+    /// while the disk is full, so that deletes are still accepted.
     fn failure(&self) -> Health {
         let shared = &self.shared;
         match shared.flush.failure().filter(|_| !shared.space.is_full()) {
@@ -536,7 +538,7 @@ impl Disk {
         } else if ended.is_err() {
             (
                 self.shared.path.clone(),
-                "a thread of the store failed, see the log".into(),
+                "a storage thread failed; see the log".into(),
             )
         } else {
             return Ok(());
@@ -585,14 +587,15 @@ struct Parts {
 }
 
 impl Parts {
-    /// Fails if a part is missing although the other parts show that it existed.
+    /// Fails if the catalog, the journal or the tables are missing, although the other files show
+    /// that they existed.
     fn check(&self, path: &Path, has_partitions: bool) -> Result<(), StoreError> {
         let (part, what) = match self.first_segment {
             _ if !self.catalog && (self.tables || self.first_segment.is_some()) => (
                 "catalog.toml",
                 "the file is missing, but the store has rows",
             ),
-            None if has_partitions => ("journal", "its segments are missing"),
+            None if has_partitions => ("journal", "all journal segments are missing"),
             Some(2..) if !self.tables => (
                 "tables",
                 "the tables are missing, but the journal shows that rows were flushed to them",

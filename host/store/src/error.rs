@@ -19,9 +19,9 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
-    /// Bytes on disk are not the ones that were written. They are not served.
+    /// Data on disk differs from what was written. The damaged data is not served.
     #[error(
-        "{path} is damaged: {what}; nothing is served from it. Restore it from a backup, or move \
+        "{path} is damaged: {what}; its data is not served. Restore it from a backup, or move \
          it away and let the other replicas repair this node",
         path = path.display()
     )]
@@ -31,8 +31,8 @@ pub enum StoreError {
         /// A description of the damage.
         what: String,
     },
-    /// Written by a newer version of this program.
-    #[error("{path} has format {found}, this program reads up to {known}; start the newer program", path = path.display())]
+    /// The file was written by a newer version of this program.
+    #[error("{path} has format {found}, but this program reads up to {known}; start the newer program", path = path.display())]
     Newer {
         /// The file.
         path: PathBuf,
@@ -42,7 +42,7 @@ pub enum StoreError {
         known: u32,
     },
     /// The disk failed earlier. Writes are refused, but reads still work.
-    #[error("writes are refused since {path} failed: {why}", path = path.display())]
+    #[error("writes are refused because {path} failed: {why}", path = path.display())]
     Failed {
         /// The file or directory that failed.
         path: PathBuf,
@@ -51,8 +51,8 @@ pub enum StoreError {
     },
     /// The disk cannot keep up, and the write buffer is full. The write can be retried.
     #[error(
-        "{path} did not finish earlier writes within {waited:?}; try again later, or find out why \
-         this disk is slow",
+        "earlier writes to {path} did not finish within {waited:?}; try again later, or find out \
+         why the disk is slow",
         path = path.display()
     )]
     Busy {
@@ -66,7 +66,7 @@ pub enum StoreError {
     #[error("the row is not in memory yet; try again")]
     WouldBlock,
     /// The `memory` backend has reached its limit. Reads and deletes still work.
-    #[error("the memory store is full: rows take {used} bytes, the limit is {max} (memory_max)")]
+    #[error("the memory store is full: rows use {used} bytes, and the limit is {max} (memory_max)")]
     OutOfMemory {
         /// Bytes in use.
         used: u64,
@@ -99,7 +99,7 @@ pub enum StoreError {
         max: usize,
     },
     /// The partition's store is already open.
-    #[error("partition {partition} of service {service} is open already; close it there first")]
+    #[error("partition {partition} of service {service} is already open; close it first")]
     AlreadyOpen {
         /// Name of the service.
         service: String,
@@ -107,7 +107,7 @@ pub enum StoreError {
         partition: u16,
     },
     /// The 16-bit service numbers are used up.
-    #[error("{path} cannot hold service {service}: all 65535 numbers are taken", path = path.display())]
+    #[error("cannot add service {service} to {path}: all 65535 service ids are in use", path = path.display())]
     Services {
         /// The service that could not be added.
         service: String,
@@ -115,7 +115,7 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The operating system gave no random bytes.
-    #[error("cannot generate a store id: the operating system gives no random numbers ({0})")]
+    #[error("cannot generate a store id: the system's random number generator failed ({0})")]
     Random(getrandom::Error),
 }
 

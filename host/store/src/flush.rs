@@ -219,7 +219,8 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
                 .iter()
                 .map(|(place, _, totals, rows)| (*place, *totals, &**rows)),
         );
-        // Counted even after a failure, so that the merge thread wakes and cleans up.
+        // The attempt is counted even if it failed, so that the merge thread wakes up and removes
+        // partial files.
         shared.flush.lock().runs += 1;
         ingested?;
     }

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_includes_its_upper_bound() {
+    fn histogram_bucket_includes_its_upper_bound() {
         let mut histogram = Histogram::default();
         for nanos in [1_000, 1_001, 5_000, 6_000_000_000] {
             histogram.record(Duration::from_nanos(nanos));

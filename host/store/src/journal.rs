@@ -32,9 +32,9 @@ pub(super) const MAGIC: u64 = u64::from_be_bytes(*b"vnjrnl\x00\x02");
 pub(super) const MARK: [u8; 4] = [0xa7, b'v', b'n', b'r'];
 pub(super) const SEGMENT_HEAD: usize = 40;
 pub(super) const RECORD_HEAD: usize = 44;
-/// A segment past this size is closed.
+/// A journal segment is closed once it exceeds this size.
 pub(super) const SEGMENT_BYTES: u64 = 32 * 1024 * 1024;
-/// A buffer of this size is written without waiting for the interval.
+/// Once the buffer reaches this size, it is written without waiting for the sync interval.
 pub(super) const WRITE_EARLY_BYTES: usize = 1024 * 1024;
 /// The buffer size at which writers are throttled. At twice this size they block.
 const BUFFER_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -46,9 +46,9 @@ pub(super) const MARKER_KEY: PartitionKey = PartitionKey {
     partition: u16::MAX,
 };
 
-/// How long a write of `bytes` is throttled while the disk is behind. The wait is proportional to
-/// the write's share of the remaining `room`. Small writes wait briefly, because a blocked executor
-/// also delays its other clients.
+/// How long a write of `bytes` is throttled while the disk cannot keep up. The wait is proportional
+/// to the fraction of the remaining buffer space (`room`) that the write needs. Small writes wait
+/// only briefly, because a blocked executor also delays its other clients.
 pub(super) fn patience(bytes: usize, room: u64) -> Duration {
     let writers = room / (bytes as u64).max(1);
     STALL_MAX / u32::try_from(writers).unwrap_or(u32::MAX).max(1)
@@ -341,8 +341,8 @@ impl Head {
         }
         let (sum, rest) = rest.split_first_chunk()?;
         let (back, rest) = rest.split_first_chunk::<32>()?;
-        // The header is verified first, so that a false header does not cost a checksum of its
-        // rows.
+        // The header's checksum is verified first, so that the rows are not checksummed for an
+        // invalid header.
         if checksum(salt, back) != u64::from_be_bytes(*sum) {
             return None;
         }
@@ -392,7 +392,7 @@ mod tests {
     use crate::{Liveness, RowKey};
 
     #[test]
-    fn small_writes_are_still_accepted_while_the_disk_hangs() {
+    fn journal_still_accepts_small_writes_while_the_disk_hangs() {
         // There is no sync thread, so the buffer never drains.
         let journal = Journal::new("nowhere".into(), Durability::Never, 1, 0, 0, 0);
         let append = |bytes| {

@@ -1,4 +1,5 @@
-//! Merges the layers of a partition on disk into one ordered sequence of rows.
+//! Merges a partition's storage layers (active rows, frozen rows and tables) into one ordered
+//! sequence of rows.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
@@ -6,7 +7,8 @@ use std::ops::ControlFlow;
 use super::tables::{self, Cursor};
 use super::{Page, RowKey, StoreError};
 
-/// A row of one layer. Without an object, it hides the same row in older layers.
+/// A row of one storage layer. A row without an object marks a removal, which hides the same row in
+/// older layers.
 type Layered<'a> = (RowKey<'a>, Option<&'a [u8]>);
 
 /// Visits the newest version of each row among the active rows, the frozen rows and the tables,

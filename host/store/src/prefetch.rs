@@ -3,7 +3,7 @@
 /// Prefetches `at` into the CPU cache without waiting for it.
 #[expect(
     unsafe_code,
-    reason = "a prefetch of a reference reads nothing and cannot fail; core::hint has it, but not in stable Rust"
+    reason = "prefetching a valid reference cannot fail, but stable Rust has no safe prefetch"
 )]
 #[inline]
 pub fn prefetch<T>(at: &T) {

@@ -20,8 +20,8 @@ const INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 300
 /// The pause after reclamation fails. It is long because each failed attempt may cost a whole
 /// compaction.
 const RETRY: Duration = Duration::from_secs(300);
-/// While disk space is short, this is both the time limit of one round of table rewriting
-/// (thinning) and the pause after a round that freed nothing.
+/// While disk space is short, one round of rewriting tables without their garbage may run for this
+/// long. A round that frees nothing is followed by a pause of the same length.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
 /// The time limit of one round of table rewriting (thinning) while disk space is not short. Each
 /// round ends by reopening the tables, which blocks reads.
@@ -29,8 +29,8 @@ const PASS_MAX: Duration = Duration::from_secs(30);
 /// The percentage of garbage at which space is reclaimed. At this level, a compaction rewrites at
 /// most three live bytes for each byte that it frees.
 const GARBAGE_PERCENT: u64 = 25;
-/// The share of garbage at which space is reclaimed under heavy writes, when leveled compaction
-/// removes garbage anyway.
+/// The percentage of garbage at which space is reclaimed under heavy writes. It is higher because
+/// leveled compaction then removes garbage anyway.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
 /// After writes have filled the write buffer or the journal, the write load counts as heavy for
 /// this many garbage estimates.
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reclamation_step_depends_on_garbage_share_and_free_space() {
+    fn disk_space_reclamation_method_depends_on_garbage_ratio_and_free_space() {
         let threshold = Threshold {
             percent: 25,
             bytes: 10,

@@ -51,8 +51,8 @@ pub(super) fn first_segment(directory: &Path) -> Result<Option<u64>, StoreError>
 /// last segment.
 pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recovered, StoreError> {
     let mut segments = list(directory)?;
-    // A last segment without a complete header was being created when the node stopped. It is
-    // overwritten.
+    // If the last segment has no complete header, the node stopped while creating it. That segment
+    // is skipped here and overwritten later.
     let follows = segments.len() > 1;
     if let Some((number, path)) = segments.last()
         && (follows || *number == 1)
@@ -69,7 +69,7 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
         if recovered.last_segment != 0 && number != recovered.last_segment + 1 {
             return Err(damaged(
                 &path,
-                format!("segment {} before it is missing", number - 1),
+                format!("the preceding journal segment {} is missing", number - 1),
             ));
         }
         recovered.last_segment = number;
@@ -128,7 +128,7 @@ impl Segment<'_> {
         let (first, salt) = first_commit(self.bytes, number).ok_or_else(|| {
             damaged(
                 self.path,
-                "its first 40 bytes are not a valid header for this segment",
+                "the first 40 bytes of the journal segment are not a valid header",
             )
         })?;
         if !(1..=FIRST_COMMIT_MAX).contains(&first) {
@@ -138,7 +138,8 @@ impl Segment<'_> {
             return Err(damaged(
                 self.path,
                 format!(
-                    "it starts with commit {first}, which does not follow the previous segment"
+                    "the segment starts with commit {first}, which is not the commit after \
+                     the end of the previous segment"
                 ),
             ));
         }
@@ -204,9 +205,9 @@ impl Segment<'_> {
     }
 }
 
-/// Rewrites the intact bytes of a segment and truncates the rest. After a failed sync they may
-/// exist only in the page cache, which the operating system considers clean and would not write
-/// again.
+/// Rewrites the intact bytes of a segment and truncates the rest. The rewrite is needed after a
+/// failed sync: the bytes may then exist only in the page cache, in pages that the operating system
+/// considers clean and would never write to disk.
 fn rewrite_and_truncate(path: &Path, good: &[u8]) -> std::io::Result<()> {
     let file = OpenOptions::new().write(true).open(path)?;
     file.write_all_at(good, 0)?;
@@ -258,7 +259,7 @@ fn list(directory: &Path) -> Result<Vec<(u64, PathBuf)>, StoreError> {
             .and_then(|name| name.to_str()?.strip_suffix(".log")?.parse().ok());
         match number {
             Some(number) => segments.push((number, path)),
-            None => return Err(damaged(&path, "its name is not that of a journal segment")),
+            None => return Err(damaged(&path, "not a valid journal segment file name")),
         }
     }
     segments.sort_unstable();

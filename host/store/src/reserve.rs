@@ -64,7 +64,7 @@ impl Reserve {
         let Some(bytes) = self.bytes.take().filter(|bytes| *bytes > 0) else {
             return false;
         };
-        tracing::warn!(path = %self.path.display(), "the disk is full; releasing the reserve");
+        tracing::warn!(path = %self.path.display(), "the disk is full; releasing reserved space");
         self.change(|file| file.set_len(bytes / 4));
         true
     }
@@ -73,7 +73,7 @@ impl Reserve {
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).open(&self.path);
         if let Err(error) = file.and_then(|file| change(&file)) {
-            tracing::warn!(path = %self.path.display(), %error, "cannot resize the reserve");
+            tracing::warn!(path = %self.path.display(), %error, "cannot resize the reserve file");
         }
     }
 }

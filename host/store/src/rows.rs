@@ -97,7 +97,8 @@ impl Row {
 /// the estimate is within a few rows.
 fn interpolate(rows: usize, bounds: (u64, u64), hash: u64) -> usize {
     let (from, to) = bounds;
-    // Dropping the lowest bits lets a distance be multiplied by any chunk length without overflow.
+    // The lowest bits of a hash distance are dropped, so that multiplying it by a chunk's length
+    // cannot overflow.
     let distance = |hash: u64| hash.saturating_sub(from) >> (CHUNK_ROWS.ilog2() + 1);
     let guess = distance(hash) * rows as u64 / distance(to).max(1);
     let last = rows.saturating_sub(1);
@@ -473,7 +474,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn first_row_of_a_hash_is_found_from_any_start_index(
+        fn chunk_search_finds_the_first_row_with_a_hash_from_any_start_index(
             mut all in prop::collection::vec(0_u64..8, 0..CHUNK_ROWS),
             hash in 0_u64..9,
         ) {
@@ -489,7 +490,7 @@ mod tests {
         /// Some rows share a few hashes, to cover the hard case of several chunks that start with
         /// the same hash. The other hashes are uniformly random.
         #[test]
-        fn rows_behave_as_an_ordered_map(
+        fn in_memory_row_list_behaves_like_a_btree_map(
             steps in prop::collection::vec((hashes(), 0_u16..400, 0_u8..7), 1..1500),
             from in (hashes(), 0_u16..400),
         ) {

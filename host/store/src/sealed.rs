@@ -37,20 +37,20 @@ pub fn read(path: &Path) -> Result<Option<String>, StoreError> {
         what: what.into(),
     };
     match fs::metadata(path) {
-        Ok(about) if about.len() > BYTES_MAX => return Err(damaged("it is far too large")),
+        Ok(about) if about.len() > BYTES_MAX => return Err(damaged("the file is far too large")),
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", path)(error)),
     }
     let bytes = fs::read(path).map_err(io_error("read", path))?;
-    let sealed = String::from_utf8(bytes).map_err(|_| damaged("it is not text"))?;
+    let sealed = String::from_utf8(bytes).map_err(|_| damaged("the file is not UTF-8 text"))?;
     let (text, sum) = sealed
         .rfind(SEAL)
         .and_then(|at| sealed.split_at_checked(at))
-        .ok_or_else(|| damaged("its last line, the checksum, is missing"))?;
+        .ok_or_else(|| damaged("the checksum line at the end of the file is missing"))?;
     if sum != format!("{SEAL}{:016x}\n", checksum(0, text.as_bytes())) {
         return Err(damaged(
-            "its checksum does not match; was it edited by hand?",
+            "the file's checksum does not match; was the file edited by hand?",
         ));
     }
     Ok(Some(text.to_owned()))
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_flipped_bit_of_a_sealed_file_is_detected() {
+    fn any_flipped_bit_in_a_checksummed_file_is_detected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         assert_eq!(read(&path).unwrap(), None);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn checksums_of_similar_bytes_differ() {
+    fn similar_inputs_have_different_checksums() {
         let mut seen = std::collections::BTreeSet::new();
         for len in 0..40 {
             let mut bytes = vec![0; len];

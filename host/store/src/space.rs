@@ -21,8 +21,8 @@ use parking_lot::{Condvar, Mutex};
 use super::reserve::{self, Reserve};
 use super::{DiskSettings, StoreError};
 
-/// The table and write buffer sizes are reduced until the disk can hold at least this many tables.
-/// They never go below [`TABLE_BYTES_MIN`].
+/// On a small disk, the table and write buffer sizes are reduced until the disk can hold this many
+/// tables. The sizes never go below [`TABLE_BYTES_MIN`].
 const TABLES_PER_DISK: u64 = 256;
 const TABLE_BYTES_MIN: u64 = 256 << 10;
 /// The free space that is kept for deletes (the headroom), as a number of tables. An ordinary merge
@@ -108,8 +108,8 @@ struct State {
     reserve: Reserve,
     /// Bytes written to the journal since the last measurement.
     unmeasured: u64,
-    /// The free space when the running compaction began, which is available again once it ends. 0
-    /// if no compaction is running.
+    /// The free disk space at the start of the running compaction; 0 if none is running. That space
+    /// is available again once the compaction ends.
     lent: u64,
     /// Whether unmerged tables are piling up because the disk has no room for a merge.
     is_starved: bool,
@@ -213,7 +213,7 @@ impl Space {
             // Forces a flush, because deletes from before the disk became full were not counted.
             state.deleted = u64::MAX;
         } else {
-            tracing::info!(free_bytes = state.free, "the disk has room again");
+            tracing::info!(free_bytes = state.free, "the disk has free space again");
         }
         drop(state);
         self.grant();
@@ -242,7 +242,8 @@ impl Space {
         result
     }
 
-    /// Counts the store as full while its tables cannot be merged.
+    /// Sets whether the disk lacks the space to merge tables. While it does, the store counts as
+    /// full.
     pub(super) fn set_starved(&self, is_starved: bool) {
         self.state.lock().is_starved = is_starved;
     }

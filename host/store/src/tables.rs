@@ -269,7 +269,7 @@ impl Tables {
         decode_totals(&bytes).ok_or_else(|| StoreError::Corrupt {
             path: self.path.clone(),
             what: format!(
-                "the totals of partition {} have {} bytes",
+                "the statistics record of partition {} has an invalid length of {} bytes",
                 place.partition,
                 bytes.len()
             ),
@@ -521,7 +521,7 @@ fn catch_panics<T>(
         Ok(result) => result.map_err(|error| convert_error(action, path, error)),
         Err(_) => Err(StoreError::Corrupt {
             path: path.to_path_buf(),
-            what: format!("cannot {action} it (an assertion failed, see the log)"),
+            what: format!("cannot {action} the tables (an assertion failed; see the log)"),
         }),
     }
 }
@@ -537,7 +537,7 @@ fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> Stor
         fjall::Error::Locked => {
             return StoreError::Failed {
                 path: path.to_path_buf(),
-                why: "another process has locked it; stop that process first".into(),
+                why: "another process has locked the tables; stop that process first".into(),
             };
         }
         other => {
@@ -617,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn rewriting_tables_one_by_one_removes_garbage_with_room_for_only_one_table() {
+    fn garbage_is_removed_table_by_table_when_the_disk_has_space_for_only_one_table() {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
         let before = tables.disk_bytes();
@@ -651,7 +651,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupted_compaction_changes_nothing() {
+    fn interrupted_compaction_leaves_the_tables_unchanged() {
         let directory = tempfile::tempdir().unwrap();
         let tables = half_removed(directory.path());
         let before = garbage_percent(&tables);
@@ -667,7 +667,7 @@ mod tests {
     }
 
     #[test]
-    fn partial_tables_are_removed_before_the_next_merge() {
+    fn partially_written_tables_are_removed_before_the_next_compaction() {
         let directory = tempfile::tempdir().unwrap();
         let tables = Tables::open(directory.path(), &DiskSettings::default()).unwrap();
         let files = || {

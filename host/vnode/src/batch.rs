@@ -29,9 +29,8 @@ use super::{Guest, Ran, Vnode, fail, finish, seeds};
 
 /// The maximum number of commands in one call through the batch interface.
 pub(super) const BATCH_COMMANDS_MAX: usize = 128;
-/// The size limit of one call through the batch interface, counting arguments and values. Commands
-/// are added while the call is below the limit, so the last command's arguments or one of its
-/// values may exceed it.
+/// The size limit of one call through the batch interface, counting arguments and values. It is a
+/// soft limit: commands are added until it is reached, so the last command may exceed it.
 pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 impl Vnode {
@@ -140,8 +139,8 @@ impl Vnode {
         self.retry_one_by_one(call, error)
     }
 
-    /// Stops the instance, and returns the commands that this vnode has in the call. They must be
-    /// run one by one on a new instance.
+    /// Stops the guest instance, and returns this vnode's commands from the guest call. The caller
+    /// must run them one by one on a new instance.
     pub(super) fn retry_one_by_one(&mut self, call: &mut Call, error: &GuestError) -> Ran {
         self.stop_instance();
         let requests = std::mem::take(&mut call.requests);
@@ -151,8 +150,8 @@ impl Vnode {
         }
     }
 
-    /// Applies the guest's answers to this vnode's commands, which are next in `call`: stages all
-    /// effects, commits once, and then replies.
+    /// Applies the guest's answers to this vnode's commands: stages all their effects, commits
+    /// once, and then replies. These commands must be at the front of `call`.
     pub(super) fn settle(
         &mut self,
         call: &mut Call,
@@ -179,8 +178,8 @@ impl Vnode {
             .state()
             .commit()
             .map_err(|error| Failure::of_store(&error, self.partition));
-        // A command may have read earlier writes, so its reply also waits until the last commit is
-        // durable.
+        // A command may have read the writes of earlier commits. Its reply therefore also waits
+        // until the vnode's last commit is durable.
         let seen = instance.state().replica().last_commit();
         let rest = call.requests.split_off(answered);
         let last = call.requests.last().filter(|_| self.strong.is_some());
@@ -278,7 +277,7 @@ impl Vnode {
                 Answer::Error { .. } => None,
                 Answer::Ok { effects, reply } => match wire::check(reply, &reply_limits) {
                     Err(ReplyError::TooLong { max, .. }) => Some(Failure::TooBig(format!(
-                        "reply of more than {max} bytes (reply_bytes_max)"
+                        "the reply is larger than {max} bytes (reply_bytes_max)"
                     ))),
                     Err(error) => Some(Failure::Trap {
                         partition: self.partition,
@@ -414,7 +413,7 @@ fn stage_effects(
     };
     for effect in effects {
         let Some(key) = key_of(&effect) else {
-            let why = "guest broke the contract: effect on a key that the command does not have";
+            let why = "guest broke the contract: write to a key that the command does not declare";
             return Ok(Some(Failure::Trap {
                 partition,
                 why: why.into(),

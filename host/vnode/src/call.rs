@@ -1,5 +1,5 @@
-//! One guest call through the batch interface, with the commands of one vnode or of several that
-//! share an instance.
+//! A guest call through the batch interface. It carries the commands of one vnode, or of several
+//! vnodes that share a guest instance.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -30,7 +30,7 @@ pub struct Call {
     pub(super) mirror: Mirror,
     /// The commands encoded in `frames`.
     pub(super) staged: VecDeque<Box<Request>>,
-    /// Each vnode's share of `staged`, in the same order.
+    /// The portion of `staged` that belongs to each vnode, in the same order.
     pub(super) parts: VecDeque<Part>,
     pub(super) touched: Touched,
     pub(super) shared_instances: SharedInstances,
@@ -48,21 +48,23 @@ pub struct Call {
 pub(super) struct Mirror {
     pub(super) frames: FrameWriter,
     pub(super) commands: usize,
-    /// Whether a value could not be included in these frames; see [`Part::unread`].
+    /// Whether a key's value could not be included in the new version's frames; see
+    /// [`Part::unread`].
     pub(super) unread: bool,
-    /// A reusable buffer for the command numbers on which the old and the new version agree.
+    /// A reusable buffer for the numbers of the commands for which the old and the new guest
+    /// version gave the same result.
     pub(super) agreed: Vec<u16>,
 }
 
-/// One vnode's share of a guest call.
+/// The portion of a guest call that belongs to one vnode.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Part {
     pub(super) commands: usize,
     /// Whether a command overwrites a key that an earlier command in the call wrote.
     pub(super) replaces: bool,
-    /// Whether a key's value could not be included in a frame. The guest may then defer a command
-    /// only because the value is missing, so the command is not remembered as needing the typed
-    /// interface.
+    /// Whether a key's value could not be included in a frame. If the guest then defers a command
+    /// to the typed interface, the missing value may be the only reason. The command is therefore
+    /// not recorded as always needing that interface.
     pub(super) unread: bool,
 }
 
@@ -125,7 +127,7 @@ impl Vnode {
             && !call.is_sharing_suspended(&self.guest_version)
     }
 
-    /// Whether both vnodes run the same guest version under the same guard.
+    /// Whether both vnodes run the same guest version and have the same rollout guard state.
     pub fn runs_like(&self, other: &Vnode) -> bool {
         Arc::ptr_eq(&self.guest_version, &other.guest_version)
             && self.guard_state() == other.guard_state()
@@ -181,7 +183,7 @@ impl Vnode {
     }
 }
 
-/// The scope of a guest call that starts with the command `first`.
+/// Builds the [`Scope`] (range, time and random seed) of a guest call from its first command.
 pub(super) fn scope(first: &Request) -> Scope {
     Scope {
         range: first.range,
@@ -191,7 +193,7 @@ pub(super) fn scope(first: &Request) -> Scope {
     }
 }
 
-/// A vnode that takes part in a shared call, with its mailbox.
+/// A vnode, with its mailbox, that takes part in a guest call shared by several vnodes.
 pub struct BatchMember {
     /// The index of the vnode's cell in the scheduler's vnode table.
     pub seat: usize,

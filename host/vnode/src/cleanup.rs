@@ -63,8 +63,9 @@ impl Vnode {
         }
     }
 
-    /// A bit mask of the preference list positions at which this vnode is an alias that stores no
-    /// rows, as of the last [`check_surplus`](Self::check_surplus).
+    /// A bit mask of the preference list positions for which this vnode stores no rows, because
+    /// another replica on the same node has them. Updated by
+    /// [`check_surplus`](Self::check_surplus).
     pub fn idle_positions(&mut self) -> u8 {
         self.replica().map_or(0, |replica| replica.idle_positions())
     }

@@ -27,14 +27,14 @@ use crate::request::{Request, Work};
 use crate::strong::memo_of;
 use crate::{Vnode, tag};
 
-/// How long a vnode runs its typed commands on a disk thread after one was interrupted by a cold
-/// row. This limits interruptions, each of which costs a new instance.
+/// After an uncached row has interrupted a typed command, the vnode runs its typed commands on a
+/// disk thread for this long. This limits interruptions, each of which restarts the guest.
 const TYPED_ON_DISK_FOR: Duration = Duration::from_secs(1);
 
 type IsDone = Arc<AtomicBool>;
 
-/// A vnode's state for cold rows, which are only on disk: its pending disk reads, and whether a
-/// typed command was interrupted recently.
+/// A vnode's state for reading uncached (*cold*) rows: its pending disk reads, and whether such a
+/// row has recently interrupted a typed command.
 #[derive(Default)]
 pub(crate) struct Cold {
     /// The disk loads that waiting requests depend on, by [`Need::id`]. A request runs once its
@@ -143,7 +143,7 @@ fn visit_needs(
 /// Decides which requests may overtake the requests that wait for rows to be loaded from disk.
 #[derive(Default)]
 struct Order {
-    /// The [atomic groups](Placement::atomic_group) of the waiting requests.
+    /// The [atomic groups](Placement::atomic_group) of the rows that the waiting requests access.
     groups: BTreeSet<u64>,
     /// Whether all later requests must wait. Set when a waiting request does not name its rows, and
     /// so may conflict with any request.
@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_overtakes_a_waiting_request_only_if_their_tags_differ() {
+    fn request_overtakes_one_that_waits_for_the_disk_only_if_their_tags_differ() {
         let mut order = Order::default();
         let requests: [(Work, &[u64], bool, bool); 12] = [
             (Work::Leaves, &[], false, false),

@@ -21,7 +21,7 @@ const EXAMPLES_MAX: usize = 3;
 pub struct Comparison {
     /// The shadow's guest version.
     pub edition: Arc<GuestVersion>,
-    /// The maximum number of commands per second that each vnode gives the shadow.
+    /// The maximum number of commands per second that each vnode runs on the shadow version.
     pub per_second: u32,
     /// When the shadow run ends, if it has a time limit.
     pub until: Option<Instant>,
@@ -35,8 +35,8 @@ pub struct Comparison {
 pub struct Seen {
     /// The results by command name.
     pub commands: BTreeMap<String, Command>,
-    /// Counts the shadow's failures in guest calls that had several different commands. Such a
-    /// failure cannot be attributed to one command.
+    /// Counts the shadow's failures that cannot be attributed to one command, because the guest
+    /// call contained several different commands.
     pub together: Tally,
     /// The peak memory of one instance of the serving version, in bytes.
     pub running_memory_bytes: usize,
@@ -67,7 +67,7 @@ pub struct Command {
     pub examples: Vec<Difference>,
 }
 
-/// The comparison of one command that both versions finished.
+/// The result of comparing one command that both guest versions ran to completion.
 pub(super) struct Verdict {
     /// The command's name.
     pub(super) command: String,
@@ -84,7 +84,7 @@ pub(super) struct Verdict {
 /// How a call of the shadow failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
-    /// The shadow trapped or broke the contract.
+    /// The shadow trapped, or violated the rules of the guest interface.
     Trap,
     /// The shadow exceeded its time budget.
     Overrun,

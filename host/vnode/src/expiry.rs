@@ -1,4 +1,4 @@
-//! A vnode's part in freeing expired rows.
+//! Removes a vnode's expired rows.
 
 use std::collections::VecDeque;
 

@@ -23,8 +23,8 @@ pub enum Failure {
         /// The error message.
         message: String,
     },
-    /// The guest trapped or broke the contract.
-    #[error("vnode {partition}: {why}; nothing was stored, the instance was rebuilt")]
+    /// The guest trapped, or violated the rules of the guest interface.
+    #[error("vnode {partition}: {why}; nothing was stored, and the guest was restarted")]
     Trap {
         /// The vnode.
         partition: PartitionId,
@@ -33,7 +33,8 @@ pub enum Failure {
     },
     /// The guest exceeded its time budget.
     #[error(
-        "guest used {} on '{command}' (command_budget); its changes were dropped",
+        "guest exceeded its time limit of {} on '{command}' (command_budget); the command's \
+         changes were dropped",
         humantime::format_duration(*.budget)
     )]
     Deadline {
@@ -53,7 +54,7 @@ pub enum Failure {
         queued: usize,
     },
     /// The vnode's guest failed to start.
-    #[error("vnode {partition} of {service} does not start: {why}")]
+    #[error("the guest of vnode {partition} of {service} does not start: {why}")]
     Down {
         /// The vnode.
         partition: PartitionId,
@@ -88,7 +89,7 @@ pub enum Failure {
     #[error("{0}")]
     NotActive(String),
     /// The disk failed after the write was applied but before it was durable.
-    #[error("the write is applied but not on disk, since the disk failed; it may be lost")]
+    #[error("the write was applied, but may be lost because the disk failed before syncing it")]
     NotDurable,
     /// The partition is changing owner, and no node serves it at the moment.
     #[error("partition {partition} is changing owner; retry")]
@@ -98,8 +99,8 @@ pub enum Failure {
     },
     /// The ring was resized during a coverage command that writes.
     #[error(
-        "the ring was resized while the command ran, so the command may have happened in part; \
-         retry if repeating it is safe"
+        "the ring was resized while the command ran, so the command may have been applied only \
+         in part; retry if repeating it is safe"
     )]
     Resized,
     /// The node that was running the command disconnected.
@@ -158,8 +159,8 @@ pub enum Failure {
     },
     /// A strong range is unavailable, and the command had no effect.
     #[error(
-        "range {partition} has no primary that reaches its in-sync set; a majority of the cluster \
-         must be up and connected; this attempt wrote nothing"
+        "range {partition} has no primary that can reach its in-sync set, so this attempt wrote \
+         nothing; check that a majority of the nodes are up and connected"
     )]
     NoPrimary {
         /// The range.
@@ -168,7 +169,7 @@ pub enum Failure {
     /// A write to a strong range was sent to the in-sync set but is not confirmed yet.
     #[error(
         "the in-sync set of range {partition} has not confirmed the write, which may still take \
-         effect; read to find out, or retry if it had an idempotency token"
+         effect; read the key to check, or retry if the write had an idempotency token"
     )]
     Unconfirmed {
         /// The range.
@@ -239,7 +240,7 @@ impl Failure {
         matches!(self.code(), "TRYAGAIN" | "CLUSTERDOWN") && !matches!(self, Failure::Draining)
     }
 
-    /// The released name of [`Self::is_transient`].
+    /// The name under which [`Self::is_transient`] was first released, kept for compatibility.
     #[deprecated(since = "0.1.2", note = "renamed to `is_transient`")]
     pub fn passes(&self) -> bool {
         self.is_transient()
@@ -255,7 +256,7 @@ impl Failure {
         }
     }
 
-    /// Whether the guest has refused or failed the command, which therefore had no effect.
+    /// Whether the guest itself refused or failed the command. Such a command had no effect.
     pub(crate) fn is_of_guest(&self) -> bool {
         use Failure::{Deadline, Refused, TooBig, Trap};
         matches!(

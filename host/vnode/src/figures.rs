@@ -23,7 +23,7 @@ pub struct Figures {
     pub memory_bytes: usize,
     /// The size of the vnode's store.
     pub store: vnode_store::Stats,
-    /// Number of times that the guest trapped, timed out or broke the contract.
+    /// Number of times that the guest trapped, timed out or violated the guest interface.
     pub traps: u64,
     /// Number of instance restarts.
     pub restarts: u64,

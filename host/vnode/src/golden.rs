@@ -40,7 +40,7 @@ fn object(versions: &[(u32, Option<&str>)]) -> Vec<u8> {
 }
 
 #[test]
-fn objects_and_their_digests_match_golden_bytes() {
+fn encoded_objects_and_their_digests_match_golden_bytes() {
     for (kind, bytes) in [
         ("value", object(&[(1, Some("one"))])),
         ("tombstone", object(&[(1, None)])),
@@ -56,7 +56,7 @@ fn objects_and_their_digests_match_golden_bytes() {
 }
 
 #[test]
-fn context_tokens_match_golden_bytes() {
+fn causal_context_tokens_match_golden_bytes() {
     for (kind, own) in [("token", None), ("token-own", Some(dot(3)))] {
         let context = [dot(1), dot(300)].into_iter().collect();
         let context = ClientContext { context, own };

@@ -26,13 +26,13 @@ pub(crate) use self::candidate::Candidate;
 use self::undo::UndoLog;
 use crate::guest_version::GuestVersion;
 
-/// The guest version and guard that a vnode must run.
+/// The guest version that a vnode must run, and the rollout guard that applies to it, if any.
 #[derive(Clone)]
 pub struct Assignment {
     /// The guest version assigned to the partition.
     pub version: Arc<GuestVersion>,
-    /// The guard of the unfinished rollout that switched this partition to `version`, if that
-    /// rollout is guarded.
+    /// The guard of the rollout that switched this partition to `version`. `None` if that rollout
+    /// is unguarded or has finished.
     pub guard: Option<Arc<Guard>>,
     /// The old guest version, which serves commands while the guard compares the versions. `None`
     /// once the comparison has ended.
@@ -60,8 +60,8 @@ impl Assignment {
     }
 }
 
-/// Which guest version serves a command under a guard. A transaction takes the greatest role of its
-/// commands, in variant order.
+/// Which guest version serves a command during a guarded rollout. For a transaction, the last
+/// variant that applies to any of its commands is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     /// The old version serves the command, and the new version must produce the same result.
@@ -82,8 +82,8 @@ pub struct Guard {
     roles: Vec<Role>,
     /// The names of the write commands whose results are compared between the versions.
     writes: BTreeSet<String>,
-    /// Whether the new version has timed out. If so, it no longer runs commands that the old
-    /// version can serve, because clients would have to wait for it.
+    /// Whether the new version has timed out. After a timeout it is skipped for commands that the
+    /// old version can serve, so that clients do not have to wait for it.
     overran: AtomicBool,
     seen: Mutex<Seen>,
     undo: Mutex<UndoLog>,
@@ -99,8 +99,8 @@ struct Seen {
 struct CommandRecord {
     name: String,
     compared: Compared,
-    /// The largest difference observed between two runs of this command on the old version, which
-    /// measures its nondeterminism.
+    /// The largest difference seen between two runs of this command on the old version. It measures
+    /// how nondeterministic the command is.
     noise: Distance,
 }
 
@@ -190,8 +190,8 @@ impl Guard {
             .map(act)
     }
 
-    /// Counts commands on which the versions agreed. `times` holds the durations of the new and the
-    /// old version, and is recorded for the first command only.
+    /// Counts commands for which both versions gave the same result. `times` holds the run times of
+    /// the new and the old version, which are recorded for the first command only.
     fn agreed(&self, commands: impl IntoIterator<Item = u16>, mut times: Option<[Duration; 2]>) {
         let mut seen = self.seen.lock();
         for command in commands {

@@ -135,7 +135,7 @@ impl GuestVersion {
         self.own(command).map(|own| own.position)
     }
 
-    /// For each command number, whether both versions have the command with the same spec.
+    /// For each command number, whether both guest versions declare the command identically.
     pub fn comparable(&self, other: &GuestVersion) -> Vec<bool> {
         let numbers = 0..u16::try_from(self.commands.len()).unwrap_or(u16::MAX);
         let alike = numbers.map(
@@ -161,8 +161,8 @@ impl GuestVersion {
         self.own(command).is_some_and(|own| own.may_wait)
     }
 
-    /// The details that the guest declares for a command beyond its spec, if this version has the
-    /// command.
+    /// The optional metadata that the guest declares for a command in addition to its
+    /// [`CommandSpec`]. `None` if this version lacks the command.
     #[inline]
     pub fn details(&self, command: u16) -> Option<Details> {
         self.own(command).map(|own| own.details)
@@ -205,8 +205,8 @@ impl Counters {
         self.stats.iter().filter_map(move |all| all.get(command))
     }
 
-    /// The sum of the counters of all commands. Coverage commands, and commands that were rejected
-    /// before they ran, are left out.
+    /// The sum of the counters of all commands, excluding coverage commands and commands that were
+    /// rejected before they ran.
     pub fn sample(&self) -> Sample {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let mut sample = Sample::default();

@@ -21,14 +21,16 @@ pub(crate) struct Job<'a> {
     pub(crate) command: &'a TypedCommand,
     /// The user who sent the command.
     pub(crate) caller: Option<&'a Arc<str>>,
-    /// For a page of a coverage command: its cursor.
+    /// The cursor, if the job is a page of a coverage command.
     pub(crate) page: Option<Option<&'a [u8]>>,
-    /// Where the reply is stored, in the same commit as the writes.
+    /// For a command with an idempotency token, the row in which its reply is stored. That row is
+    /// committed together with the command's writes.
     pub(crate) memo: Option<Memo>,
-    /// The command's origin, cause and first key's hash; `None` for an ordinary command.
+    /// For a timer, message or blocking command: its origin, its cause, and the hash of its first
+    /// key. `None` for an ordinary command.
     pub(crate) origin: Option<(Origin, Option<Cause>, u64)>,
-    /// For a transaction: the commands to run. The `command` field is then not run; it is only the
-    /// command by which the transaction was routed.
+    /// The commands to run, if the job is a transaction. In that case the `command` field was only
+    /// used for routing, and is not run.
     pub(crate) steps: Option<&'a [Step]>,
 }
 
@@ -95,7 +97,9 @@ impl<'a> Job<'a> {
                 tokio::time::Instant::now().into_std(),
             );
             staged.map_err(|error| {
-                GuestError::TooBig(format!("cannot store the reply for its token: {error}"))
+                GuestError::TooBig(format!(
+                    "cannot store the reply for the idempotency token: {error}"
+                ))
             })?;
         }
         Ok(prepared.map(|()| CoveragePage {
@@ -142,8 +146,8 @@ impl Vnode {
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
         let is_timed = self.sampler.is_due();
-        // A command is not interrupted for a disk read under a guard or a shadow, which would
-        // mistake the interruption for a guest failure.
+        // While a rollout guard or a shadow compares versions, a command is not interrupted for a
+        // disk read, because the interruption would be mistaken for a guest failure.
         let is_watched = self.guard.is_some() || self.shadow.is_some();
         let is_inline = budget < self.budget() && job.page.is_none() && !is_watched;
         let instance = self.instance()?;

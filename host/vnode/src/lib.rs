@@ -98,7 +98,8 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 enum Guest {
     /// The instance is running.
     Running(Box<Instance>),
-    /// The instance is stopped. Starting it may be slow, so that never happens on an executor.
+    /// The instance is stopped. It is never started on an executor thread, because a start may be
+    /// slow.
     Ended(Box<VnodeState>),
     /// The start failed. The first command after [`RESTART_PAUSE`] retries it.
     Down {
@@ -372,7 +373,7 @@ impl Vnode {
     ) -> Option<Box<Request>> {
         if !request.alone && self.has_read_quorum(&request) {
             // The quorum read covered only the command's keys, because the command was expected to
-            // use the batch interface. It is repeated for the whole tag.
+            // use the batch interface. The read is repeated for all rows of the tag.
             (request.work, request.alone) = (Work::Look, true);
         }
         if !request.work.runs() {
@@ -404,7 +405,7 @@ impl Vnode {
         }
     }
 
-    /// Packages the last commit for the other replicas of the range.
+    /// Builds the replication request that sends the last commit to the range's other replicas.
     fn written(
         &mut self,
         (range, consistency, arrived): (PartitionId, Consistency, Instant),
@@ -555,7 +556,7 @@ pub fn refuse_late(
         within: request.consistency.within(),
         limit: "request_timeout",
     };
-    // Counted as busy, because the guest did not cause the timeout.
+    // The metrics count this timeout as `busy`, because the guest did not cause it.
     count(stats, &request, Ended::Busy);
     fail(guest_version, replies, request, &failure);
 }
@@ -608,7 +609,8 @@ fn fail(
         return replies.unstored.push((request, failure.clone()));
     }
     if let Failure::Refused { code, message } = failure {
-        // A refusal is not a fault of the node, but the guest's author may want to see it.
+        // Logs a command that the guest refused. That is not a fault of the node, but the guest's
+        // author may want to see it.
         tracing::debug!(
             target: "guest",
             service = guest_version.guest.descriptor().name,

@@ -125,8 +125,8 @@ impl Vnode {
         }
     }
 
-    /// Makes the vnode refuse commands until another guest version is assigned. Used when the
-    /// current version is not the one that the vnode must run.
+    /// Makes the vnode refuse commands until another guest version is assigned. Used when the vnode
+    /// is running the wrong guest version.
     pub fn withhold(&mut self, why: &str) {
         (self.guard, self.candidate) = (None, None);
         self.end_shadow();
@@ -244,8 +244,8 @@ impl Vnode {
     pub(super) fn stop_instance(&mut self) {
         self.guest = match self.take_guest() {
             Guest::Running(instance) => Guest::Ended(Box::new(instance.into_state())),
-            // Under a guard, the new version may have served commands while the old version was
-            // down. Both are started again by the next command.
+            // During a guarded rollout, the new version may have served commands while the old
+            // version was down. The next command restarts both versions.
             Guest::Down {
                 state: Some(state), ..
             } if self.candidate.is_some() && !self.withheld => Guest::Ended(state),

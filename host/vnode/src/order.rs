@@ -15,12 +15,13 @@ use tokio::time::Instant;
 
 use crate::request::{ReplyTo, Request};
 
-/// The minimum size of the table of absent commands at which it is swept, to remove the commands
-/// that will never return.
+/// The table of commands that wait for a quorum read is swept for dropped commands only once it has
+/// at least this many entries.
 const SWEEP_MIN: usize = 64;
 
-/// A group of commands that keep their order. Each read quorum has its own lane, so that a read
-/// that waits for a stalled replica does not delay reads that do not need that replica.
+/// A group of commands that must run in order: those with the same tag, sender and read quorum.
+/// Separating the quorums keeps a read that waits for a stalled replica from delaying reads that do
+/// not need that replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lane {
     hash: u64,
@@ -28,7 +29,8 @@ struct Lane {
     quorum: u8,
 }
 
-/// A client's connection or a peer's link, by its executor and its id there.
+/// The client connection or peer link that sent a command, identified by its executor and its id on
+/// that executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Sender {
     Connection(u16, u64),
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn command_that_repeats_its_quorum_read_is_not_overtaken() {
+    fn command_that_repeats_its_quorum_read_still_runs_before_later_commands() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut first, mut third) = (command(1, now), command(3, now));
         fixture.order.leave(&mut third);
@@ -295,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_dropped_during_their_quorum_read_are_removed_from_the_table() {
+    fn commands_dropped_during_their_quorum_read_are_removed_from_the_ordering_table() {
         let (mut order, now) = (Order::default(), Instant::now());
         (0..1000).for_each(|id| order.leave(&mut command(id, now)));
         assert!(order.away.len() <= SWEEP_MIN);

@@ -55,7 +55,8 @@ impl Origin {
         Origin::with_cause(request).map(|(origin, _)| origin)
     }
 
-    /// The origin of a command and, for a message, the cause of its effects.
+    /// Decodes a command's origin. For a message, also returns the [`Cause`] that is recorded with
+    /// the command's effects.
     #[inline]
     pub(crate) fn with_cause(request: &Request) -> Option<(Origin, Option<Cause>)> {
         Origin::parse(request.words.get(0).strip_prefix(&[MARK])?)
@@ -71,8 +72,9 @@ impl Origin {
         }
     }
 
-    /// Stages the bookkeeping for this origin in the commit of a successful command, and replaces
-    /// the command's reply. Returns false if the command is a blocking command that must wait.
+    /// Finishes a successful command with this origin: adds the origin's bookkeeping to the
+    /// command's commit, and replaces the command's reply. Returns false for a blocking command
+    /// that must wait.
     pub(crate) fn conclude(
         self,
         state: &mut VnodeState,

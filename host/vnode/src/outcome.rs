@@ -17,7 +17,7 @@ use super::request::Request;
 /// The maximum number of characters that are displayed from an example of a difference.
 const SHOWN_MAX: usize = 100;
 
-/// The size of the largest reply that is shown decoded instead of as raw RESP.
+/// Replies up to this size are displayed decoded. Larger replies are displayed as raw RESP.
 const READ_MAX: usize = 4096;
 /// The number of matching characters that are displayed before the first difference between two
 /// texts.
@@ -268,7 +268,7 @@ fn effect_text(key: &[u8], values: Option<&Vec<Vec<u8>>>) -> String {
 fn lifetime_text(lifetime: Option<Lifetime>) -> String {
     match lifetime {
         Some(Lifetime::Until(deadline_ms)) => format!("with deadline {deadline_ms}: "),
-        Some(Lifetime::Unchanged) => "with its deadline kept: ".into(),
+        Some(Lifetime::Unchanged) => "with the expiry deadline unchanged: ".into(),
         Some(Lifetime::Unlimited) | None => String::new(),
     }
 }
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_compared_by_value_not_by_encoding() {
+    fn guest_replies_are_compared_by_value_not_by_encoding() {
         assert!(same_reply(&reply(":5\r\n"), &reply(":5\r\n")));
         assert!(same_reply(&reply(",5\r\n"), &reply(",5.0\r\n")));
         assert!(!same_reply(&reply(":5\r\n"), &reply(":6\r\n")));
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn distance_distinguishes_a_reordered_value_from_a_changed_one() {
+    fn outcome_comparison_distinguishes_a_reordered_value_from_a_changed_value() {
         let writing = |value: &str| Outcome {
             effects: BTreeMap::from([(b"k".to_vec(), vec![value.as_bytes().to_vec()])]),
             ..Outcome::of_reply(reply("+OK\r\n"))
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn untrusted_bytes_are_escaped_and_truncated() {
+    fn guest_bytes_are_escaped_and_truncated_for_display() {
         assert_eq!(shown(b"k\n\xff"), "k\\n\\xff");
         let long = "x".repeat(1000);
         assert_eq!(shown(long.as_bytes()).chars().count(), SHOWN_MAX + 1);
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_shown_from_their_first_difference() {
+    fn excerpts_of_two_long_texts_start_near_their_first_difference() {
         let shown = |one: &str, other: &str| {
             let from = excerpt_start(one, other);
             (cut_from(one, from), cut_from(other, from))
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn effect_is_displayed_as_a_value_a_deletion_or_no_write() {
+    fn effect_on_a_key_is_displayed_as_its_value_a_deletion_or_no_write() {
         let values = [b"1".to_vec(), b"2".to_vec()];
         assert_eq!(effect_text(b"k", Some(&values.to_vec())), "k = 1, 2");
         assert_eq!(effect_text(b"k", Some(&Vec::new())), "deletes k");

@@ -254,7 +254,7 @@ impl Vnode {
             }
             let rows = Changes::new(request.words.get(0));
             let full = hashes.len() >= MERGE_ROWS_MAX || bytes >= MERGE_BYTES_MAX;
-            // `full` is tested first to skip the search for duplicate rows, which would take
+            // `full` is tested first, to skip the search for duplicate rows. That search would take
             // quadratic time for two large requests.
             if full || rows.clone().any(|change| hashes.contains(&change.row.hash)) {
                 // A second merge of a row must read the result of the first, so it waits for the
@@ -284,8 +284,8 @@ impl Vnode {
                 if bulk {
                     vnode_cluster::failpoint("page-merged");
                 }
-                // A merge that changed nothing waits for the last commit, because the objects that
-                // were already stored may not be on disk yet.
+                // If the merge changed nothing, its reply waits for the last commit, because the
+                // objects that were already stored may not be on disk yet.
                 let commit = commit.or(state.replica().last_commit());
                 for (to, on_disk, traced) in merged {
                     replies.answer(to, commit, on_disk, &self.done(traced));
@@ -444,7 +444,8 @@ impl Vnode {
     pub fn expect(&self, commands: &VecDeque<Box<Request>>, ahead: Ahead) {
         let store = match &self.guest {
             Guest::Running(instance) => instance.rows(),
-            // The guest must start first, so prefetching would be too early.
+            // The guest must be started first, so prefetched rows would leave the CPU cache before
+            // they are used.
             Guest::Ended(_) | Guest::Down { .. } => return,
         };
         for request in commands {

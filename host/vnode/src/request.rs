@@ -35,8 +35,8 @@ pub struct Consistency {
     pub pw: u8,
     /// How many of the `w` replicas must have the write on disk, regardless of the `sync` setting.
     pub dw: u8,
-    /// The number of distinct nodes that must reply. With 0, a read needs `r` nodes and a write `w`
-    /// nodes, or all reachable nodes if there are fewer.
+    /// The number of distinct nodes that must reply. 0 selects the default: `r` nodes for a read
+    /// and `w` nodes for a write, or all reachable nodes if there are fewer.
     pub node_confirms: u8,
     /// The request timeout, in milliseconds.
     pub timeout_ms: u32,
@@ -208,8 +208,8 @@ impl Work {
         }
     }
 
-    /// Whether the request belongs to the replication protocol of strong services. That protocol
-    /// limits the number of its own messages.
+    /// Whether the request belongs to the replication protocol of strong services, which has its
+    /// own limit on messages in flight.
     pub fn is_protocol(self) -> bool {
         matches!(self, Work::Replicate | Work::Notify)
     }
@@ -224,7 +224,7 @@ impl Work {
         self.runs() || self == Work::Merge
     }
 
-    /// Whether the request names one of the guest's commands.
+    /// Whether the request refers to one of the guest's commands.
     pub fn is_named(self) -> bool {
         matches!(self, Work::Command | Work::Each | Work::Once | Work::Look)
     }
@@ -263,7 +263,7 @@ impl Held {
     /// Decodes the result of [`to_bytes`](Self::to_bytes).
     pub fn from_bytes(word: &[u8]) -> Option<Held> {
         let both = u128::from_le_bytes(word.try_into().ok()?);
-        #[allow(clippy::cast_possible_truncation, reason = "each half was a u64")]
+        #[allow(clippy::cast_possible_truncation, reason = "the u128 packs two u64s")]
         Some(Held {
             hash: (both >> 64) as u64,
             digest: both as u64,
@@ -400,14 +400,15 @@ pub struct Entruster {
     pub entrusted: Vec<Entrusted>,
 }
 
-/// A reply address with a token, by which later commands wait for this command. Used when a command
-/// skips its preferred coordinating replica, and when it leaves its vnode for a quorum read.
+/// A reply address plus a token that later commands wait on, so that they do not overtake this
+/// command. Used when a command skips its preferred coordinating replica, and when it leaves its
+/// vnode for a quorum read.
 #[derive(Debug)]
 pub struct Detour {
     /// The command's original reply address.
     pub to: ReplyTo,
-    /// Is dropped when the command is answered or routed again, which releases the commands that
-    /// wait for it.
+    /// The token is dropped when the command is answered or routed again. That releases the
+    /// commands that wait for this command.
     pub token: Arc<()>,
 }
 
@@ -449,7 +450,7 @@ pub enum ReplyTo {
     Nobody,
     /// The primary vnode of a strong range on this node, which waits for a follower's reply.
     Primary(Box<Exchange>),
-    /// The original reply address of a command that later commands wait for; see [`Detour`].
+    /// Wraps the reply address of a command that later commands must not overtake; see [`Detour`].
     Detour(Box<Detour>),
     /// The subscribers of a command's publications. The publications are delivered unless the reply
     /// is an error.
@@ -457,7 +458,8 @@ pub enum ReplyTo {
 }
 
 impl ReplyTo {
-    /// The original sender of the request, behind any detours and delegation.
+    /// The reply address of the request's original sender, without any `Detour` or `Entruster`
+    /// wrapper.
     pub fn sender(&self) -> &ReplyTo {
         match self {
             ReplyTo::Entruster(entruster) => &entruster.to,

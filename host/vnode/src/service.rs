@@ -40,8 +40,8 @@ pub struct Service {
     pub index: u16,
     /// How keys map to ranges. The current number of replicas is [`n`](Self::n).
     pub placement: Placement,
-    /// The replication settings when this node began to serve the service; see
-    /// [`settings`](Self::settings).
+    /// The replication settings at the time when this node began to serve the service.
+    /// [`settings`](Self::settings) returns the current settings.
     pub replication: Replication,
     /// The schemas in which values may currently be stored. Set from the versions in the cluster
     /// map.
@@ -195,9 +195,9 @@ impl Service {
         }
     }
 
-    /// The name that this service has in `map`, which may be outdated. The result can differ from
-    /// [`name`](Self::name): in a map from before a restore completed, that name still belongs to
-    /// the service that was replaced.
+    /// This service's name in `map`, which may be an outdated cluster map. The result can differ
+    /// from [`name`](Self::name) after a restore: an older map still gives the public name to the
+    /// service that the restore replaced.
     #[doc(hidden)]
     pub fn name_in(&self, map: &ClusterMap) -> &str {
         let name = map.services().name_stored_as(&self.storage_name);
@@ -319,8 +319,9 @@ impl Service {
         self.mode() == Mode::Strong
     }
 
-    /// Whether an entry of the cluster map describes this service. It does not if the node's flags
-    /// started the service with a different placement; such a service has run no command.
+    /// Whether an entry of the cluster map describes this service. Returns false if the node's
+    /// flags started the service with a different placement. In that case the service has not run
+    /// any command.
     pub fn is_of(&self, entry: &Entry) -> bool {
         entry.is_hosted()
             && entry.generation == self.generation
@@ -332,8 +333,8 @@ impl Service {
         self.placement.atomic_group(hash) == self.placement.atomic_group(other)
     }
 
-    /// Holds back a service that the node's flags declare strong until the cluster map is known.
-    /// The map may show that other nodes still store the service's rows in causal mode.
+    /// Keeps a service that the node's flags declare strong from serving until the cluster map is
+    /// known. The map may show that other nodes still store the service's rows in causal mode.
     pub fn await_adoption(&self) {
         if self.is_strong() {
             self.mode.store(Mode::Converting as u8, Ordering::Release);
@@ -351,7 +352,7 @@ impl Service {
     }
 
     pub(crate) fn note_activity(&self) {
-        // Reading first keeps the cache line shared between the executors.
+        // Reads the flag before writing it, so that executors do not contend for its cache line.
         if !self.active.load(Ordering::Relaxed) {
             self.active.store(true, Ordering::Relaxed);
         }

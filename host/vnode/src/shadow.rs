@@ -37,7 +37,7 @@ pub(super) struct Shadow {
     partition: PartitionId,
     /// The shadow's instance; `None` after a failure.
     instance: Option<Box<Instance>>,
-    /// For each command number, whether both versions have the command with the same spec.
+    /// For each command number, whether both guest versions declare the command identically.
     comparable: Vec<bool>,
     patience: FailureBudget,
     pace: Throttle,
@@ -96,7 +96,8 @@ impl Vnode {
         }
     }
 
-    /// Gives the shadow a command that is about to go through the typed interface.
+    /// Runs a command on the shadow, just before the serving guest runs it through the typed
+    /// interface.
     pub(super) fn dry_run_one(&mut self, request: &Request, budget: Duration) -> Option<DryRun> {
         let shadow = self.shadow.as_mut()?;
         let Guest::Running(running) = &mut self.guest else {
@@ -280,9 +281,9 @@ impl Shadow {
         }
     }
 
-    /// Runs commands on the shadow's instance, which has borrowed the vnode's rows, and returns the
-    /// comparisons. Also returns whether the instance can be reused. It cannot after it has
-    /// deferred a command, because it may have cached writes that were not applied.
+    /// Runs commands on the shadow's instance, which has borrowed the vnode's rows. Returns the
+    /// comparisons, and whether the instance can be reused. An instance that deferred a command
+    /// cannot be reused, because it may have cached writes that were not applied.
     fn run(
         &mut self,
         instance: &mut Instance,
@@ -483,7 +484,7 @@ fn dry_run_typed(
     Ok(outcome.map(|outcome| DryRun { outcome, took }))
 }
 
-/// The name of the commands, if they all have the same name.
+/// The name that all these commands share; `None` if their names differ.
 fn only_name(guest_version: &GuestVersion, pairs: &[&(&Request, &Answer<'_>)]) -> Option<String> {
     let (first, _) = pairs.first()?;
     let same = pairs

@@ -51,7 +51,7 @@ pub struct Exchange {
     pub service: u16,
     /// The vnode's range.
     pub range: PartitionId,
-    /// The member that answers.
+    /// The member that the request was sent to.
     pub member: MemberId,
     /// The term of the request.
     pub term: u64,
@@ -76,8 +76,8 @@ pub struct Status {
 pub(crate) struct Strong {
     machine: Machine<Held>,
     layout: Arc<Layout>,
-    /// Whether this node has been the only primary since its guest last ran. If not, the guest's
-    /// cached rows may be stale.
+    /// Whether this node has remained the range's primary since its guest last ran. If not, the
+    /// guest's cached rows may be stale.
     has_led: bool,
     /// Whether this node is still deleting rows that it no longer needs.
     is_discarding: bool,

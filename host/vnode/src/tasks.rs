@@ -21,7 +21,8 @@ use crate::strong::ReplyDeadline;
 /// Variant order is wire format.
 #[derive(Debug, Encode, Decode)]
 pub enum TaskRequest {
-    /// Takes the due tasks of a kind, and leases them for this many milliseconds.
+    /// Returns the due tasks of the given kind, and leases them for the given number of
+    /// milliseconds.
     Take(Kind, u64),
     /// Lists the dead letters after this id.
     DeadLetters(Option<TaskId>),

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn trace_steps_round_trip_with_their_versions() {
+    fn encoded_trace_steps_round_trip_with_their_guest_versions() {
         let steps = [step(1, Some("1.0.0")), step(2, None)];
         let (reply, read) = untraced(&traced(b"+OK\r\n", &steps));
         assert_eq!(reply, b"+OK\r\n");
@@ -248,7 +248,7 @@ mod tests {
     proptest! {
         /// A reply round-trips through the version marker, and one without a marker is unchanged.
         #[test]
-        fn version_marker_round_trips(version in ".{0,20}", answer in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn guest_version_prefix_of_a_traced_reply_round_trips(version in ".{0,20}", answer in prop::collection::vec(any::<u8>(), 0..40)) {
             let mut out = Vec::new();
             sign(&version, &mut out);
             out.extend_from_slice(&answer);
@@ -259,7 +259,7 @@ mod tests {
         }
 
         #[test]
-        fn version_marker_parser_never_panics(rest in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn parsing_the_guest_version_prefix_of_arbitrary_bytes_never_panics(rest in prop::collection::vec(any::<u8>(), 0..40)) {
             let _ = signed(&[&[VERSION], rest.as_slice()].concat());
         }
     }

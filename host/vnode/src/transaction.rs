@@ -70,8 +70,8 @@ impl Transaction {
 }
 
 impl Vnode {
-    /// A key's watch version, as a RESP value. A key without a `{tag}` is itself a tag, and its
-    /// version covers all rows with that tag.
+    /// Returns a key's watch version as a RESP value. If the key has no `{tag}`, the whole key acts
+    /// as a tag, and the version covers all rows with that tag.
     pub(crate) fn stamp(&mut self, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Failure> {
         let state = self.state().ok_or(Failure::Draining)?;
         Ok(stamp(state, key, now_ms)?)
@@ -164,7 +164,7 @@ pub(crate) fn prepare(
             let left = deadline.checked_duration_since(Instant::now());
             let prepared = instance.prepare_next(call, left.ok_or(GuestError::Deadline)?, out)?;
             if out.len() > max {
-                let why = format!("replies of more than {max} bytes in all (reply_bytes_max)");
+                let why = format!("the transaction's replies exceed {max} bytes (reply_bytes_max)");
                 return Err(GuestError::TooBig(why));
             }
             if let Err((code, message)) = prepared {

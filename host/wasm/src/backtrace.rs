@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn source_paths_are_shortened_to_the_crate_directory() {
+    fn backtrace_source_paths_are_shortened_to_start_at_the_crate_directory() {
         let call = |function, file| Call {
             function,
             line: Some((file, 7)),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn names_from_debug_information_lose_their_generics() {
+    fn generic_arguments_are_stripped_from_backtrace_function_names() {
         assert_eq!(without_generics("index<u8, usize>"), "index");
         assert_eq!(
             without_generics("{closure#0}<hits::Counter>"),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn untrusted_frame_names_are_sanitized_and_bounded() {
+    fn backtrace_function_names_are_sanitized_and_truncated() {
         let long = "x".repeat(1000);
         let backtrace = of_names(["a\n\u{1b}[31mb", &long]);
         let GuestBacktrace(names) = backtrace;

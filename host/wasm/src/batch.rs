@@ -176,7 +176,7 @@ impl<'a> Effects<'a> {
 /// If the bytes are malformed or hold a different number of answers, which would mismatch commands
 /// and replies.
 pub fn answers(bytes: &[u8], commands: usize) -> Result<Vec<Answer<'_>>, GuestError> {
-    let broken = |how| GuestError::Contract(format!("handle-batch answered {how}"));
+    let broken = |how| GuestError::Contract(format!("handle-batch returned {how}"));
     let mut reader = Reader { bytes };
     let mut answers = Vec::with_capacity(commands);
     for _ in 0..commands {
@@ -185,7 +185,7 @@ pub fn answers(bytes: &[u8], commands: usize) -> Result<Vec<Answer<'_>>, GuestEr
     }
     match reader.bytes.is_empty() {
         true => Ok(answers),
-        false => Err(broken("more commands than it was given")),
+        false => Err(broken("more answers than the batch has commands")),
     }
 }
 
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_each_kind_are_read_in_order() {
+    fn batch_answers_of_every_kind_are_decoded_in_order() {
         let mut bytes = vec![0, 2, 0];
         bytes.extend([0, 0, 1]);
         bytes.extend(counted(b"value"));
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn absent_value_is_encoded_as_one_byte() {
+    fn batch_frame_encodes_an_absent_value_as_one_byte() {
         let mut frames = FrameWriter::default();
         frames.value(|_| Ok::<_, ()>(false)).unwrap();
         frames
@@ -327,7 +327,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn answer_parser_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
+        fn batch_answer_parser_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..256)) {
             for commands in 0..4 {
                 for answer in answers(&bytes, commands).into_iter().flatten() {
                     if let Answer::Ok { effects, .. } = answer {

@@ -12,8 +12,8 @@ const TICK: Duration = Duration::from_millis(5);
 /// checks. In a benchmark that gave 3 to 9 % more SETs per second at pipeline depth 16, and no
 /// significant change for GETs.
 const WHOLE_MEMORY: u64 = 4 << 30;
-/// The number of instances that can each reserve [`WHOLE_MEMORY`] within half of a process's
-/// address space on x86-64. Other architectures may have far less.
+/// The number of instances whose [`WHOLE_MEMORY`] reservations fit into half of a process's address
+/// space on x86-64. Other architectures may have a far smaller address space.
 const INSTANCES_WITH_WHOLE: usize = if cfg!(target_arch = "x86_64") {
     1 << 14
 } else {
@@ -109,14 +109,14 @@ impl Engine {
         self.limits.command_budget.max(LOAD_BUDGET_MIN)
     }
 
-    /// Why a component does not compile, with the setting that would help if there is one.
+    /// Explains why a component does not compile, and names the setting that would fix it, if any.
     pub(super) fn explain(&self, error: &wasmtime::Error) -> String {
         let why = super::one_line(&error.root_cause().to_string());
         let mut words = why.split(|letter: char| !letter.is_alphanumeric());
         match !self.gc && words.any(|word| word.eq_ignore_ascii_case("gc")) {
             true => format!(
-                "it uses WebAssembly garbage collection, which is off; start every node with \
-                 --guest-gc ({why})"
+                "the guest uses WebAssembly garbage collection, which is disabled; start every \
+                 node with --guest-gc ({why})"
             ),
             false => why,
         }

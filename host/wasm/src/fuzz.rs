@@ -104,6 +104,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn fuzz_target_passes_on_its_seeds_and_on_damaged_copies_of_them() {
+fn batch_answer_fuzz_target_passes_on_intact_and_corrupted_seed_inputs() {
     seeds::exercise(&seeds(), check);
 }

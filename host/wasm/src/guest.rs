@@ -53,7 +53,7 @@ pub mod interface {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The component exceeds the size limit.
-    #[error("the component has {bytes} bytes, the limit is {max} (component_bytes_max)")]
+    #[error("the component has {bytes} bytes, but the limit is {max} (component_bytes_max)")]
     TooLarge {
         /// The component's size in bytes.
         bytes: usize,
@@ -61,7 +61,7 @@ pub enum LoadError {
         max: usize,
     },
     /// The file is not WebAssembly.
-    #[error("this is not a WebAssembly component: it does not start with \\0asm")]
+    #[error("the file is not a WebAssembly component: it does not start with \\0asm")]
     NotWasm,
     /// The file is a core module instead of a component.
     #[error(
@@ -73,7 +73,7 @@ pub enum LoadError {
     Invalid(String),
     /// The component has an import that is not on the allow-list.
     #[error(
-        "it imports {import:?}, which this host does not offer; a guest may import \
+        "the guest imports {import:?}, which this host does not offer; a guest may import \
          vnode:host/store, vnode:host/log, vnode:host/expiry, vnode:host/ranges, \
          vnode:host/effects, vnode:host/caller, wasi:config/store and what the standard library \
          needs"
@@ -91,7 +91,7 @@ pub enum LoadError {
         expected: &'static str,
     },
     /// The imports and exports have the right names but the wrong types.
-    #[error("the component's imports or exports have other types than {expected}: {why}")]
+    #[error("the types of the component's imports or exports do not match {expected}: {why}")]
     Types {
         /// The contract.
         expected: &'static str,
@@ -101,15 +101,15 @@ pub enum LoadError {
     /// The guest sleeps. Only host 0.1.0 reports this; later hosts load the guest and fail the
     /// command that sleeps.
     #[error(
-        "the guest waits for time to pass, as `std::thread::sleep` does, which is not allowed; use \
-         a timer"
+        "the guest sleeps (for example with `std::thread::sleep`), which is not allowed; use a \
+         timer instead"
     )]
     Sleeps,
     /// The guest failed in `describe`.
     #[error("the guest failed in describe: {0}")]
     Describe(GuestError),
     /// The guest cannot migrate from the oldest schema that it reads.
-    #[error("the guest fails its declared migration from schema {from} to {to}: {error}")]
+    #[error("the guest declares a migration from schema {from} to {to}, but it fails: {error}")]
     Migrate {
         /// The oldest schema that the guest reads.
         from: u32,
@@ -119,7 +119,7 @@ pub enum LoadError {
         error: GuestError,
     },
     /// The guest's descriptor is invalid.
-    #[error("the guest's descriptor cannot be served: {0}")]
+    #[error("the guest's descriptor is invalid: {0}")]
     Descriptor(#[from] DescriptorError),
 }
 
@@ -258,7 +258,8 @@ impl Guest {
         }
     }
 
-    /// The command names that a service with this guest claims for use without a service prefix.
+    /// The names of the guest's commands that its service reserves, so that clients can call them
+    /// without a service prefix.
     pub fn claimed_names(&self) -> BTreeSet<String> {
         let names = self.descriptor.commands.iter().map(|spec| &spec.name);
         names.filter(|name| !self.yields(name)).cloned().collect()
@@ -318,7 +319,8 @@ impl Guest {
         self.declared.waiting.contains(command)
     }
 
-    /// The details that the guest declares for a command beyond the descriptor.
+    /// The optional metadata that the guest declares for a command in addition to its descriptor
+    /// entry.
     pub fn details(&self, command: &str) -> Details {
         self.declared
             .details
@@ -489,9 +491,12 @@ fn check_exports(exports: &[String]) -> Result<(), LoadError> {
         .iter()
         .find(|name| name.starts_with("vnode:host/vnode"))
     {
-        Some(other) => format!("it exports {other:?}"),
-        None if exports.is_empty() => "it exports nothing".to_owned(),
-        None => format!("it exports {}, but no vnode interface", exports.join(", ")),
+        Some(other) => format!("the component exports {other:?}"),
+        None if exports.is_empty() => "the component exports nothing".to_owned(),
+        None => format!(
+            "the component exports {}, but no vnode interface",
+            exports.join(", ")
+        ),
     };
     Err(LoadError::World {
         found,

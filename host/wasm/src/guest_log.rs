@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn page_resumes_after_an_id_and_counts_dropped_entries() {
+    fn guest_log_page_resumes_after_the_given_id_and_counts_dropped_entries() {
         let log = GuestLog::default();
         write(&log, 0..5);
         let tail = log.page(None, 2);
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn page_after_an_id_from_another_node_run_starts_at_the_oldest_entry() {
+    fn guest_log_cursor_from_before_a_node_restart_reads_from_the_oldest_entry() {
         let log = GuestLog::default();
         write(&log, 0..2);
         for id in [0, u64::MAX] {
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn long_messages_are_cut_and_their_total_size_is_bounded() {
+    fn guest_log_truncates_long_messages_and_bounds_its_total_size() {
         let log = GuestLog::default();
         for _ in 0..100 {
             log.line(None, Level::INFO, &"€".repeat(MESSAGE_BYTES_MAX));

@@ -202,7 +202,7 @@ impl Instance {
             exports.call_terminate(store, reason)
         });
         if let Err(error) = ended {
-            tracing::warn!(%error, "guest failed in terminate");
+            tracing::warn!(%error, "the guest's terminate hook failed");
         }
     }
 
@@ -350,7 +350,7 @@ impl Instance {
             &mut items,
         )?;
         if count == 0 && page.next.is_some() && page.next.as_deref() == cursor {
-            let why = "a page without items must advance the cursor";
+            let why = "an empty page of a coverage command must advance the cursor";
             return Err(GuestError::Contract(why.into()));
         }
         Ok(Ok(CoveragePage {
@@ -376,8 +376,8 @@ impl Instance {
     fn begin(&mut self, command: &TypedCommand, budget: Duration) -> contract::Command {
         let state = self.store.data_mut();
         state.allow(budget);
-        // Seeds `wasi:random` with the request id, so that the command gets the same random bytes
-        // as in a batch call that starts with it.
+        // Seeds `wasi:random` with the request id. The command then gets the same random bytes as
+        // it would as the first command of a call through the batch interface.
         state.begin_next(Scope {
             seed: command.request_id,
             ..command.scope

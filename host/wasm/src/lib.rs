@@ -74,12 +74,12 @@ pub enum GuestError {
         frames: GuestBacktrace,
     },
     /// The guest exceeded its time budget.
-    #[error("guest used its budget")]
+    #[error("guest exceeded its time budget")]
     Deadline,
     /// The guest's reply exceeds the size limit.
     #[error("{0}")]
     TooBig(String),
-    /// The guest answered with something that the contract does not allow.
+    /// The guest returned a result that the guest interface does not allow.
     #[error("guest broke the contract: {0}")]
     Contract(String),
 }

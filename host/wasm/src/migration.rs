@@ -121,7 +121,7 @@ impl Migrator {
         match migrated {
             Ok(Ok(values)) if values.len() == rows.len() => Ok(values),
             Ok(Ok(values)) => Err(GuestError::Contract(format!(
-                "the guest's migrate was given {} values but returned {}",
+                "the guest's migrate function was given {} values but returned {}",
                 rows.len(),
                 values.len()
             ))),

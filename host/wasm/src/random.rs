@@ -108,9 +108,9 @@ impl Random {
         self.generator = None;
     }
 
-    /// The next 64 random bits. A call that is `shared` between vnodes gets a separate stream.
-    /// Otherwise its first command, if rerun alone, would get bytes that another vnode's commands
-    /// have already used.
+    /// The next 64 random bits. A guest call that is `shared` by several vnodes gets a separate
+    /// random stream. Otherwise, rerunning the call's first command alone would repeat bytes that
+    /// another vnode's commands have already used.
     pub(super) fn next(&mut self, scope: &Scope, shared: bool) -> u64 {
         let generator = self.generator.get_or_insert_with(|| {
             let call = match self.call {

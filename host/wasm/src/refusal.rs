@@ -7,11 +7,11 @@ use vnode_store::StoreError;
 
 use super::{EffectError, GuestError};
 
-/// Why a guest's store operation was refused. The guest receives it as the contract's `error`.
+/// Why the host refused a guest's store operation. The guest receives it as the WIT type `error`.
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     /// Rows from another node cannot be decoded.
-    #[error("rows of another replica cannot be read; do both nodes run the same version?")]
+    #[error("cannot decode another replica's rows; do both nodes run the same host version?")]
     BadRows,
     /// A key exceeds the size limit.
     #[error("key of {bytes} bytes, the limit is {max} (key_bytes_max)")]
@@ -37,8 +37,8 @@ pub enum Refusal {
     },
     /// The key hashes to another range.
     #[error(
-        "key {key:?} belongs to partition {there}, this command runs on {here}; keys with one \
-         {{tag}} live together"
+        "key {key:?} belongs to partition {there}, but this command runs on partition {here}; \
+         give the keys the same {{tag}} to store them together"
     )]
     OtherPlace {
         /// The key.
@@ -82,20 +82,20 @@ pub enum Refusal {
     Object(#[from] vnode_ring::ObjectError),
     /// The causal context covers writes that have not happened.
     #[error(
-        "this context covers writes that were not made yet; use a context that VGET or VPUT \
-         returned"
+        "the causal context refers to writes that were not made yet; use a context that VGET or \
+         VPUT returned"
     )]
     FutureContext,
     /// The store failed.
     #[error("{0}")]
     Store(#[from] StoreError),
     /// The guest's merge failed.
-    #[error("joining concurrent values failed: {0}")]
+    #[error("merging concurrent values failed: {0}")]
     Join(GuestError),
     /// The value's schema is one that this guest version cannot read.
     #[error(
-        "the value is of schema {schema}, and version {version} reads {from} to {to}; only another \
-         version can read it"
+        "the value has schema {schema}, but guest version {version} can only read schemas {from} \
+         to {to}"
     )]
     Schema {
         /// The value's schema.
@@ -112,8 +112,8 @@ pub enum Refusal {
     Overrun,
     /// A value changes when it is migrated up and back down, so a rollback would lose data.
     #[error(
-        "migrating a value from schema {stored} to {own} loses data: the value of {key:?} comes \
-         back as another one after a round trip; `older` must return exactly what `newer` was given"
+        "migrating a value from schema {stored} to {own} loses data: the value of {key:?} \
+         changes in a round trip; the downgrade (`older`) must exactly undo the upgrade (`newer`)"
     )]
     Lossy {
         /// The value's key.

@@ -1,4 +1,5 @@
-//! The typed interface's reply, a pre-order list of nodes, written as one RESP3 value.
+//! Encodes a reply from the typed interface as one RESP3 value. The guest returns the reply as a
+//! tree that is flattened into a pre-order list of nodes.
 
 use vnode_protocol::resp::{Protocol, write};
 
@@ -25,14 +26,14 @@ pub(super) fn encode(
         let members = write_node(node, out)?;
         if out.len() - start > bytes_max {
             return Err(GuestError::TooBig(format!(
-                "reply of more than {bytes_max} bytes (reply_bytes_max)"
+                "the reply is larger than {bytes_max} bytes (reply_bytes_max)"
             )));
         }
         if members > 0 {
             open.push(members);
             if open.len() > DEPTH_MAX {
                 return Err(GuestError::Contract(format!(
-                    "reply nested more than {DEPTH_MAX} deep"
+                    "the reply is nested more than {DEPTH_MAX} levels deep"
                 )));
             }
             continue;
@@ -52,7 +53,7 @@ pub(super) fn encode(
     }
     match values {
         _ if !open.is_empty() => Err(GuestError::Contract(
-            "reply ends inside an aggregate".into(),
+            "the reply ends before the last element of an array, map or set".into(),
         )),
         Some(wanted) if wanted != complete => Err(GuestError::Contract(format!(
             "reply has {complete} values, expected {wanted}"
@@ -72,12 +73,12 @@ fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
         Node::BigNumber(digits) => {
             let magnitude = digits.strip_prefix('-').unwrap_or(digits);
             if magnitude.is_empty() || !magnitude.bytes().all(|byte| byte.is_ascii_digit()) {
-                return Err(contract("big number with a character that is not a digit"));
+                return Err(contract("a big number in the reply is not a decimal integer"));
             }
             write::big_number(out, digits, RESP3);
         }
         Node::Simple(text) if text.contains(['\r', '\n']) => {
-            return Err(contract("line break in a simple string"));
+            return Err(contract("a simple string in the reply has a line break"));
         }
         Node::Simple(text) => write::simple(out, text),
         Node::Error(error) => {
@@ -91,7 +92,7 @@ fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
             }
             _ => {
                 return Err(contract(
-                    "verbatim string format that is not three letters or digits",
+                    "the format of a verbatim string must be three letters or digits",
                 ));
             }
         },
@@ -130,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn array_or_map_node_takes_the_following_nodes_as_its_members() {
+    fn flattened_guest_reply_is_encoded_as_nested_resp_arrays_and_maps() {
         let nodes = [
             Node::Map(1),
             Node::Simple("k".into()),
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn reply_that_is_not_exactly_one_valid_value_is_refused() {
+    fn guest_reply_that_is_not_exactly_one_valid_value_is_refused() {
         let refused: [&[Node]; 8] = [
             &[],
             &[Node::Nil, Node::Nil],
@@ -192,10 +193,10 @@ mod tests {
     }
 
     proptest! {
-        /// The code that converts replies to the client's protocol relies on their being
-        /// well-formed.
+        /// Encoded replies must be well-formed, because the conversion to the client's protocol
+        /// relies on that.
         #[test]
-        fn encoded_reply_is_one_well_formed_value(
+        fn encoded_guest_reply_is_one_well_formed_resp_value(
             nodes in proptest::collection::vec(node(), 1..6),
         ) {
             if let Ok(reply) = resp3(&nodes) {

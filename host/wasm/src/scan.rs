@@ -52,7 +52,8 @@ where
         last: u64,
         limit: usize,
     ) -> Result<Option<Vec<u8>>, Refusal> {
-        // A cursor without a key is the start of a hash. With a key it names the last visited row.
+        // A cursor that holds only a hash points before the first row with that hash. A cursor that
+        // also holds a key names the last visited row.
         let seen = self.reached.len() > 8;
         let next = match self.read(replica, seen, last, limit)? {
             Page::Last => None,
@@ -202,7 +203,7 @@ mod tests {
     /// Pages must stay small, because `CLEAR` makes one host call for each row of a page, and a
     /// command may make only 10 000 calls.
     #[test]
-    fn page_size_stays_bounded_for_many_keys_with_one_tag() {
+    fn scan_page_size_stays_bounded_when_many_keys_share_a_tag() {
         let rows = (0..12_000_u32).map(|n| (7, n.to_be_bytes().to_vec()));
         let pages = pages(&rows.collect(), 1000);
         assert_eq!(pages.concat().len(), 12_000);

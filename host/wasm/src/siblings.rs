@@ -10,8 +10,8 @@ const MEMORY_SHARE: usize = 8;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the key would have {bytes} bytes of siblings, the limit is {max} (reply_bytes_max, \
-     memory_per_vnode); read it and write one value back with its context"
+    "the key would have {bytes} bytes of siblings, but the limit is {max} (reply_bytes_max, \
+     memory_per_vnode); to resolve them, read the key and write one value with its causal context"
 )]
 pub(super) struct SiblingsTooBig {
     bytes: usize,

@@ -212,9 +212,9 @@ impl VnodeState {
         self.guest().limits()
     }
 
-    /// The size limit of the running command's reply. It is raised by the size of the siblings that
-    /// the command has read, because replicas in a network split may together have accepted more
-    /// than `reply_bytes_max`.
+    /// The size limit of the running command's reply: `reply_bytes_max` plus the size of the
+    /// siblings that the command has read. The extra room is needed because replicas in a network
+    /// split may together have accepted more than `reply_bytes_max` of siblings.
     pub(super) fn reply_bytes_max(&self) -> usize {
         self.limits()
             .reply_bytes_max
@@ -390,7 +390,7 @@ impl VnodeState {
 
     /// Applies the buffered and staged writes atomically. Returns `None` if there are none.
     pub fn commit(&mut self) -> Result<Option<Commit>, StoreError> {
-        // A dry run keeps its writes for `pending_writes`.
+        // A dry run commits nothing, and leaves its writes buffered for `pending_writes` to read.
         if self.replica.is_dry_run() {
             return Ok(None);
         }
@@ -402,7 +402,7 @@ impl VnodeState {
         self.commit_with_deferred()
     }
 
-    /// Refuses a write that the contract does not allow. `hash` is that of the key.
+    /// Refuses a write that the guest is not allowed to make. `hash` is the hash of `key`.
     pub fn check_write(&self, hash: u64, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         self.check_sizes(key, value)?;
         self.check_place(hash, key)

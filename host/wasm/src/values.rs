@@ -269,9 +269,9 @@ impl Values {
         };
         let ceiling = self.schemas.ceiling();
         let back_to = self.guest.migration().map_or(own, |able| able.back_to());
-        // The value is also stored unconverted if the guest cannot migrate down to the newest
-        // allowed schema. Such a guest was deployed by force, or the limit is about to be raised
-        // for it.
+        // The value is also stored unconverted if the guest cannot downgrade it to the newest
+        // allowed schema. That happens if the guest was deployed by force, or if the allowed schema
+        // is about to be raised.
         if own <= ceiling || back_to > ceiling {
             return Ok((own, Some(Cow::Borrowed(value))));
         }

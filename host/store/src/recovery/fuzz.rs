@@ -24,7 +24,8 @@ const SALT: u64 = 0x0102_0304_0506_0708;
 /// A commit's number, and its rows encoded as a write batch.
 type Replayed = (u64, Vec<u8>);
 
-/// Reads the input as a segment, after giving it valid checksums, which no fuzzer would guess.
+/// Parses the input as a journal segment. The input first gets valid checksums, because a fuzzer
+/// would never guess them.
 pub fn check(input: &[u8]) {
     let bytes = seal(input);
     let Some((commits, last, good)) = read(&bytes, true) else {
@@ -135,7 +136,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn fuzz_seed_is_a_valid_segment_with_correct_checksums() {
+fn journal_fuzz_seed_is_a_valid_segment_with_correct_checksums() {
     let seed = seeds().concat();
     assert_eq!(seal(&seed), seed);
     let (commits, last, good) = read(&seed, false).unwrap();
@@ -143,6 +144,6 @@ fn fuzz_seed_is_a_valid_segment_with_correct_checksums() {
 }
 
 #[test]
-fn fuzz_target_passes_on_its_seeds_and_on_damaged_copies_of_them() {
+fn journal_fuzz_target_passes_on_intact_and_corrupted_seed_inputs() {
     seeds::exercise(&seeds(), check);
 }

@@ -71,7 +71,7 @@ impl Sample {
         rows.filter(|(place, row)| matches(*place, *row)).count() as u64 * self.stride()
     }
 
-    /// Bytes that one sampled row stands for.
+    /// The number of table bytes that one sampled row represents.
     fn stride(&self) -> u64 {
         self.table_bytes.div_ceil(ROWS)
     }

@@ -292,7 +292,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(24))]
 
         #[test]
-        fn snapshot_reads_agree_with_lsm_tree_reads(
+        fn table_snapshot_returns_the_same_rows_as_the_lsm_tree_library(
             runs in prop::collection::vec(prop::collection::vec((0..200_u16, any::<bool>()), 1..200), 1..5),
             spans in prop::collection::vec((0..210_u16, 0..100_u16), 20),
             is_partitioned: bool,

@@ -210,8 +210,9 @@ fn garbage_bytes(snapshot: &Snapshot, run: usize, table: &Table) -> lsm_tree::Re
     Ok(size * hits / samples)
 }
 
-/// The entries of a table that no newer sorted run overrides. A table cannot be empty, so if all
-/// its entries are overridden, a single placeholder tombstone is returned, which a newer run hides.
+/// The entries of a table that no newer sorted run overrides. If all entries are overridden,
+/// returns one placeholder tombstone, because a table cannot be empty. A newer run hides that
+/// tombstone.
 fn current_entries(
     snapshot: &Arc<Snapshot>,
     run: usize,

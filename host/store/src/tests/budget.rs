@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn commands_and_replica_writes_are_refused_at_their_own_memory_limits() {
+fn memory_store_has_separate_size_limits_for_commands_and_replicated_writes() {
     let engine = Engine::memory_within(Some(MemoryLimits {
         commands: 8000,
         replicas: 9000,

@@ -64,7 +64,7 @@ fn batches(stores: &mut [Box<dyn Store>]) -> Vec<u64> {
 
 /// Runs only as a child of the tests below, until it is killed.
 #[test]
-fn writes_until_it_is_killed() {
+fn child_process_of_the_crash_tests_writes_until_it_is_killed() {
     let Some(directory) = std::env::var_os(DIRECTORY) else {
         return;
     };
@@ -135,7 +135,7 @@ fn write_and_kill(path: &std::path::Path, sync_ms: u64, mut reports: u64, report
     command
         .args([
             "--exact",
-            "tests::crash::writes_until_it_is_killed",
+            "tests::crash::child_process_of_the_crash_tests_writes_until_it_is_killed",
             "--nocapture",
         ])
         .env(DIRECTORY, path)
@@ -199,12 +199,12 @@ fn kill_many_times(sync_ms: &[u64]) {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_by_kill_9() {
+fn disk_store_keeps_all_acknowledged_writes_after_sigkill() {
     kill_many_times(&[0]);
 }
 
 #[test]
-fn nothing_durable_is_lost_by_kill_9_between_syncs() {
+fn disk_store_with_periodic_syncs_keeps_all_synced_writes_after_sigkill() {
     kill_many_times(&[10]);
 }
 

@@ -32,7 +32,7 @@ fn image(path: &Path) -> Model {
 }
 
 #[test]
-fn partition_dropped_before_a_crash_reopens_with_zero_stats() {
+fn partition_dropped_before_a_crash_reopens_with_zero_row_count_and_size() {
     let directory = tempfile::tempdir().unwrap();
     let (path, copy) = (directory.path().join("a"), directory.path().join("b"));
     let engine = Engine::disk(&path, tiny(Durability::Always)).unwrap();
@@ -130,7 +130,7 @@ fn check(path: &Path, model: &Model) -> bool {
 }
 
 #[test]
-fn flipped_bits_never_yield_wrong_rows() {
+fn flipped_bits_in_store_files_never_yield_wrong_rows() {
     let directory = tempfile::tempdir().unwrap();
     let good = directory.path().join("good");
     let model = image(&good);
@@ -183,7 +183,7 @@ fn check_copy(directory: &Path, good: &Path, damage: Option<&Damage>, model: &Mo
 }
 
 #[test]
-fn torn_tail_loses_only_whole_batches_at_the_end() {
+fn torn_journal_tail_loses_only_whole_write_batches_at_the_end() {
     let directory = tempfile::tempdir().unwrap();
     let good = directory.path().join("good");
     let engine = Engine::disk(
@@ -235,7 +235,7 @@ fn torn_tail_loses_only_whole_batches_at_the_end() {
 /// A client stores a forged record that claims everything is durable. If the journal is torn after
 /// it, recovery must not accept it as a record.
 #[test]
-fn forged_record_inside_a_value_is_ignored_by_recovery() {
+fn recovery_ignores_a_forged_journal_record_inside_a_value() {
     let directory = tempfile::tempdir().unwrap();
     let (path, crashed) = (
         directory.path().join("data"),
@@ -278,10 +278,10 @@ fn forged_record_inside_a_value_is_ignored_by_recovery() {
     assert_eq!(rows.len(), 1);
 }
 
-/// A node that fails to create a segment keeps writing to the previous one, and may be killed in
-/// that state.
+/// If a node fails to create a journal segment, it keeps writing to the previous segment. The node
+/// may then be killed while the incomplete segment file still exists.
 #[test]
-fn last_segment_with_an_incomplete_header_does_not_block_recovery() {
+fn recovery_succeeds_if_the_last_journal_segment_has_an_incomplete_header() {
     let directory = tempfile::tempdir().unwrap();
     let (path, crashed) = (
         directory.path().join("data"),

@@ -10,7 +10,7 @@ fn open(path: &std::path::Path, durability: Durability) -> Engine {
 }
 
 #[test]
-fn rows_and_stats_survive_a_restart_but_the_actor_changes() {
+fn disk_store_keeps_rows_and_stats_across_a_restart_but_gets_a_new_actor_id() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path(), Durability::Never);
     let mut store = engine.open("kv", 3).unwrap();
@@ -138,7 +138,7 @@ fn acknowledgements_wait_for_the_disk_only_when_durability_is_always() {
 }
 
 #[test]
-fn requested_sync_does_not_wait_for_the_sync_interval() {
+fn explicitly_requested_journal_sync_does_not_wait_for_the_sync_interval() {
     let hour = Duration::from_secs(3600);
     for durability in [Durability::Interval(hour), Durability::Never] {
         let directory = tempfile::tempdir().unwrap();
@@ -156,7 +156,7 @@ fn requested_sync_does_not_wait_for_the_sync_interval() {
 }
 
 #[test]
-fn journal_write_failure_blocks_writes_until_it_is_fixed() {
+fn store_refuses_writes_until_a_journal_write_failure_is_fixed() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(
         directory.path(),
@@ -224,7 +224,7 @@ fn missing_catalog_journal_or_tables_are_reported_as_corrupt() {
 }
 
 #[test]
-fn stores_may_be_used_from_several_threads() {
+fn partition_stores_can_be_used_from_several_threads() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(
         directory.path(),
@@ -253,7 +253,7 @@ fn stores_may_be_used_from_several_threads() {
 /// With several levels of tables, compaction must run more than one step per flush. If it does not,
 /// the first level fills up and writes stop.
 #[test]
-fn merging_keeps_up_with_flushes_on_every_level() {
+fn compaction_keeps_up_with_flushes_on_every_lsm_tree_level() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path(), Durability::Never);
     let mut store = engine.open("kv", 0).unwrap();
@@ -281,7 +281,7 @@ fn merging_keeps_up_with_flushes_on_every_level() {
 /// When a row is overwritten without being read, as in crash recovery, its old size is only
 /// estimated. The partition's size must still stay above zero while it has rows.
 #[test]
-fn estimated_size_is_zero_only_for_a_partition_without_rows() {
+fn estimated_partition_size_is_zero_only_if_the_partition_has_no_rows() {
     let directory = tempfile::tempdir().unwrap();
     let reopen = || {
         let engine = open(directory.path(), Durability::Never);

@@ -38,7 +38,7 @@ fn journal_segments_and_records_match_golden_bytes() {
 }
 
 #[test]
-fn table_rows_and_totals_match_golden_bytes() {
+fn table_rows_and_partition_statistics_match_golden_bytes() {
     let directory = tempfile::tempdir().unwrap();
     let engine = Engine::disk(directory.path(), tiny(Durability::Never)).unwrap();
     put(&mut *engine.open("kv", 3).unwrap(), 7, b"key", b"object");
@@ -69,7 +69,7 @@ fn catalog_file_matches_golden_bytes() {
 }
 
 #[test]
-fn identity_file_matches_golden_bytes() {
+fn node_identity_file_matches_golden_bytes() {
     let directory = tempfile::tempdir().unwrap();
     let mut data = DataDir::open(directory.path(), "a@test").unwrap();
     let updated = data.update(|identity| {

@@ -263,7 +263,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 48, max_shrink_iters: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn memory_behaves_as_a_map(steps in prop::collection::vec(step(), 1..120)) {
+    fn in_memory_store_behaves_like_a_btree_map(steps in prop::collection::vec(step(), 1..120)) {
         run(Subject::memory(), steps)?;
     }
 
@@ -274,7 +274,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 16, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn disk_behaves_as_a_map(steps in prop::collection::vec(step(), 1..120)) {
+    fn disk_store_behaves_like_a_btree_map(steps in prop::collection::vec(step(), 1..120)) {
         run(Subject::disk(), steps)?;
     }
 }

@@ -1,4 +1,5 @@
-//! kill -9 while space is being reclaimed loses no row and brings no removed row back.
+//! Tests that a SIGKILL during disk space reclamation neither loses rows nor brings removed rows
+//! back.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -52,7 +53,7 @@ fn write_until_killed(directory: &Path) {
 }
 
 #[test]
-fn a_crash_at_any_step_keeps_exactly_the_live_rows() {
+fn crash_during_space_reclamation_neither_loses_nor_resurrects_rows() {
     if let Some(directory) = std::env::var_os(DIRECTORY) {
         return write_until_killed(directory.as_ref());
     }
@@ -66,7 +67,7 @@ fn a_crash_at_any_step_keeps_exactly_the_live_rows() {
     for changes in 1..=10 {
         fs::write(directory.join("acknowledged"), "").unwrap();
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .arg("a_crash_at_any_step_keeps_exactly_the_live_rows")
+            .arg("crash_during_space_reclamation_neither_loses_nor_resurrects_rows")
             .env(DIRECTORY, directory)
             .stdout(std::process::Stdio::null())
             .spawn()

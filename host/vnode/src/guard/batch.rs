@@ -146,8 +146,9 @@ impl Vnode {
         let (mut old, mut new) = old.zip(new).ok_or_else(rerun)?;
         let shared = call.parts.len() > 1;
         if old.effects.keys().ne(new.effects.keys()) || old.lifetimes != new.lifetimes {
-            // Normalizing the outcomes needs the rows of the command's own vnode, to look up absent
-            // keys and deadlines. In a shared call, the commands are therefore rerun one by one.
+            // Normalizing the outcomes looks up absent keys and deadlines in the rows of the
+            // command's own vnode. A call that several vnodes share cannot do that, so its commands
+            // are rerun one by one.
             if shared {
                 return Err(rerun());
             }
@@ -209,5 +210,5 @@ fn answer(
 }
 
 fn rerun() -> GuestError {
-    GuestError::Contract("the versions cannot be compared in a batch".into())
+    GuestError::Contract("the guest versions cannot be compared in a batch".into())
 }

@@ -1,5 +1,5 @@
-//! The new version's instance on a guarded vnode, and the throw-away instances that diagnose a
-//! difference.
+//! The new guest version's instance during a guarded rollout, and the temporary instances that
+//! determine why the two versions gave different results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::guest_version::GuestVersion;
 use crate::outcome::Outcome;
 use crate::{Guest, Vnode};
 
-/// The new guest version's instance on a vnode where the old version still serves. The two
-/// instances start and stop together, so that two versions with identical code also have identical
-/// memory contents.
+/// The new guest version's instance on a vnode where the old version still serves. It starts and
+/// stops together with the old version's instance, so that identical code also has identical memory
+/// contents.
 pub(crate) struct Candidate {
     /// The old version.
     pub(crate) reference: Arc<GuestVersion>,
@@ -68,7 +68,7 @@ impl Vnode {
         Some((guard.rollout, self.candidate.is_some()))
     }
 
-    /// Whether the guard needs a command to go through the typed interface.
+    /// Whether the rollout guard requires this command to run through the typed interface.
     pub(crate) fn guard_needs_typed(&self, command: u16) -> bool {
         self.guard.as_ref().is_some_and(|guard| {
             let runs = self.candidate.as_ref().is_none_or(|candidate| {
@@ -168,8 +168,8 @@ impl Mismatch<'_> {
     }
 }
 
-/// Starts an instance whose writes are discarded. The instance borrows the rows of the state `rows`
-/// while its `init` runs.
+/// Starts a guest instance whose writes are discarded. While its `init` runs, the instance borrows
+/// the vnode's rows from `rows`.
 fn dry_run(
     rows: &mut VnodeState,
     version: &GuestVersion,

@@ -94,8 +94,8 @@ impl Vnode {
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
         if job.page.is_some() && guard.known(job.number).0 == Distance::Different {
-            // The versions page differently, so the new version may not understand the old
-            // version's cursor. Only the old version runs.
+            // The two versions split results into pages differently, so the new version may not
+            // understand the old version's cursor. Only the old version runs.
             return self.execute_serving(job, budget);
         }
         let key = job.first_key(&self.guest_version);
@@ -177,9 +177,9 @@ impl Vnode {
         Ok(())
     }
 
-    /// Runs `run` on the new version's instance, after `trade` has lent it the serving instance's
-    /// state. A timeout with the full budget is retried once, because a brief stall of the machine
-    /// must not cause a rollback.
+    /// Runs `run` on the new version's instance. `trade` first lends that instance the serving
+    /// instance's state. If the call times out despite a full budget, it is retried once, because a
+    /// brief stall of the machine must not cause a rollback.
     fn try_candidate<T>(
         &mut self,
         budget: Duration,

@@ -34,15 +34,16 @@ pub struct UndoLog {
     unrecorded: u64,
 }
 
-/// The data needed to undo the latest sequence of consecutive recorded writes to a key.
+/// The data needed to restore a key to its value before the latest series of consecutive recorded
+/// writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo {
     /// The encoded object before the first write.
     before: Option<Vec<u8>>,
     /// The digest of the object after the last write.
     after: u64,
-    /// The number of private rows that the replica had deleted before the first write. If it has
-    /// grown, the earlier value may refer to private rows that no longer exist.
+    /// The number of private rows that the replica had deleted before the first write. If the
+    /// replica's count has grown since, the earlier value may refer to deleted private rows.
     private_deletions: u64,
     /// Whether the writes can no longer be undone, because something irreversible depends on them.
     is_final: bool,
@@ -162,7 +163,7 @@ fn group_of(placement: &Placement, is_strong: bool, row: RowKey<'_>) -> u64 {
     }
 }
 
-/// Commits a prepared command and records its writes.
+/// Commits a prepared command and records its writes in the undo log.
 pub(super) fn commit<T>(
     (guard, is_strong): (&Guard, bool),
     instance: &mut Instance,
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_never_restored_to_a_mix_of_old_and_new_rows() {
+    fn undo_log_never_restores_only_part_of_an_atomic_write() {
         let mut log = UndoLog::default();
         log.record(
             vec![row("head", "0", (1, 2)), row("page1", "0", (1, 2))],
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_writes_are_undone_back_to_the_last_unrecorded_write() {
+    fn undo_log_keeps_the_value_from_before_the_latest_run_of_logged_writes_to_a_key() {
         let mut log = UndoLog::default();
         write(&mut log, "k", "original", (1, 2));
         write(&mut log, "k", "first", (2, 3));
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_beyond_the_limits_are_only_counted() {
+    fn full_undo_log_counts_further_writes_without_recording_them() {
         let mut log = UndoLog::default();
         write(&mut log, "large", &"x".repeat(BYTES_MAX), (1, 2));
         for n in 0..=KEYS_MAX {

@@ -141,9 +141,9 @@ impl HeldReplies {
         }
     }
 
-    /// Delegates to `replica` the short replies whose clients are connected to that replica's node.
-    /// For such a reply, `end_of` returns the link over which the command was forwarded, and the
-    /// command's id on that link.
+    /// Selects the short replies whose clients are connected to the node of `replica`, and
+    /// delegates sending them to that node. For each such reply, `end_of` returns the link over
+    /// which the command was forwarded, and the command's id on that link.
     pub fn leave(
         &mut self,
         replica: usize,
@@ -165,12 +165,12 @@ impl HeldReplies {
         left
     }
 
-    /// Whether every reply is delegated to a replica.
+    /// Whether sending every reply has been delegated to a replica's node.
     pub fn are_left(&self) -> bool {
         self.waiting.iter().all(|held| held.delegated_to.is_some())
     }
 
-    /// Cancels all delegations to `replica`.
+    /// Cancels the delegation of all replies that the node of `replica` was to send.
     pub fn take_back(&mut self, replica: usize) {
         for held in &mut self.waiting {
             held.delegated_to = held
@@ -198,8 +198,8 @@ pub struct Reply {
     pub after: Option<Commit>,
     /// The reply waits for the disk regardless of the `sync` setting.
     pub on_disk: bool,
-    /// Whether `after` is another command's commit, whose writes this command may have read. If
-    /// such a commit can never become durable, the reply is sent anyway.
+    /// Whether the commit in `after` belongs to another command, whose writes this command may have
+    /// read. In that case the reply is sent even if the commit fails to become durable.
     pub is_seen: bool,
     range: Range<usize>,
 }
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reply_is_delegated_to_the_replica_on_the_receiving_node() {
+    fn client_reply_is_delegated_to_the_replica_on_the_node_that_the_client_uses() {
         let to = |link| ReplyTo::Peer {
             executor: 0,
             link,
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_commits_of_a_vnode_are_sent_together_with_each_row_once() {
+    fn consecutive_commits_are_combined_into_one_replication_request_without_duplicate_rows() {
         let mut replies = Replies::default();
         replies.push_written(written(0, 1, &[("a", b"old"), ("b", b"kept")]));
         replies.push_written(written(0, 2, &[("a", b"new")]));

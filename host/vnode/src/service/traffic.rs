@@ -11,8 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::Ended;
 
-/// The maximum factor by which a stored value can exceed the output buffer space that was reserved
-/// for its reply.
+/// A stored value can be at most this many times larger than the output buffer space that was
+/// reserved for the reply.
 pub const OVERSHOOT_MAX: usize = 4;
 
 /// Counters by command number and executor, so that executors share no counter.

@@ -21,7 +21,8 @@ pub struct Identity {
     pub cluster: u64,
     /// This node's member id; see [`Context::me`].
     pub me: MemberId,
-    /// An epoch that the cluster map had after this node started; see [`Context::started`].
+    /// A cluster map epoch from after this node started, which identifies the node's current run;
+    /// see [`Context::started`].
     pub started: u64,
 }
 
@@ -122,7 +123,7 @@ pub struct Coordination {
     proposals: Mutex<BTreeMap<PartitionId, Reconfiguration>>,
     wants_ticks: AtomicBool,
     is_restored: AtomicBool,
-    /// The newest commit whose sync to disk a replication reply has waited for.
+    /// The newest commit that a reply to a replication request has waited on to become durable.
     awaited: AtomicU64,
     wake: OnceLock<Arc<Notify>>,
 }
@@ -194,7 +195,7 @@ impl Coordination {
 
     /// Asks the control task to send the vnodes one more round of timer ticks.
     pub fn request_ticks(&self) {
-        // Reading first keeps the cache line shared between the executors.
+        // Reads the flag before writing it, so that executors do not contend for its cache line.
         if !self.wants_ticks.load(Ordering::Relaxed)
             && !self.wants_ticks.swap(true, Ordering::AcqRel)
         {
@@ -214,11 +215,11 @@ impl Coordination {
 
     pub(super) fn await_disk(&self, commit: Commit) {
         self.awaited.fetch_max(commit.0, Ordering::Relaxed);
-        // Requests ticks while waiting, because a slow disk is detected by counting them.
+        // Requests timer ticks during the wait, because a slow disk is detected by counting ticks.
         self.request_ticks();
     }
 
-    /// The newest commit whose sync to disk a replication reply has waited for.
+    /// The newest commit that a reply to a replication request has waited on to become durable.
     pub fn awaited(&self) -> Commit {
         Commit(self.awaited.load(Ordering::Relaxed))
     }

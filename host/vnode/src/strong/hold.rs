@@ -1,4 +1,5 @@
-//! Replies that wait until every member of the in-sync set has confirmed them.
+//! Holds back replies until every member of the in-sync set has confirmed the writes that they
+//! depend on.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -122,7 +123,7 @@ impl Held {
     }
 }
 
-/// Fails the replies of a node that has stopped being the primary.
+/// Fails the unconfirmed replies after this node has stopped being the range's primary.
 pub(super) fn abandon(held: VecDeque<(u64, Held)>, partition: PartitionId, replies: &mut Replies) {
     for (_, held) in held {
         let failure = match held.wrote {

@@ -1,4 +1,5 @@
-//! Runs a command with an idempotency token at most once, and repeats its first reply.
+//! Runs a command with an idempotency token at most once, and answers retries with the stored first
+//! reply.
 
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ pub(crate) fn memo_of(request: &Request) -> Option<Memo> {
 }
 
 impl Vnode {
-    /// [`run_one`](Self::run_one) for an admitted command of a strong service.
+    /// The counterpart of [`run_one`](Self::run_one) for a strong service. The command must already
+    /// be admitted.
     pub(crate) fn run_strong(
         &mut self,
         mut request: Box<Request>,

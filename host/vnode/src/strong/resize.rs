@@ -9,7 +9,8 @@ use crate::Vnode;
 use crate::failure::Failure;
 
 impl Vnode {
-    /// The next page of the range. `rest` is what is left to read, or `None` at first.
+    /// Reads the next page of the range's rows. `rest` tracks the spans that are still unread; pass
+    /// `None` in the first call.
     ///
     /// # Errors
     /// When the rows cannot be read.

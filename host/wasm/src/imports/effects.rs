@@ -1,4 +1,4 @@
-//! The `effects` interface of the contract.
+//! The host's implementation of the WIT interface `effects`.
 
 use vnode_replica::tasks::{HttpRequest, Invocation, Publication};
 

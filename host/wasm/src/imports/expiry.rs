@@ -1,4 +1,4 @@
-//! The `expiry` interface of the contract.
+//! The host's implementation of the WIT interface `expiry`.
 
 use super::Answer;
 use super::contract::expiry as wit;

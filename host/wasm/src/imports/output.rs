@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_limit_scales_with_commands_and_excess_lines_are_counted() {
+    fn guest_log_line_limit_scales_with_the_command_count_and_dropped_lines_are_counted() {
         let mut output = GuestOutput::new();
         let left_out = |output: &mut GuestOutput, lines: usize| {
             for _ in 0..lines {
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn stdout_is_logged_when_a_line_or_the_call_ends() {
+    fn guest_stdout_is_logged_at_each_newline_and_at_the_end_of_the_call() {
         let mut output = GuestOutput::new();
         for (text, logged) in [("o", 0), ("ne\ntwo\n\nthr", 2), ("ee", 2)] {
             output.print(Stream::Stdout, text.as_bytes(), Some(Origin::default()));
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn stderr_is_logged_unless_it_explains_a_trap_or_the_guest_is_muted() {
+    fn guest_stderr_is_logged_unless_the_guest_traps_or_its_logging_is_disabled() {
         for (traps, muted, logged) in [(false, false, 2), (true, false, 0), (false, true, 0)] {
             let mut output = GuestOutput::new();
             output.print(Stream::Stderr, b"a\nb\n", (!muted).then(Origin::default));

@@ -1,4 +1,4 @@
-//! The `ranges` interface of the contract.
+//! The host's implementation of the WIT interface `ranges`.
 
 use super::contract::ranges::{self as wit, Page, Range};
 use super::{Answer, Projection, Row};

@@ -45,7 +45,7 @@ const RESERVED_HEADERS: [&str; 7] = [
 #[derive(Debug, thiserror::Error)]
 pub enum EffectError {
     /// The running command is not a write with a key, so there is no tag to store the effect under.
-    #[error("only a command of kind write that has a key can have effects")]
+    #[error("only a write command with a key can create timers, messages or other effects")]
     NoOwner,
     /// The command that a timer, message or HTTP request would run later is invalid.
     #[error("cannot run {0:.64} later: {1}")]
@@ -55,8 +55,8 @@ pub enum EffectError {
     TooBig(&'static str, usize),
     /// The queue to the receiver is full.
     #[error(
-        "this tag has {QUEUE_MAX} undelivered messages for that receiver; retry with backoff, and \
-         see `host service dead-letters`"
+        "the queue from this key's tag to the receiver already has {QUEUE_MAX} undelivered \
+         messages; retry with backoff, and see `host service dead-letters`"
     )]
     Backlog,
     /// The operator has not allowed the HTTP endpoint.
@@ -127,7 +127,7 @@ fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
         return Err(EffectError::Invalid(why));
     }
     if !request.body.is_empty() && !request.method.starts_with('P') {
-        let why = "only POST, PUT and PATCH have a body";
+        let why = "only POST, PUT and PATCH requests may have a body";
         return Err(EffectError::Invalid(why.into()));
     }
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -136,7 +136,7 @@ fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
         let is_text = value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
         if name.is_empty() || !name.bytes().all(is_name) || is_reserved || !is_text {
             return Err(EffectError::Invalid(format!(
-                "the header {name:.64} is malformed, or is one that the host sets"
+                "the header {name:.64} is malformed, or is reserved for the host"
             )));
         }
     }
@@ -201,11 +201,11 @@ impl VnodeState {
             .map_err(|error| EffectError::Invalid(error.to_string()))?;
         let refuse = |why| EffectError::Invocation(run.command.clone(), why);
         let key = run.args.first();
-        let key = key.ok_or_else(|| refuse("its first argument must be the receiver's key"))?;
+        let key = key.ok_or_else(|| refuse("the first argument must be the receiver's key"))?;
         check_size("the receiver's key", key.len(), self.limits().key_bytes_max)?;
         if service.eq_ignore_ascii_case(own) && self.tag_of(&run, 0)? != self.placement.hash_of(key)
         {
-            return Err(refuse("its first argument must be its key").into());
+            return Err(refuse("the command's key must be its first argument").into());
         }
         let queue = self.placement.hash.hash(service.as_bytes(), key).prefix();
         let bytes = invocation_bytes(&run);
@@ -246,7 +246,8 @@ impl VnodeState {
 
     pub(crate) fn request_wait(&mut self, timeout_ms: u64) -> Result<(), Refusal> {
         if self.deferrals.awaitable.is_empty() {
-            let why = "to wait, a command needs a key and must be declared as waiting (in Rust, in WAITS)";
+            let why = "a command can wait only if it has a key and is declared as waiting \
+                       (in Rust, by listing it in WAITS)";
             return Err(EffectError::Invalid(why.into()).into());
         }
         self.deferrals.wait_ms = Some(timeout_ms);
@@ -316,7 +317,7 @@ impl VnodeState {
     /// command. `more` is the number of arguments that are appended when it runs.
     fn check_own(&self, run: &Invocation, more: usize) -> Result<(), EffectError> {
         let owner = self.deferrals.owner.ok_or(EffectError::NoOwner)?;
-        let why = "its key must have the {tag} of the running command; send a message instead";
+        let why = "the key must have the same {tag} as the running command; send a message instead";
         match self.tag_of(run, more)? == owner {
             true => Ok(()),
             false => Err(EffectError::Invocation(run.command.clone(), why)),
@@ -343,7 +344,7 @@ impl VnodeState {
         let first = first.filter(|_| spec.kind == CommandKind::Write);
         first
             .filter(|_| hashes.all(|other| other == first))
-            .ok_or_else(|| refuse("it must be of kind write, with keys of one {tag}"))
+            .ok_or_else(|| refuse("the command must be of kind write, with keys sharing a {tag}"))
     }
 
     fn enqueue(&mut self, queue: u64, action: Action, bytes: usize) -> Result<(), Refusal> {

@@ -89,7 +89,8 @@ impl VnodeState {
         Ok(vnode_ring::private_prefix(self.row(key)?.hash))
     }
 
-    /// Up to `limit` live rows, with their values if `values` is set, and the rest of the range.
+    /// Reads up to `limit` live rows, with their values if `values` is set. Also returns the part
+    /// of the range that is still unread.
     pub(crate) fn read_range(
         &mut self,
         range: &KeyRange,
@@ -231,7 +232,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn key_is_within_the_bounds_of_a_prefix_exactly_if_it_starts_with_the_prefix(
+        fn key_range_of_a_prefix_contains_exactly_the_keys_that_start_with_it(
             prefix in bytes(),
             key in bytes(),
         ) {

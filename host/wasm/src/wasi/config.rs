@@ -31,7 +31,7 @@ pub(super) fn add_to_linker<T: WasiState>(linker: &mut Linker<T>, version: &str)
 }
 
 fn of(state: &impl WasiState) -> Result<&BTreeMap<String, String>, ConfigError> {
-    let why = "describe, merge and migrate must not depend on the configuration";
+    let why = "the configuration is not available in describe, merge or migrate";
     state
         .config()
         .ok_or_else(|| ConfigError::Upstream(why.into()))

@@ -9,7 +9,7 @@ use super::{Handle, Kind, Stream, WasiState};
 const WRITE_BYTES_MAX: u64 = 4096;
 
 const CANNOT_SLEEP: &str =
-    "a guest cannot sleep: its clock stands still during a command; set a timer instead";
+    "a guest cannot sleep: its clock does not advance during a command; set a timer instead";
 
 #[derive(ComponentType, Lower)]
 #[component(variant)]
