@@ -160,7 +160,7 @@ mod tests {
 
     #[derive(Clone, Debug)]
     enum Step {
-        /// A row gets another value.
+        /// Writes a new value to this row.
         Write(u8),
         /// Copies up to this many changed rows while the listed rows are written concurrently. The
         /// flag says whether the target stores the copied rows.
@@ -182,7 +182,8 @@ mod tests {
         ]
     }
 
-    /// A vnode and its resize target, with the number of each row's last write.
+    /// A model of a source vnode and its resize target. Each maps a row to the number of its last
+    /// write.
     struct Pair {
         changed: ChangeTracker,
         own: BTreeMap<Vec<u8>, u32>,
@@ -219,7 +220,7 @@ mod tests {
     proptest! {
         /// Despite failures and concurrent writes, the target ends up with the latest rows.
         #[test]
-        fn unconfirmed_rows_are_returned_again(steps in prop::collection::vec(step(), 0..80)) {
+        fn change_tracker_returns_changed_rows_again_until_their_copy_is_confirmed(steps in prop::collection::vec(step(), 0..80)) {
             let mut pair = Pair {
                 changed: ChangeTracker::watch(),
                 own: BTreeMap::new(),
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn tracking_stops_once_a_limit_is_exceeded() {
+    fn change_tracking_stops_once_its_row_or_byte_limit_is_exceeded() {
         let place = |n: usize| n.to_be_bytes().to_vec();
         let mut changed = ChangeTracker::watch();
         changed.record((0..ROWS_MAX).map(place));

@@ -1,5 +1,5 @@
-//! A table of this node's replicas of one service that lack rows. Executor threads consult it for
-//! commands.
+//! Tracks which of a service's replicas on this node lack rows. Executor threads check this table
+//! when they run commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

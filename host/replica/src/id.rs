@@ -2,7 +2,8 @@
 
 use vnode_ring::{PartitionId, RingSize};
 
-/// The index of `partition` in the preference list of `range`, extended around the whole ring.
+/// The distance from `range` to `partition` along the ring. If the partition replicates the range,
+/// this is its index in the range's preference list.
 pub fn position(size: RingSize, partition: PartitionId, range: PartitionId) -> u16 {
     partition.number().wrapping_sub(range.number()) % size.get()
 }

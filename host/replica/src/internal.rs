@@ -54,7 +54,8 @@ pub(crate) fn counts(key: &[u8], object: &ObjectRef<'_>) -> bool {
     object.is_live() && !is_private(key) && !(is_internal_key(key) && object.versions().any(is_own))
 }
 
-/// Adjusts `live` for the store's key count: a change to a private row does not affect that count.
+/// Returns the change in liveness to report to the store's key count. A private row is not counted,
+/// so its changes are reported as no change.
 #[inline]
 pub(crate) fn counted(key: &[u8], live: Liveness) -> Liveness {
     if is_private(key) { UNCOUNTED } else { live }

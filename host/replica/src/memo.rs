@@ -66,7 +66,8 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    /// Notes that the log is at `position`.
+    /// Records that the log has reached `position` at time `now`, and advances the expiry cutoff if
+    /// the retention period has passed.
     fn observe(&mut self, position: Position, now: Instant) {
         self.expired = match self.ageing {
             // The position went backwards, so the node has joined another cluster whose terms are
@@ -147,7 +148,7 @@ mod tests {
 
     #[test]
     #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-    fn stored_replies_expire_only_a_full_retention_after_their_log_position() {
+    fn stored_replies_do_not_expire_before_the_full_retention_period_has_passed() {
         let (mut sweep, start) = (Sweep::default(), Instant::now());
         let mut observe = |term, number, minutes: u64| {
             sweep.observe(

@@ -270,7 +270,8 @@ impl Replica {
         })
     }
 
-    /// The current end of the staged changes, for [`unstage`](Self::unstage).
+    /// Returns a savepoint in the staged changes, to which [`unstage`](Self::unstage) can roll
+    /// back.
     #[inline]
     pub fn mark(&self) -> Mark {
         self.staged.mark()

@@ -7,8 +7,8 @@
 use vnode_ring::ObjectRef;
 use vnode_store::{RowKey, Store, StoreError};
 
-/// A value that gets a deadline may grow by this much, so that the guest can record the deadline
-/// too.
+/// When a full store sets a deadline on a value, it lets the value grow by this many bytes, so that
+/// the guest can also record the deadline in the value.
 const DEADLINE_BYTES: usize = 32;
 
 /// Whether storing these objects would add data.

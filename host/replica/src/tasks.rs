@@ -104,8 +104,8 @@ fn values<T: Decode<()>>(key: &[u8], object: &[u8]) -> impl Iterator<Item = T> {
 }
 
 impl Found {
-    /// The row for the next run of a repeating timer. The run's identity is the same whether or not
-    /// earlier runs were skipped.
+    /// Builds the row for the next run of a repeating timer. A run's identity depends on its place
+    /// in the schedule, so skipping earlier runs does not change it.
     fn succeeded(self, now_ms: u64) -> Option<Row> {
         let (task, periods) = self.stored.task.succeeded(now_ms)?;
         let identity = Some(self.identity.wrapping_add(periods));

@@ -108,7 +108,7 @@ proptest! {
     /// Three replicas write, delete and exchange one key. All intermediate objects are then merged
     /// in two different orders, which must give the same result.
     #[test]
-    fn merge_is_commutative_and_idempotent(
+    fn replica_merge_is_commutative_and_idempotent(
         policy in prop_oneof![Just(LastWrite), Just(Siblings)],
         steps in prop::collection::vec((0..3_usize, 0..3_usize, any::<bool>()), 1..20),
     ) {
@@ -168,7 +168,7 @@ fn merge_reports_the_oldest_schema_of_the_received_values() {
 }
 
 #[test]
-fn an_undecodable_object_stages_nothing() {
+fn merging_an_undecodable_object_writes_nothing() {
     let mut replica = replica();
     let merged = replica.merge(row(0), b"\xff", Siblings);
     assert!(matches!(merged, Err(ReplicaError::Object(_))));
@@ -199,7 +199,7 @@ fn deleting_a_missing_key_leaves_no_tombstone() {
 }
 
 #[test]
-fn compare_returns_the_object_only_if_it_differs() {
+fn digest_comparison_returns_the_stored_object_only_if_the_digests_differ() {
     let mut replica = replica();
     assert!(matches!(replica.compare(row(0), 0), Ok(Compared::Same)));
     assert!(matches!(replica.compare(row(0), 1), Ok(Compared::Nothing)));
@@ -242,7 +242,7 @@ fn hash_trees_reflect_writes_made_during_and_after_their_initial_scan() {
 }
 
 #[test]
-fn a_differing_leaf_lists_the_differing_row() {
+fn hash_tree_comparison_finds_the_row_in_which_two_replicas_differ() {
     let mut ours = replica();
     write(&mut ours, row(0), Some("same"));
     let mut theirs = copy(&mut ours);
@@ -288,7 +288,7 @@ fn tombstone_gc_removes_only_a_tombstone_with_the_given_digest() {
 }
 
 #[test]
-fn forget_does_not_remove_a_row_whose_digest_has_changed() {
+fn conditional_removal_keeps_a_row_whose_digest_has_changed() {
     let mut replica = replica();
     let actor = replica.actor();
     write(&mut replica, row(0), Some("old"));
@@ -336,7 +336,7 @@ fn replica_switches_actor_if_a_received_context_has_dots_it_never_issued() {
 }
 
 #[test]
-fn changed_rows_are_returned_until_they_are_confirmed() {
+fn replica_reports_changed_rows_until_their_copy_is_confirmed() {
     let mut replica = replica();
     write(&mut replica, row(0), Some("before"));
     assert!(replica.take_changed(usize::MAX).unwrap().is_none());
@@ -353,7 +353,7 @@ fn changed_rows_are_returned_until_they_are_confirmed() {
 }
 
 #[test]
-fn replica_reports_surplus_while_it_stores_a_row_of_a_range_it_does_not_replicate() {
+fn replica_detects_stored_rows_of_a_range_that_it_does_not_replicate() {
     let mut replica = replica();
     write(&mut replica, row(0), Some("own"));
     assert!(!replica.has_surplus());

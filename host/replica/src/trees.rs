@@ -259,7 +259,7 @@ mod tests {
         /// For any page size, and however far the tree's own scan has got, the tree is complete
         /// after the last page and contains each row once.
         #[test]
-        fn a_tree_is_completed_from_pages_read_for_other_purposes(
+        fn hash_tree_can_be_built_from_row_pages_that_another_scan_has_read(
             rows in prop::collection::btree_set(row(), 0..40),
             page_rows in 1..10_usize,
             scanned in prop::option::of(0..40_usize),

@@ -25,7 +25,8 @@ pub(crate) struct Writer {
     /// The sequence number of the actor's last dot, if known.
     last_seq: Option<u64>,
     clock: Hlc,
-    /// Dots are predicted and not taken from the store.
+    /// Whether this is a dry run, which predicts the next dot instead of allocating one from the
+    /// store.
     dry_run: bool,
 }
 
@@ -145,7 +146,7 @@ impl Writer {
         }
     }
 
-    /// Continues from the actor, sequence number and clock of `other`.
+    /// Copies the actor, last sequence number and clock from `other`.
     pub(crate) fn follow(&mut self, other: &Writer) {
         self.actor = other.actor;
         self.last_seq = other.last_seq;
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_recover_after_the_clock_jumped_far_ahead() {
+    fn write_timestamps_return_to_wall_clock_time_after_a_large_forward_clock_jump() {
         let now = 1_000_000;
         let mut writer = Writer::new(vnode_store::Dot { actor: 1, seq: 0 });
         let there = writer.tick(None, now + 2 * AHEAD_MAX_MS);

@@ -19,7 +19,7 @@ pub const TOKENS_MAX: usize = 16;
 /// The maximum length of a user name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// The hash of a password or a token. It is never printed.
+/// The hash of a password or a token. Its `Debug` output hides the hash.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretHash(pub String);
 
@@ -49,7 +49,7 @@ pub struct Users(Arc<BTreeMap<String, Arc<User>>>);
 pub enum UserEvent {
     /// Creates the user.
     Added(Grant, SecretHash),
-    /// Replaces the grant, the password, or both. The tokens stay.
+    /// Replaces the user's grant, password, or both. The user's tokens stay valid.
     Changed(Option<Grant>, Option<SecretHash>),
     /// Removes the user.
     Removed {
@@ -78,7 +78,7 @@ pub enum UserError {
     #[error("the user {0} exists already")]
     Exists(String),
     /// The change would leave the cluster without an admin.
-    #[error("the first user must be an admin, and a cluster with users must keep one")]
+    #[error("the first user must be an admin, and a cluster with users must keep one admin")]
     NoAdmin,
     /// Removing the last user would turn access control off.
     #[error("{0} is the last user; removing it would turn access control off")]
@@ -87,7 +87,7 @@ pub enum UserError {
     #[error("a cluster has at most {USERS_MAX} users")]
     TooManyUsers,
     /// The user has [`TOKENS_MAX`] tokens.
-    #[error("{0} has {TOKENS_MAX} tokens, which is the limit")]
+    #[error("user {0} already has the maximum of {TOKENS_MAX} tokens")]
     TooManyTokens(String),
 }
 
@@ -102,8 +102,8 @@ pub fn check_name(name: &str) -> Result<(), UserError> {
         && name.chars().all(is_allowed);
     is_valid.then_some(()).ok_or_else(|| {
         UserError::Invalid(format!(
-            "a user's name has 1 to {NAME_BYTES_MAX} letters, digits, `.`, `_`, `@` and `-`, and \
-             starts with a letter or a digit"
+            "a user name must have 1 to {NAME_BYTES_MAX} letters, digits, `.`, `_`, `@` or `-`, \
+             and start with a letter or a digit"
         ))
     })
 }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_would_need_quoting_are_refused() {
+    fn user_names_that_would_need_quoting_are_rejected() {
         for name in [
             "",
             "-a",
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_output_has_no_hash() {
+    fn debug_output_of_a_user_event_omits_the_password_hash() {
         let event = UserEvent::Added(Grant::unlimited(Role::Read), hash("$argon2id"));
         assert!(!format!("{event:?}").contains("argon2"));
     }

@@ -61,7 +61,7 @@ pub enum ClaimError {
     #[error("no node may own partitions; let a node join, or give one a weight above 0")]
     Nobody,
     /// A node appears twice in the list of candidate owners.
-    #[error("node {node} is named twice among those that may own partitions")]
+    #[error("node {node} appears twice in the list of candidate partition owners")]
     Duplicate {
         /// The node.
         node: NodeName,
@@ -71,7 +71,8 @@ pub enum ClaimError {
     NoReplicas,
 }
 
-/// Returns an owner for each partition, in ring order, so that preference lists of `n` are safe.
+/// Returns an owner for each partition, in ring order, so that each key's `n` replicas are on
+/// distinct nodes and locations where possible.
 ///
 /// `owners` has the current owners. Those that are not among the claimers, or have weight 0, lose
 /// all their partitions. The order of the claimers does not matter.
@@ -106,8 +107,8 @@ fn assign(members: &Members, before: &Assignment, n: usize) -> Assignment {
     let mut budget = Budget(EVALUATIONS_MAX);
     let spacing = Spacing::new(members, before.len(), n);
     let mut ring = step(members, &spacing, before, &mut budget);
-    // Iterate to a fixed point. Otherwise the next plan would move partitions for no visible
-    // reason.
+    // Repeat the ring claim until its result stops changing. Otherwise the next plan would move
+    // partitions although the cluster has not changed.
     for _ in 1..STEPS_MAX {
         let next = step(members, &spacing, &ring, &mut budget);
         if next == ring {

@@ -34,12 +34,12 @@ pub struct CoveragePlan {
     pub missing: Vec<PartitionId>,
 }
 
-/// Why there is no full plan.
+/// Why no coverage plan can cover every key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CoverageError {
     /// All owners of some ranges are down.
     #[error(
-        "none of the {n} replicas is up for keys of {}; bring a node back or ask for partial \
+        "all {n} replicas are down for the keys of {}; bring a node back or ask for partial \
          results",
         Named(partitions)
     )]
@@ -115,14 +115,14 @@ pub fn partial_coverage_plan(
     }
 }
 
-/// Consecutive ranges from `start` that one vnode covers.
+/// A run of consecutive ranges, beginning at `start`, that one vnode covers.
 struct Arc {
     vnode: PartitionId,
     start: PartitionId,
     width: u16,
 }
 
-/// The result of one walk around the ring.
+/// A candidate coverage plan, built by one greedy traversal of the ring.
 #[derive(Default)]
 struct Cover {
     arcs: Vec<Arc>,
@@ -144,7 +144,8 @@ impl Cover {
             let furthest = (0..n).rev().find(|&ahead| is_up(size.after(start, ahead)));
             done += match furthest {
                 Some(ahead) => {
-                    // The last vnode also holds ranges that the first vnodes already cover.
+                    // Stop after one full circle: the last vnode may also hold ranges that the
+                    // plan's first vnode already covers.
                     let width = (ahead + 1).min(size.get() - done);
                     let vnode = size.after(start, ahead);
                     cover.arcs.push(Arc {
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn plans_use_the_fewest_vnodes_and_shift_with_the_offset() {
+    fn coverage_plan_uses_the_fewest_vnodes_and_varies_with_the_start_offset() {
         let ring = ring(8, "abcd");
         let table = [
             (0, "2c:0,1,2 5b:3,4,5 0a:6,7"),
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn other_owners_cover_the_ranges_of_a_down_node() {
+    fn coverage_plan_queries_other_replicas_for_the_ranges_of_a_down_node() {
         let ring = ring(8, "abcd");
         assert_eq!(
             planned(&ring, "bd", 3, 0).unwrap(),
@@ -234,13 +235,13 @@ mod tests {
     }
 
     #[test]
-    fn error_lists_the_ranges_without_a_live_replica() {
+    fn coverage_error_lists_the_ranges_without_a_live_replica() {
         let ring = ring(8, "abcd");
         let error = planned(&ring, "d", 3, 5).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "none of the 3 replicas is up for keys of partitions 0, 4; bring a node back or ask \
-             for partial results"
+            "all 3 replicas are down for the keys of partitions 0, 4; bring a node back or ask for \
+             partial results"
         );
         let plan = partial_coverage_plan(&ring, &|node| node.as_str() == "d", 3, 5);
         assert_eq!(
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn long_partition_lists_are_truncated_in_messages() {
+    fn long_partition_lists_are_truncated_in_error_messages() {
         let partitions: Vec<PartitionId> = (0..64).map(PartitionId::from_id).collect();
         assert!(Named(&partitions).to_string().ends_with(", 15 and 48 more"));
         assert_eq!(Named(&partitions[..1]).to_string(), "partition 0");
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_has_one_vnode_if_every_vnode_holds_all_ranges() {
+    fn coverage_plan_has_one_vnode_if_every_vnode_holds_all_ranges() {
         assert_eq!(
             planned(&ring(8, "ab"), "ab", 300, 3).unwrap(),
             "2a:3,4,5,6,7,0,1,2"

@@ -61,7 +61,7 @@ pub fn hash_pair(bucket: Term<'_>, key: Term<'_>) -> KeyHash {
     KeyHash(sha1.finalize().into())
 }
 
-/// A length for a 32-bit field, saturating; keys and buckets are far shorter.
+/// The length of `bytes`, saturated to 32 bits. Real keys and buckets are far below that limit.
 pub(crate) fn length_u32(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX)
 }

@@ -75,7 +75,7 @@ pub fn slot(key: &[u8]) -> u16 {
 }
 
 impl HashId {
-    /// Hashes a key of a bucket. Nothing is copied.
+    /// Hashes a bucket name and a key to the key's position on the ring, without copying them.
     #[must_use]
     pub fn hash(self, bucket: &[u8], key: &[u8]) -> KeyHash {
         match self {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn single_placement_uses_one_range_with_distinct_hashes_per_tag() {
+    fn single_placement_puts_all_keys_in_one_range_but_gives_each_tag_its_own_hash() {
         let size = crate::RingSize::new(4096).unwrap();
         let hash = |key: &str| HashId::Single.hash(b"redis", key.as_bytes()).prefix();
         for key in ["", "b", "{c}d"] {
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_match_redis_cluster_with_distinct_hashes_per_tag() {
+    fn slot_hash_assigns_keys_to_the_same_slots_as_redis_cluster() {
         let hash = |key: &str| HashId::Slots.hash(b"kv", key.as_bytes());
         for (key, expected) in [
             ("123456789", 12739),

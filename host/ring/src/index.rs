@@ -29,7 +29,10 @@ pub enum IndexError {
         found: u32,
     },
     /// The partition does not exist.
-    #[error("partition {found} is not on a ring of {ring_size}; the last one is {}", ring_size.get() - 1)]
+    #[error(
+        "partition {found} is not on a ring of {ring_size} partitions; the last partition is {}",
+        ring_size.get() - 1
+    )]
     Partition {
         /// The rejected partition number.
         found: u32,
@@ -77,8 +80,9 @@ impl RingSize {
         })
     }
 
-    /// The ring size of the next generation. Generations wrap after 16, when the rows of the first
-    /// are long gone.
+    /// The size of the ring after a resize to `partitions`, with the generation incremented. The
+    /// generation wraps after 16 resizes; by then the rows of the reused generation have been
+    /// deleted.
     ///
     /// # Errors
     /// See [`RingSize::new`].
@@ -153,7 +157,8 @@ impl RingSize {
     }
 
     /// The partition `steps` positions before `partition`, wrapping at the start of the ring. In
-    /// the preference list of that range, `partition` has the index `steps`.
+    /// the preference list that starts at the returned partition, `partition` has the index
+    /// `steps`.
     #[must_use]
     pub fn before(self, partition: PartitionId, steps: u16) -> PartitionId {
         self.at(partition.number().wrapping_sub(steps))
@@ -333,12 +338,13 @@ impl Serialize for PartitionId {
     }
 }
 
-/// Only binary formats can be read, because human-readable ones omit the generation.
+/// A partition id can be deserialized only from binary formats, because human-readable formats omit
+/// the ring generation.
 impl<'de> Deserialize<'de> for PartitionId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<PartitionId, D::Error> {
         match deserializer.is_human_readable() {
             true => Err(D::Error::custom(
-                "cannot decode a partition id from a position without its ring",
+                "cannot decode a partition id from a position without its ring generation",
             )),
             false => u16::deserialize(deserializer).map(PartitionId),
         }
@@ -354,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn ring_sizes_are_powers_of_two_in_bounds() {
+    fn ring_size_must_be_a_power_of_two_within_the_allowed_range() {
         for allowed in [8, 16, 64, 1024, 4096] {
             assert_eq!(u32::from(size(allowed)), allowed);
         }
@@ -431,7 +437,7 @@ mod tests {
         }
         assert_eq!(
             size(64).partition(64).unwrap_err().to_string(),
-            "partition 64 is not on a ring of 64; the last one is 63"
+            "partition 64 is not on a ring of 64 partitions; the last partition is 63"
         );
     }
 
@@ -458,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_ranges_tile_the_space_and_agree_with_first_replica() {
+    fn partition_ranges_cover_the_hash_space_without_gaps_and_match_key_placement() {
         for partitions in [8, 64, 4096] {
             let size = size(partitions);
             let mut ranges: Vec<_> = size.partitions().map(|p| (size.hash_range(p), p)).collect();
@@ -487,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn indices_print_as_riak_core_does() {
+    fn partition_indices_are_formatted_as_in_riak_core() {
         let table = [
             (64, 0, "0"),
             (64, 1, "22835963083295358096932575511191922182123945984"),

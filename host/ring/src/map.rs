@@ -127,8 +127,8 @@ pub enum MapEvent {
     /// These partitions have been handed off, each in the attempt with the given number. If any
     /// attempt number is outdated, the whole event is rejected.
     HandedOver(BTreeMap<PartitionId, u64>),
-    /// The owner abandons these handoff attempts, which get new numbers. Outdated attempts are
-    /// ignored.
+    /// The current owner abandons these handoff attempts, and each transfer gets a new attempt
+    /// number. Outdated attempts are ignored.
     TransfersRenewed(BTreeMap<PartitionId, u64>),
     /// An exiting node has left the cluster.
     Left(NodeName),
@@ -391,7 +391,8 @@ impl ClusterMap {
                 match self.member(node)?.status {
                     status @ (MemberStatus::Leaving | MemberStatus::Exiting) => {
                         let wanted =
-                            "down; if it is gone for good, `host cluster force-remove` removes it";
+                            "marked down; if the node is permanently lost, remove it with `host \
+                             cluster force-remove`";
                         Err(self.illegal(node, status, wanted))
                     }
                     _ => self.set_status(node, MemberStatus::Down),
@@ -477,7 +478,8 @@ impl ClusterMap {
         self.check_ring(node, size, hash)
     }
 
-    /// Checks that the rows of a node with this ring fit into the cluster's.
+    /// Checks that a node's ring size and hash function match the cluster's, so that the node can
+    /// join with its rows.
     ///
     /// # Errors
     /// When the size or the hash differs.
@@ -630,7 +632,8 @@ impl ClusterMap {
                 None | Some(MemberStatus::Joining | MemberStatus::Exiting)
             ) {
                 return Err(format!(
-                    "partition {partition} is owned by {owner}, which is {status:?}"
+                    "partition {partition} is owned by {owner}, whose status {status:?} does not \
+                     allow it to own partitions"
                 ));
             }
         }

@@ -21,7 +21,7 @@ pub enum MemberStatus {
     Valid,
     /// The node is handing off its partitions. It serves each one until its handoff completes.
     Leaving,
-    /// The node owns nothing any more and may stop.
+    /// The node has handed off all its partitions and may shut down.
     Exiting,
     /// An operator has marked the node as not returning soon. Nothing waits for the node any more,
     /// except transfers to or from it.

@@ -44,8 +44,8 @@ pub enum ObjectError {
     },
     /// This build does not support the leading format number.
     #[error(
-        "cannot read the {what}: its format is {found}, this build reads {expected}; use a build \
-         that knows format {found}"
+        "cannot read the {what}: it has format {found}, but this build reads format {expected}; \
+         use a build that supports format {found}"
     )]
     UnknownFormat {
         /// The kind of item being decoded.
@@ -56,7 +56,7 @@ pub enum ObjectError {
         expected: u8,
     },
     /// The input has bytes after the end of the item.
-    #[error("cannot read the {what}: {count} bytes follow its end; fetch it from another replica")]
+    #[error("cannot read the {what}: it has {count} trailing bytes; fetch it from another replica")]
     TrailingBytes {
         /// The kind of item being decoded.
         what: &'static str,
@@ -80,7 +80,8 @@ pub enum ObjectError {
     },
     /// A version's dot is not covered by the object's own context.
     #[error(
-        "version {dot} is unknown to its object's context; fetch the object from another replica"
+        "version {dot} is not covered by its object's causal context; fetch the object from \
+         another replica"
     )]
     UncoveredVersion {
         /// The dot of that version.
@@ -88,14 +89,13 @@ pub enum ObjectError {
     },
     /// A client's context token fails its checksum: it is damaged, or belongs to another key.
     #[error(
-        "the context is damaged or belongs to another key; read the key again and use the context \
-         of that reply"
+        "the context is damaged or belongs to another key; read the key again to get a new context"
     )]
     TokenChecksum,
     /// A context names too many actors.
     #[error(
-        "context names {count} actors, at most {CONTEXT_ACTORS_MAX} are allowed; read the key \
-         again and use the context of that reply"
+        "the context has {count} actors, but at most {CONTEXT_ACTORS_MAX} are allowed; read the \
+         key again to get a new context"
     )]
     TooManyActors {
         /// The number of actors.
@@ -103,8 +103,8 @@ pub enum ObjectError {
     },
     /// An object has too many siblings.
     #[error(
-        "object has {count} siblings, at most {VERSIONS_MAX} are allowed; read it and write one \
-         value back with its context"
+        "object has {count} siblings, but at most {VERSIONS_MAX} are allowed; to resolve them, \
+         read the key and write one value back with the returned context"
     )]
     TooManyVersions {
         /// The number of siblings.
@@ -231,8 +231,8 @@ impl Object {
         Ok(())
     }
 
-    /// Removes the version with this dot, if present. The context still covers it, so no merge
-    /// restores it.
+    /// Removes the version with this dot, if present. The causal context still covers the dot, so a
+    /// later merge cannot bring the version back.
     pub fn supersede(&mut self, dot: Dot) {
         self.versions.retain(|version| version.dot != dot);
     }

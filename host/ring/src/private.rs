@@ -11,7 +11,7 @@ pub fn private_prefix(hash: u64) -> Vec<u8> {
     [MARKER, &hash.to_be_bytes()].concat()
 }
 
-/// The hash of a private row; `None` for any other key.
+/// The placement hash embedded in a private row's key; `None` for any other key.
 #[inline]
 #[must_use]
 pub fn private_hash(key: &[u8]) -> Option<u64> {

@@ -29,7 +29,7 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// Checks that the numbers can be met when all nodes are up.
+    /// Checks that the quorum can be met when all nodes are up.
     ///
     /// # Errors
     /// Refuses an `n` outside 1 to [`REPLICAS_MAX`], a `need` of 0, and any requirement above `n`.
@@ -102,7 +102,7 @@ impl fmt::Display for Requirement {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuorumError {
     /// The replica count is outside the allowed range.
-    #[error("n={n} is not a number of replicas from 1 to {REPLICAS_MAX}")]
+    #[error("n={n} is invalid; the replica count must be from 1 to {REPLICAS_MAX}")]
     Replicas {
         /// The rejected replica count.
         n: u8,
@@ -179,7 +179,7 @@ pub struct Collector {
     first_on_node: [u8; REPLICAS_MAX as usize],
     applied: Set,
     durable: Set,
-    /// Fallbacks that answered [`Answer::Absent`].
+    /// The fallback replicas that responded with [`Answer::Absent`].
     absent: Set,
     /// The replicas that responded with [`Answer::Failed`].
     failed: Set,
@@ -295,9 +295,10 @@ impl Collector {
         })
     }
 
-    /// The answer of the holder at this index; `None` if it is pending.
+    /// The response of the replica at this index; `None` if it is pending.
     ///
-    /// A holder that applied a write but failed to make it durable has [`Answer::Applied`].
+    /// For a replica that applied a write but failed to make it durable, this is
+    /// [`Answer::Applied`].
     #[must_use]
     pub fn answer_of(&self, holder: usize) -> Option<Answer> {
         let holder = u8::try_from(holder).ok()?;
@@ -467,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn outcome_is_final_as_soon_as_it_is_certain() {
+    fn quorum_request_succeeds_or_fails_as_soon_as_its_outcome_is_certain() {
         let table = [
             // n, r or w, pr or pw, dw, node_confirms; holders; answers; outcomes
             ([3, 2, 0, 0, 0], "ABC", "0a 1a 2f", "wwEE"),
@@ -497,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_reports_impossible_requirements_before_pending_ones() {
+    fn quorum_collector_reports_an_unreachable_requirement_before_a_pending_one() {
         let mut collector = Collector::new(quorum([3, 3, 2, 0, 0]), &holders("ABc"));
         let shortage = |requirement, wanted, got| {
             Some(Shortage {
@@ -552,11 +553,11 @@ mod tests {
         assert_eq!(quorum([64, 64, 0, 0, 0]).check(), Ok(()));
         assert_eq!(
             refusal([0, 1, 0, 0, 0]),
-            "n=0 is not a number of replicas from 1 to 64"
+            "n=0 is invalid; the replica count must be from 1 to 64"
         );
         assert_eq!(
             refusal([65, 1, 0, 0, 0]),
-            "n=65 is not a number of replicas from 1 to 64"
+            "n=65 is invalid; the replica count must be from 1 to 64"
         );
         assert_eq!(
             refusal([3, 0, 0, 0, 0]),

@@ -20,7 +20,7 @@ use crate::index::{PartitionId, RingSize};
 pub enum RingError {
     /// A node name is empty or too long.
     #[error(
-        "node name has {found} characters, 1 to {} are allowed",
+        "node name has {found} characters, but must have 1 to {}",
         NodeName::CHARS_MAX
     )]
     NameLength {
@@ -40,7 +40,8 @@ pub enum RingError {
     },
     /// The number of owners differs from the number of partitions.
     #[error(
-        "ring of {size} partitions names {owners} owners; it is damaged, fetch it from another node"
+        "the ring is corrupt: it has {size} partitions but {owners} owner entries; fetch it from \
+         another node"
     )]
     OwnerCount {
         /// The ring size.
@@ -197,7 +198,8 @@ impl Ring {
         let owner = self.owners.get(usize::from(partition.number()));
         match owner.filter(|_| self.size.contains(partition)) {
             Some(owner) => owner,
-            None => unreachable!("partition {partition} on a ring of {}", self.size),
+            None => unreachable!(
+                "partition {partition} is not on this ring of {} partitions", self.size),
         }
     }
 
@@ -246,7 +248,7 @@ impl Ring {
     }
 }
 
-/// Counts in letters: 0 is a, 25 is z, 26 is aa.
+/// Converts a number to letters, like spreadsheet columns: 0 is a, 25 is z, 26 is aa.
 fn letters_of(mut number: u32) -> String {
     let mut letters = Vec::new();
     loop {
@@ -325,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_node_owns_everything() {
+    fn the_only_node_of_a_new_ring_owns_every_partition() {
         let ring = Ring::single(name("a"), size(8), HashId::V1);
         assert_eq!(ring.epoch(), 1);
         assert!(
@@ -342,13 +344,14 @@ mod tests {
         let error = Ring::new(size(8), HashId::V1, vec![name("a"); 7], 1).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "ring of 8 partitions names 7 owners; it is damaged, fetch it from another node"
+            "the ring is corrupt: it has 8 partitions but 7 owner entries; fetch it from another \
+             node"
         );
     }
 
     #[test]
-    #[should_panic(expected = "partition 8 on a ring of 8")]
-    fn owner_panics_for_a_partition_of_another_ring() {
+    #[should_panic(expected = "partition 8 is not on this ring of 8 partitions")]
+    fn owner_lookup_panics_for_a_partition_of_another_ring() {
         let ring = Ring::single(name("a"), size(8), HashId::V1);
         let _ = ring.owner(PartitionId::from_id(8));
     }

@@ -71,7 +71,7 @@ pub struct RolloutOptions {
     pub expected: Expected,
 }
 
-/// The released name of [`RolloutOptions`].
+/// An alias of [`RolloutOptions`], kept for API compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `RolloutOptions`")]
 pub type Terms = RolloutOptions;
 
@@ -288,7 +288,7 @@ impl Rollout {
             .is_some_and(|step| *step >= self.step)
     }
 
-    /// Whether the node has the new version, checked and compiled.
+    /// Whether the node has fetched, checked and compiled the new guest version.
     #[must_use]
     pub fn has_component(&self, node: &NodeName) -> bool {
         self.reported.contains_key(node)

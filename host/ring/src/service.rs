@@ -191,7 +191,7 @@ impl Entry {
         self.state != State::Purged
     }
 
-    /// How the rollout with this id is guarded.
+    /// Whether the rollout with this id runs each command in both guest versions (the *guard*).
     #[must_use]
     pub fn guarding(&self, rollout: u64) -> Guarding {
         let upgrade = self.upgrade.as_ref().filter(|one| one.rollout == rollout);
@@ -427,7 +427,7 @@ impl Services {
         Ok(())
     }
 
-    /// Like `purge`, but keeps the generation.
+    /// Marks a service as purged like `purge`, but does not increment its generation.
     fn delete(&mut self, name: &str, members: BTreeSet<u64>) -> Result<&mut Entry, ServiceError> {
         let entry = self.remove(name)?;
         entry.state = State::Purged;

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn resize_targets_match_riaks_future_index_up_to_order() {
+    fn resize_picks_the_same_set_of_target_partitions_as_riaks_future_index() {
         for split in splits() {
             for hash in hashes() {
                 let mut theirs: Vec<_> = split
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn unsupported_sizes_replica_counts_and_owners_are_rejected() {
+    fn resize_mapping_rejects_unsupported_ring_sizes_replica_counts_and_owners() {
         let of = |from, to, n| Split::new(size(from), size(to), n);
         for (from, to, n) in [(16, 64, 3), (16, 32, 2), (8, 16, 9), (16, 8, 9)] {
             assert_eq!(of(from, to, n), None, "{from} {to} {n}");
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_real_key_maps_to_the_expected_resize_targets() {
+    fn doubling_the_ring_maps_a_known_key_to_the_expected_partitions() {
         let hash: KeyHash = HashId::V1.hash(b"kv", b"k1");
         let split = Split::new(size(16), size(32), 3).unwrap();
         // The hash starts with the byte 0xe6, so it lies in segment 14 of a 16-partition ring and

@@ -97,11 +97,11 @@ enum Rule {
     ConfirmReads,
     /// Rule 6: the copy with the highest log position becomes primary.
     Furthest,
-    /// Rule 6: while some members do not respond, a single restarted copy is not assumed to have
-    /// every acknowledged write.
+    /// Rule 6: if some members do not respond, a new primary does not assume that one restarted
+    /// copy has every acknowledged write.
     Evidence,
-    /// Rule 6: two restarted copies are not assumed to have every acknowledged write if the
-    /// primary's disk is known to be restored from an older copy.
+    /// Rule 6: if the primary's disk is known to be restored from an old image, even two restarted
+    /// copies are not assumed to have every acknowledged write.
     KnownRestore,
     /// Rule 7: client replies also wait for a copy that is about to be added to the in-sync set.
     AwaitNewcomer,

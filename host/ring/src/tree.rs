@@ -26,7 +26,7 @@ pub enum TreeError {
     /// The input has the wrong length.
     #[error(
         "cannot read the leaves of a hash tree: found {found} bytes instead of {ENCODED_BYTES}; \
-         ask for them again"
+         request the leaves again"
     )]
     Length {
         /// The input's length in bytes.
@@ -34,8 +34,8 @@ pub enum TreeError {
     },
     /// This build does not support the leading format number.
     #[error(
-        "cannot read the leaves of a hash tree: their format is {found}, this build reads \
-         {FORMAT}; use a build that knows format {found}"
+        "cannot read the leaves of a hash tree: they have format {found}, but this build reads \
+         format {FORMAT}; use a build that supports format {found}"
     )]
     UnknownFormat {
         /// The format number in the input.
@@ -172,7 +172,7 @@ impl Tree {
 
     fn with(size: RingSize, range: PartitionId, progress: Progress) -> Tree {
         let (first, last) = size.hash_range(range);
-        // A range is 2^52 hashes or more, and begins at a multiple of its width.
+        // A range contains at least 2^52 hashes, and its first hash is a multiple of its width.
         let range_bits = (last - first).count_ones();
         Tree {
             first,
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_tile_the_range_and_hold_its_rows() {
+    fn hash_tree_leaves_cover_the_range_without_gaps_and_each_row_updates_one_leaf() {
         for (partitions, range) in [(8, 0), (8, 1), (64, 28), (4096, 0), (4096, 4095)] {
             let (size, range) = (size(partitions), PartitionId::from_id(range));
             let mut tree = Tree::new(size, range);
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn undoing_a_write_restores_the_tree() {
+    fn undoing_a_write_restores_the_previous_hash_tree() {
         let mut tree = Tree::new(size(8), PartitionId::from_id(1));
         let empty = tree.clone();
         let dead = TreeRow {
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn leaves_of_another_format_or_length_are_refused() {
+    fn hash_tree_leaves_with_a_wrong_format_or_length_are_rejected() {
         let mut tree = Tree::new(size(8), PartitionId::from_id(1));
         tree.update(5, b"k", None, Some(row(1)));
         let leaves = tree.leaves().unwrap();
@@ -402,15 +402,15 @@ mod tests {
         bytes.push(0);
         assert_eq!(
             refusal(&bytes).to_string(),
-            "cannot read the leaves of a hash tree: found 8194 bytes instead of 8193; ask for them \
-             again"
+            "cannot read the leaves of a hash tree: found 8194 bytes instead of 8193; request the \
+             leaves again"
         );
         bytes[0] = 1;
         assert_eq!(refusal(&bytes), TreeError::UnknownFormat { found: 1 });
     }
 
     #[test]
-    fn an_incomplete_tree_has_no_root_count_or_leaves() {
+    fn an_incomplete_hash_tree_reports_no_root_row_count_or_leaves() {
         let mut tree = Tree::building(size(8), PartitionId::from_id(1));
         tree.advance(u64::MAX, None);
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Properties of the ring claim: tutorial rings, riak's hard cases, all small rings against brute
-//! force, and random histories.
+//! Tests of the ring claim: rings from riak_core tutorials, riak's known hard cases, a brute-force
+//! comparison on small rings, and random membership changes.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,
@@ -143,7 +143,7 @@ fn riaks_known_hard_cases_get_only_safe_preference_lists() {
 }
 
 #[test]
-fn claim_leaves_only_the_unsafe_preference_lists_reported_as_unavoidable() {
+fn ring_claim_leaves_only_the_unsafe_preference_lists_reported_as_unavoidable() {
     let table: [(usize, &[usize], u16, usize); 7] = [
         (512, &[3, 3, 3], 3, 2),
         (64, &[2, 2, 2], 3, 2),
@@ -202,7 +202,7 @@ fn a_location_with_one_node_does_not_get_a_replica_of_everything() {
 }
 
 #[test]
-fn claim_rejects_zero_replicas_duplicate_nodes_and_clusters_without_weight() {
+fn ring_claim_rejects_zero_replicas_duplicate_nodes_and_all_zero_weights() {
     let ring = vec![node(0); 8];
     let zero_weight = Claimer {
         weight: 0,
@@ -222,7 +222,7 @@ fn claim_rejects_zero_replicas_duplicate_nodes_and_clusters_without_weight() {
 }
 
 #[test]
-fn safety_report_includes_owners_missing_from_the_node_list() {
+fn replica_spread_report_includes_owners_missing_from_the_node_list() {
     let ring: Vec<NodeName> = (0..8).map(|partition| node(partition % 4)).collect();
     let leaving = Claimer {
         weight: 0,
@@ -338,7 +338,7 @@ mod small_rings {
     }
 
     #[test]
-    fn claim_is_optimal_on_all_rings_of_eight_partitions() {
+    fn ring_claim_is_optimal_on_all_rings_of_eight_partitions() {
         for sizes in (1..=5).flat_map(|count| partitions_of(count, count)) {
             let search = Search::run(&sizes);
             let claimers = located(&sizes);
@@ -428,7 +428,7 @@ proptest! {
     }
 
     #[test]
-    fn joins_on_a_safe_ring_move_few_partitions(
+    fn adding_nodes_moves_few_partitions_if_replicas_are_already_on_distinct_nodes(
         count in 2..12usize,
         joining in 1..3usize,
         size in ring_sizes(),
@@ -444,7 +444,7 @@ proptest! {
     }
 
     #[test]
-    fn a_leave_moves_few_partitions_if_enough_nodes_stay(
+    fn removing_a_node_moves_few_partitions_if_enough_nodes_remain(
         count in 4..16usize,
         leaves in any::<proptest::sample::Index>(),
         size in ring_sizes(),

@@ -234,7 +234,7 @@ fn replacement_of_a_leaving_node_gets_a_fair_share_of_the_ring() {
 }
 
 #[test]
-fn invalid_changes_are_rejected_and_leave_the_map_unchanged() {
+fn invalid_membership_changes_are_rejected_and_leave_the_cluster_map_unchanged() {
     let mut map = cluster(16, &["a", "b", "c"]);
     map.apply(&join(&map, "d")).unwrap();
     map.apply(&join(&map, "e")).unwrap();
@@ -269,7 +269,7 @@ fn invalid_changes_are_rejected_and_leave_the_map_unchanged() {
 }
 
 #[test]
-fn a_plan_is_stale_once_a_commit_would_have_a_different_effect() {
+fn cluster_plan_becomes_stale_once_committing_it_would_have_a_different_effect() {
     let mut map = cluster(16, &["a", "b"]);
     assert_eq!(map.plan().unwrap_err(), MapError::NothingStaged);
     map.apply(&join(&map, "c")).unwrap();
@@ -302,7 +302,7 @@ fn a_plan_is_stale_once_a_commit_would_have_a_different_effect() {
 }
 
 #[test]
-fn leave_cancels_a_pending_join_immediately() {
+fn leave_request_cancels_a_pending_join_immediately() {
     let mut map = cluster(16, &["a", "b"]);
     for joiner in ["c", "d"] {
         map.apply(&join(&map, joiner)).unwrap();
@@ -517,7 +517,7 @@ proptest! {
 
     /// Any sequence of events keeps the map's invariants, and every leave eventually completes.
     #[test]
-    fn any_event_sequence_keeps_the_map_invariants(
+    fn any_event_sequence_keeps_the_cluster_map_invariants(
         steps in prop::collection::vec((0_u8..26, 0_usize..16, 0_usize..16), 1..80),
     ) {
         let mut map = single(16);

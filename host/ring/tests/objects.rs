@@ -145,7 +145,7 @@ fn object() -> impl Strategy<Value = Object> {
 
 proptest! {
     #[test]
-    fn merge_is_commutative_associative_and_idempotent(a in object(), b in object(), c in object()) {
+    fn object_merge_is_commutative_associative_and_idempotent(a in object(), b in object(), c in object()) {
         prop_assert_eq!(merged(&a, &b), merged(&b, &a));
         prop_assert_eq!(merged(&merged(&a, &b), &c), merged(&a, &merged(&b, &c)));
         prop_assert_eq!(merged(&a, &a), a.clone());
@@ -159,7 +159,7 @@ proptest! {
     }
 
     #[test]
-    fn supersedes_says_whether_a_merge_would_change_anything(a in object(), b in object()) {
+    fn object_supersedes_another_exactly_if_merging_the_other_changes_nothing(a in object(), b in object()) {
         let (a_bytes, b_bytes) = (encoded(&a), encoded(&b));
         let (a_ref, b_ref) = (ObjectRef::parse(&a_bytes).unwrap(), ObjectRef::parse(&b_bytes).unwrap());
         prop_assert_eq!(a_ref.supersedes(&b_ref), merged(&a, &b) == a);
@@ -168,7 +168,7 @@ proptest! {
     }
 
     #[test]
-    fn merging_bytes_equals_merging_objects(a in object(), b in object()) {
+    fn merging_encoded_objects_equals_merging_decoded_objects(a in object(), b in object()) {
         let (a_bytes, b_bytes) = (encoded(&a), encoded(&b));
         let (ours, theirs) = (ObjectRef::parse(&a_bytes).unwrap(), ObjectRef::parse(&b_bytes).unwrap());
         let both = encoded(&merged(&a, &b));
@@ -185,7 +185,7 @@ proptest! {
     }
 
     #[test]
-    fn digests_are_equal_exactly_for_equal_histories(a in object(), b in object()) {
+    fn object_digests_are_equal_exactly_if_the_causal_histories_are_equal(a in object(), b in object()) {
         let history = |object: &Object| {
             let versions = object.versions().iter().map(|v| (v.dot, v.hlc));
             (object.context().clone(), versions.collect::<Vec<_>>())
@@ -231,7 +231,7 @@ proptest! {
     }
 
     #[test]
-    fn encode_successor_equals_put_with_the_full_context(
+    fn overwriting_an_encoded_object_equals_a_put_with_its_full_causal_context(
         old in proptest::option::of(object()),
         actor in 0..7u64,
         seq in 1..20u64,
@@ -253,7 +253,7 @@ proptest! {
     }
 
     #[test]
-    fn keep_latest_leaves_one_version_and_merges_do_not_bring_dropped_siblings_back(object in object()) {
+    fn siblings_dropped_by_last_write_wins_do_not_return_after_a_merge(object in object()) {
         let mut latest = object.clone();
         latest.keep_latest();
         prop_assert!(latest.versions().len() <= 1);
@@ -269,7 +269,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_objects_never_panic(
+    fn decoding_a_corrupt_object_never_panics(
         object in object(),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),
@@ -285,7 +285,7 @@ proptest! {
     }
 
     #[test]
-    fn tokens_round_trip(dots in proptest::collection::vec((any::<u64>(), any::<u64>()), 0..20)) {
+    fn context_tokens_survive_an_encoding_round_trip(dots in proptest::collection::vec((any::<u64>(), any::<u64>()), 0..20)) {
         let context: Context = dots.into_iter().map(|(actor, seq)| Dot { actor: Actor(actor), seq }).collect();
         let own = context.dots().next().map(|dot| Dot { seq: dot.seq / 2, ..dot });
         let seen = ClientContext { context, own };
@@ -293,7 +293,7 @@ proptest! {
     }
 
     #[test]
-    fn timestamps_never_go_back(start in any::<u64>(), clocks in proptest::collection::vec(0..1u64 << 49, 1..50)) {
+    fn hlc_timestamps_never_decrease(start in any::<u64>(), clocks in proptest::collection::vec(0..1u64 << 49, 1..50)) {
         let mut last = Hlc(start / 2);
         for now_ms in clocks {
             let next = Hlc::next(last, now_ms);
@@ -304,7 +304,7 @@ proptest! {
 }
 
 #[test]
-fn clients_that_pass_contexts_back_stay_far_below_the_sibling_limit() {
+fn clients_that_write_with_causal_contexts_stay_far_below_the_sibling_limit() {
     // The worst interleaving: all clients read, and then all of them write.
     let mut object = Object::default();
     let mut seq = 0;

@@ -221,7 +221,7 @@ fn explore(quorum: Quorum, holders: &[Holder], states: &[State]) {
 }
 
 #[test]
-fn all_requests_of_up_to_three_replicas_agree_with_the_model() {
+fn quorum_collector_matches_the_reference_model_for_all_cases_up_to_three_replicas() {
     let lists: [&[u16]; 8] = [
         &[],
         &[1],
@@ -265,7 +265,7 @@ fn request() -> impl Strategy<Value = (Quorum, Vec<Holder>, Vec<(usize, Answer)>
 
 proptest! {
     #[test]
-    fn random_requests_of_up_to_five_replicas_agree_with_the_model((quorum, holders, answers) in request()) {
+    fn quorum_collector_matches_the_reference_model_for_random_cases_up_to_five_replicas((quorum, holders, answers) in request()) {
         let mut collector = Collector::new(quorum, &holders);
         let mut answered = vec![Answered::Nothing; holders.len()];
         prop_assert_eq!(collector.outcome(), expected(quorum, &futures(&holders, &answered)));

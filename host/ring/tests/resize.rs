@@ -123,7 +123,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     /// For any cluster, the switch from the old ring to the new one moves no key between nodes. The
-    /// final ring is as safe as a newly created ring of that size.
+    /// final ring spreads replicas over nodes as well as a newly created ring of that size.
     #[test]
     fn a_resize_keeps_every_key_on_its_nodes(
         nodes in 1_usize..7,
@@ -193,7 +193,7 @@ proptest! {
 }
 
 #[test]
-fn doubling_then_halving_yields_new_partition_ids() {
+fn doubling_then_halving_the_ring_yields_new_partition_ids() {
     let mut map = cluster(3, 16);
     let first = map.ring().size();
     for to in [32, 16] {
@@ -224,14 +224,14 @@ fn invalid_resizes_are_rejected_with_clear_messages() {
         (
             64,
             3,
-            "the ring has 16 partitions and can be resized to twice or half as many, not to 64; \
-             resize in several steps",
+            "cannot resize the ring from 16 to 64 partitions; one resize can only double or halve \
+             the ring, so resize in several steps",
         ),
         (
             32,
             2,
-            "a ring is resized only for services with an odd number of replicas that fits both \
-             sizes, not yet for n=2",
+            "cannot resize the ring with n=2; the replica count must be odd and must not exceed \
+             the old or the new ring size",
         ),
     ];
     for (partitions, n, message) in table {
@@ -353,7 +353,7 @@ fn a_node_can_join_a_ring_of_equal_size_and_another_generation() {
 }
 
 #[test]
-fn events_for_another_resize_or_stage_are_rejected() {
+fn resize_events_with_the_wrong_id_or_for_the_wrong_stage_are_rejected() {
     let mut map = cluster(1, 16);
     let id = begin(&mut map, 32);
     let old = id - 1;
@@ -378,7 +378,7 @@ fn events_for_another_resize_or_stage_are_rejected() {
 }
 
 #[test]
-fn recovered_map_is_rejected_only_if_it_is_at_an_earlier_resize_stage() {
+fn node_rejects_a_recovered_cluster_map_that_would_undo_resize_progress() {
     let mut map = cluster(3, 16);
     let before = map.clone();
     let id = begin(&mut map, 32);

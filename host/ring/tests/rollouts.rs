@@ -333,7 +333,7 @@ fn ceiling(map: &ClusterMap) -> u32 {
 }
 
 #[test]
-fn stored_schema_stays_readable_by_the_old_version_until_finalized() {
+fn stored_values_stay_readable_by_the_old_version_until_the_rollout_is_finalized() {
     let mut map = cluster(8, &["a"]);
     // The new version can migrate its writes back to schema 1, so it needs no `--force`.
     let to = Release {
@@ -387,7 +387,8 @@ fn a_failure_on_one_node_rolls_back_all_partitions() {
     assert_eq!(rollout(&map).stage, Stage::RolledBack);
     assert_eq!(rollout(&map).why.as_deref(), Some("b: init refused"));
     assert_eq!(running(&map), BTreeMap::from([("1".into(), 16)]));
-    // The nodes still have to roll back and report that.
+    // After the rollback is recorded, each node must still switch back to the old version and
+    // report completion.
     assert!(!rollout(&map).has_reported(&node("b")));
     report_all(&mut map);
     assert!(rollout(&map).has_reported(&node("b")));
@@ -466,7 +467,7 @@ proptest! {
     /// and per node. While only the first `spared` partitions have switched, every preference list
     /// keeps a quorum on the old version.
     #[test]
-    fn canaries_are_spread_out_and_quorums_stay_on_the_old_version(
+    fn rollout_order_spreads_canaries_and_initially_keeps_a_quorum_on_the_old_version(
         owners in owners(),
         n in 1_u16..6,
         w in 1_u16..6,
@@ -611,7 +612,7 @@ fn rollout_gate_distinguishes_healthy_unhealthy_and_too_few_commands() {
     assert_eq!(verdict(sample(999, 1, 0, 2)), few);
     breach(sample(5, 0, 1, 2), "trapped");
     breach(sample(1000, 13, 0, 2), "failed");
-    breach(sample(1000, 0, 0, 8), "99 of 100");
+    breach(sample(1000, 0, 0, 8), "p99 command duration");
     breach(sample(1000, 0, 0, 14), "more than a second");
     // The new version is not rolled back for failing at the same rate as the old version.
     let old = sample(10_000, 500, 100, 9);
@@ -621,7 +622,7 @@ fn rollout_gate_distinguishes_healthy_unhealthy_and_too_few_commands() {
 }
 
 #[test]
-fn one_trap_is_tolerated_if_the_old_version_trapped_before_this_stage() {
+fn rollout_tolerates_one_trap_if_the_old_version_has_trapped_before() {
     let judged = |before: u64| {
         let mut baseline = Baseline::default();
         baseline.since(&BTreeMap::from([(
@@ -651,7 +652,7 @@ fn is_rolled_back(random: &mut TestRng, one_in: u32) -> bool {
 }
 
 #[test]
-fn random_errors_roll_back_a_worse_version_but_not_an_equal_one() {
+fn new_version_is_rolled_back_for_a_higher_error_rate_but_not_for_random_noise() {
     let mut random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut back = |one_in| {
         (0..1000)
@@ -687,7 +688,7 @@ fn a_version_that_needs_much_more_memory_is_rolled_back() {
 }
 
 #[test]
-fn missing_or_restarted_nodes_do_not_distort_the_samples() {
+fn missing_or_restarted_nodes_do_not_distort_rollout_health_metrics() {
     let mut baseline = Baseline::default();
     let mut since = |counted: &[(&str, Sample)]| {
         let counted = counted.iter().map(|(name, new)| (node(name), [*new; 2]));
@@ -709,7 +710,7 @@ fn missing_or_restarted_nodes_do_not_distort_the_samples() {
 }
 
 #[test]
-fn gate_uses_the_old_versions_past_counts_once_no_vnode_runs_it() {
+fn rollout_gate_uses_the_old_versions_past_metrics_once_no_vnode_runs_that_version() {
     let mut baseline = Baseline::default();
     let mut old = |commands: u64| {
         let samples = [Sample::default(), sample(commands, commands / 10, 0, 1)];
@@ -721,7 +722,7 @@ fn gate_uses_the_old_versions_past_counts_once_no_vnode_runs_it() {
 }
 
 #[test]
-fn durations_of_several_nodes_are_added_up() {
+fn rollout_health_metrics_of_several_nodes_are_summed() {
     let both = sample(10, 1, 0, 1).and(&sample(5, 0, 1, 3));
     assert_eq!((both.commands, both.errors, both.traps), (15, 1, 1));
     assert_eq!(both.p99_us(), Some(500));

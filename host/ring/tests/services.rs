@@ -82,7 +82,7 @@ fn event() -> impl Strategy<Value = ServiceEvent> {
 
 proptest! {
     #[test]
-    fn random_events_never_give_a_services_commands_id_or_rows_to_another_service(events in prop::collection::vec(event(), 1..40)) {
+    fn a_service_never_takes_over_the_command_names_id_or_rows_of_another_service(events in prop::collection::vec(event(), 1..40)) {
         let (mut map, mut purged) = (empty(), BTreeSet::new());
         for event in events {
             let before = map.clone();
@@ -185,7 +185,7 @@ fn differing_results_are_tolerated_only_if_the_old_version_is_nondeterministic()
 }
 
 #[test]
-fn finishing_a_restore_again_changes_nothing() {
+fn completing_a_restore_is_idempotent() {
     let mut map = empty();
     let begun = ServiceEvent::RestoreBegun(Restoration {
         id: 1,

@@ -44,7 +44,8 @@ fn rollback_reason_names_the_differing_command_and_gives_an_example() {
     let why = breach(&all, &Expected::Nothing, 1).unwrap();
     assert_eq!(
         why,
-        "4 of 40 GET results differed from the old version (GET k7: answers 6, the old version 5)"
+        "4 of 40 GET results differed from the old version (for GET k7, the new version answers 6 \
+         and the old version answers 5)"
     );
 }
 
@@ -80,7 +81,8 @@ fn new_version_is_reported_as_too_slow_if_most_calls_of_a_command_are_slower() {
     let three_times = timed(&[(60_000, 20_000); 500]);
     assert_eq!(
         slower(&three_times, 250).unwrap(),
-        "5 of 100 GET calls ran within 61.4 us in the guest, but in the old version within 20.5 us"
+        "the p5 duration of GET calls is 61.4 us in the new version, compared with 20.5 us in the \
+         old version"
     );
     assert_eq!(slower(&three_times, 310), None);
     assert_eq!(
@@ -98,7 +100,7 @@ fn new_version_is_reported_as_too_slow_if_most_calls_of_a_command_are_slower() {
     );
     let half = [vec![(190_000, 3_000); 260], vec![(3_000, 3_000); 240]].concat();
     let why = slower(&timed(&half), 250).unwrap();
-    assert!(why.starts_with("50 of 100 GET"), "{why}");
+    assert!(why.starts_with("the p50 duration of GET"), "{why}");
     let some = [vec![(190_000, 3_000); 240], vec![(3_000, 3_000); 260]].concat();
     assert_eq!(
         slower(&timed(&some), 250),

@@ -126,7 +126,7 @@ fn the_copies_of_every_range_are_on_distinct_nodes() {
 }
 
 #[test]
-fn dead_node_is_replaced_in_its_ranges_only_if_a_spare_node_exists() {
+fn strong_ranges_move_off_a_dead_node_only_if_a_spare_node_exists() {
     for count in 3..=6 {
         let mut map = cluster(count);
         let before = map.placement(3);

@@ -149,7 +149,7 @@ fn rows() -> impl Strategy<Value = Rows> {
 
 proptest! {
     #[test]
-    fn tree_built_by_a_scan_during_writes_equals_one_built_from_the_final_rows(
+    fn hash_tree_built_during_writes_equals_one_built_from_the_final_rows(
         rows in rows(),
         steps in proptest::collection::vec(step(), 0..60),
     ) {
@@ -196,7 +196,7 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_do_not_decode_as_leaves(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
+    fn random_bytes_do_not_decode_as_hash_tree_leaves(bytes in proptest::collection::vec(any::<u8>(), 0..100)) {
         prop_assert!(Leaves::decode(&bytes).is_err());
     }
 }

@@ -58,7 +58,8 @@ fn view() -> impl Strategy<Value = View> {
         let nodes = owners + idle;
         let ring = proptest::collection::vec(0..owners, partitions as usize);
         let up = proptest::collection::vec(proptest::bool::weighted(0.6), usize::from(nodes));
-        // `me == nodes` is a non-member: a node that asks to join also has a view.
+        // If `me` equals `nodes`, the viewing node is not a member. That covers a node that has
+        // only asked to join.
         (ring, up, 0..=nodes).prop_map(move |(ring, up, me)| {
             let size = RingSize::new(partitions).unwrap();
             let ring = ring.into_iter().map(node).collect();
@@ -93,7 +94,7 @@ fn expected(view: &View, range: PartitionId, n: u16) -> Vec<Holder> {
 
 proptest! {
     #[test]
-    fn view_returns_the_preference_list_in_ring_order(view in view()) {
+    fn cluster_view_returns_the_preference_list_in_ring_order(view in view()) {
         for n in 1..=view.ring().size().get().min(10) {
             for range in view.ring().size().partitions() {
                 let holders = view.holders(range, n);
@@ -114,14 +115,14 @@ proptest! {
     }
 
     #[test]
-    fn view_identifies_local_replicas_by_node_index(view in view()) {
+    fn cluster_view_identifies_local_replicas_by_node_index(view in view()) {
         for range in view.ring().size().partitions() {
             for holder in view.holders(range, 3) {
                 let name = &view.nodes()[usize::from(holder.node)];
                 prop_assert_eq!(view.is_here(holder), name == view.me());
             }
         }
-        // The upper half of these ids is not on the ring.
+        // The second half of these partition ids does not exist on the ring.
         for partition in (0..2 * view.ring().size().get()).map(PartitionId::from_id) {
             prop_assert_eq!(view.owns(partition), view.ring().is_owner(view.me(), partition));
         }
@@ -164,7 +165,7 @@ fn commands_are_routed_to_members_that_are_presumed_up() {
 }
 
 #[test]
-fn replica_counts_are_clamped() {
+fn preference_list_length_is_clamped_between_one_and_the_maximum_replica_count() {
     let size = RingSize::new(128).unwrap();
     let ring = Ring::single(node(0), size, HashId::V1);
     let view = View::new(node(0), Arc::new(map(ring, 1)), &BTreeSet::new(), None);

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delivery_runs_only_for_a_newer_message_or_a_retry_of_a_rejected_one() {
+    fn receiver_runs_only_new_messages_and_retries_of_rejected_messages() {
         let ticket = |seq, nonce, attempt| Ticket {
             stream: 1,
             seq,

@@ -109,7 +109,7 @@ impl Replica {
         self.tasks.agenda = agenda;
     }
 
-    /// The number of tasks in a tag's queue, dead letters included, as far as they are indexed.
+    /// The number of indexed tasks in a tag's queue, including dead letters.
     pub fn queue_len(&self, hash: u64, kind: Kind, queue: u64) -> usize {
         let index = self.tasks.ranges.get(&self.ring_size.range_of(hash));
         let id = TaskId {

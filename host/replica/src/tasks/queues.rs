@@ -68,7 +68,7 @@ pub(super) struct Queues {
     dead: BTreeSet<TaskId>,
     counts: [u64; 3],
     pub(super) tally: Tally,
-    /// No pending task had its due time set later than this time.
+    /// An upper bound on the time at which any pending task was scheduled.
     latest_ms: u64,
 }
 
@@ -139,7 +139,7 @@ impl Queues {
         Some((head.kind, due.at_ms, *head))
     }
 
-    /// The task of a kind that may run first, and when.
+    /// The due time and id of the next task of this kind to run.
     pub(super) fn next(&self, kind: Kind) -> Option<(u64, TaskId)> {
         let lowest = TaskId {
             hash: 0,

@@ -23,7 +23,7 @@ fn read(from: Vec<u8>, page: u64) -> Read {
 
 proptest! {
     #[test]
-    fn paged_backup_read_during_writes_yields_the_state_at_its_last_page(
+    fn paged_backup_read_during_writes_yields_a_snapshot_as_of_the_last_page(
         writes in prop::collection::vec(prop::collection::vec((0..ROWS, any::<bool>()), 0..8), 12),
     ) {
         let (mut source, mut copy) = (primary(), BTreeMap::new());

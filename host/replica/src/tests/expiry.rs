@@ -46,7 +46,7 @@ fn an_expiry_sweep_is_scheduled_for_each_deadline_until_none_is_left() {
 }
 
 #[test]
-fn freed_expired_row_wins_a_merge_with_stale_copies_but_not_with_a_newer_write() {
+fn tombstone_of_an_expired_row_supersedes_stale_copies_but_not_a_newer_write() {
     let (mut swept, mut other) = (replica(), replica());
     write(&mut swept, row(1), Some("before"));
     let stale = object(&mut swept, row(1)).unwrap();
@@ -81,7 +81,7 @@ fn tombstone_grace_period_of_an_expired_row_starts_at_its_deadline() {
 }
 
 #[test]
-fn primary_replicates_the_removal_of_an_expired_row_before_writes_that_saw_it_expired() {
+fn primary_replicates_an_expired_rows_removal_before_writes_that_depend_on_it() {
     let (mut first, mut follower) = (primary(), primary());
     for nth in 1..=3 {
         write_until(&mut first, nth, DEADLINE_MS);

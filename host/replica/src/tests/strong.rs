@@ -55,7 +55,7 @@ fn strong_replica_cannot_commit_without_a_term() -> Result<(), ReplicaError> {
 }
 
 #[test]
-fn catching_up_replaces_changed_rows_and_removes_those_that_the_primary_lacks() {
+fn follower_catch_up_overwrites_changed_rows_and_removes_rows_the_primary_lacks() {
     let (mut first, mut stale) = (primary(), primary());
     write(&mut first, row(1), Some("new"));
     write(&mut first, row(2), Some("missed"));
@@ -74,7 +74,7 @@ fn catching_up_replaces_changed_rows_and_removes_those_that_the_primary_lacks() 
 
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any instant will do")]
-fn a_stored_reply_is_kept_for_its_retention_and_removed_later() {
+fn a_stored_reply_is_removed_only_after_its_retention_period() {
     let (mut replica, start) = (primary(), Instant::now());
     let memo = |name| Memo::new(row(1).hash, name);
     let mut is_first_kept_after = |names: std::ops::Range<u128>, now| {

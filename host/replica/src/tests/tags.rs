@@ -1,4 +1,4 @@
-//! Digests of tags.
+//! Tests of tag digests, which summarize the writes to all rows of one hash tag.
 
 use proptest::prelude::*;
 use vnode_protocol::descriptor::MergePolicy::Siblings;

@@ -131,7 +131,7 @@ fn timer_scheduled_while_the_clock_was_ahead_fires_after_its_original_delay() {
 }
 
 #[test]
-fn a_clock_that_was_behind_fires_no_timer_early() {
+fn timer_does_not_fire_early_after_a_slow_clock_is_corrected() {
     let mut replica = primary();
     defer(&mut replica, &[timer(NOW_MS + 1000, None)]);
     assert_eq!(take(&mut replica, Kind::Timer, 0), []);
@@ -187,7 +187,7 @@ fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
 }
 
 #[test]
-fn messages_from_a_chain_of_restored_timers_keep_their_identities() {
+fn chained_timers_send_messages_with_the_same_ids_after_a_restore() {
     let [mut original, mut restored] = original_and_restored(timer(NOW_MS, None));
     let failing = take(&mut restored, Kind::Timer, NOW_MS).remove(0);
     let failed = Settlement::Failed("no".into(), None);
@@ -202,7 +202,7 @@ fn messages_from_a_chain_of_restored_timers_keep_their_identities() {
 }
 
 #[test]
-fn each_repeating_timer_run_has_a_distinct_identity_unaffected_by_skipped_runs() {
+fn each_run_of_a_repeating_timer_has_a_unique_id_that_skipped_runs_do_not_change() {
     let [mut original, mut restored] = original_and_restored(timer(NOW_MS, Some(100)));
     let send = [message(1, "a")];
     let all = [0, 100, 200, 300].map(|ms| fire(&mut original, &send, NOW_MS + ms));
@@ -334,7 +334,7 @@ fn the_stored_form_of_a_task_does_not_change() {
 }
 
 #[test]
-fn backup_pause_blocks_messages_and_cannot_be_renewed_once_a_message_was_dispatched() {
+fn backup_pauses_message_delivery_and_cannot_renew_the_pause_after_delivery_resumed() {
     let mut replica = primary();
     let hold = |replica: &mut Replica, step, now_ms| {
         let is_done = replica.stage_hold(range(), (7, step), now_ms).unwrap();

@@ -80,11 +80,12 @@ pub enum Resource<'a> {
     Pattern(&'a [u8]),
 }
 
-/// Why a grant denies an action. The message is meant to follow the user's name.
+/// Why a grant denies an action. Each message is a sentence without a subject; callers put the
+/// user's name in front.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The action needs a stronger role.
-    #[error("has the {has} role, and this needs {needs}")]
+    #[error("has the {has} role, but this action requires the {needs} role")]
     Role {
         /// The role of the grant.
         has: Role,
@@ -95,7 +96,7 @@ pub enum Denied {
     #[error("is limited to the services {0:?}")]
     Service(BTreeSet<String>),
     /// The action needs a key outside the grant's prefixes, or all keys.
-    #[error("is limited to keys that start with one of {0:?}, and the command needs others")]
+    #[error("is limited to keys that start with one of {0:?}, but the command accesses other keys")]
     Key(BTreeSet<String>),
     /// The channel is outside the grant's prefixes.
     #[error("is limited to channels that start with one of {0:?}; see `host user set --channel`")]
@@ -125,19 +126,24 @@ impl Grant {
             .any(is_too_large)
         {
             return Err(format!(
-                "a user has at most {ENTRIES_MAX} services, key prefixes and channel prefixes \
-                 each, of at most {ENTRY_BYTES_MAX} bytes"
+                "a user can have at most {ENTRIES_MAX} entries in each list (services, key \
+                 prefixes, channel prefixes), and each entry can have at most {ENTRY_BYTES_MAX} \
+                 bytes"
             ));
         }
         if self.prefixes.contains("") {
-            return Err("a key prefix is empty; give none to allow every key".into());
+            return Err(
+                "a key prefix must not be empty; to allow every key, omit the prefixes".into());
         }
         match self.role {
             Role::Admin if *self != Grant::unlimited(Role::Admin) => {
-                Err("an admin cannot be limited, because an admin manages users".into())
+                Err(
+                    "an admin's access cannot be limited, because an admin can edit any user's \
+                     permissions".into())
             }
             Role::Deploy if !self.prefixes.is_empty() => Err(
-                "the deploy role cannot be limited by key prefix, because a guest reaches every key"
+                "the deploy role cannot be limited by key prefix, because a deployed guest can \
+                 access every key"
                     .into(),
             ),
             _ => Ok(()),
@@ -154,8 +160,8 @@ impl Grant {
             let (has, needs) = (self.role, role);
             return Err(Denied::Role { has, needs });
         }
-        // An empty name stands for all services or all keys, so only a grant without that
-        // restriction allows it.
+        // An empty service name means all services, and an empty key means all keys. Only a grant
+        // without the corresponding restriction allows such an access.
         let (service, key): (&str, &[u8]) = match resource {
             Resource::Cluster => return Ok(()),
             Resource::AllServices => ("", b""),
@@ -224,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn service_key_and_channel_restrictions_each_deny_other_resources() {
+    fn restricted_grant_allows_only_its_listed_services_keys_and_channels() {
         let grants = [
             grant(Role::Read, [&[], &[], &[]]),
             grant(Role::Read, [&["kv"], &[], &[]]),

@@ -7,7 +7,8 @@
 use super::members::Members;
 use super::spacing::{Assignment, Badness, Spacing};
 
-/// The work that a search may still do, counted in evaluations of a partition and its neighbours.
+/// The remaining work budget of the ring claim's search. One unit is the evaluation of one
+/// partition and its neighbours.
 #[derive(Debug)]
 pub(super) struct Budget(pub(super) usize);
 
@@ -31,8 +32,8 @@ pub(super) struct Judge<'r> {
     pub(super) spacing: &'r Spacing<'r>,
     /// The current ring.
     pub(super) before: &'r Assignment,
-    /// How many partitions may move to fix lists that are bad only after the loss of a node or
-    /// location.
+    /// The number of partitions that may move to fix preference lists that would span too few nodes
+    /// or locations only after a failure.
     pub(super) moves_allowed: usize,
 }
 
@@ -57,7 +58,8 @@ impl Judge<'_> {
         let moved = self.moved(ring, partition);
         match step {
             Step::Swap(other) => {
-                // Lists that contain both partitions count twice, both before and after the swap.
+                // A preference list that contains both swapped partitions is counted twice. That is
+                // harmless, because it is counted twice both before and after the swap.
                 let there = self.spacing.badness_at(ring, other);
                 (badness.plus(there), moved + self.moved(ring, other))
             }

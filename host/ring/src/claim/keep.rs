@@ -95,8 +95,8 @@ impl Needs {
     }
 }
 
-/// How the number of unsafe preference lists would change if `node` became the owner of
-/// `partition`.
+/// The change in the number of preference lists that span too few nodes or locations, if `node`
+/// became the owner of `partition`.
 fn change(ring: &mut Assignment, spacing: &Spacing<'_>, partition: usize, node: usize) -> Badness {
     let owner = ring.owner(partition);
     let before = spacing.badness_at(ring, partition);

@@ -45,8 +45,8 @@ pub(super) fn layout(
             .collect();
         let total = counts.iter().sum();
         let mut turns = arrange(&counts, Pattern::Blocks, total);
-        // A node's partitions are closest together where the group's sequence of nodes wraps
-        // around. Rotate the sequence so that this does not happen where the ring wraps too.
+        // A node's partitions are closest together where its group's node sequence wraps around.
+        // Rotate the sequence so that its wrap-around point does not coincide with the ring's.
         turns.rotate_left(total / 2);
         totals.push(total);
         queues.push(

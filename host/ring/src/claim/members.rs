@@ -87,7 +87,7 @@ impl Members {
         self.locations.get(location)?.as_deref()
     }
 
-    /// The nodes of a location.
+    /// The numbers of the nodes in a location.
     pub(super) fn nodes_in(&self, location: usize) -> impl Iterator<Item = usize> {
         (0..self.len()).filter(move |&node| self.location(node) == location)
     }
@@ -149,8 +149,8 @@ impl Members {
         groups
     }
 
-    /// Returns these members plus `count` nodes of average weight, in `location` or each in a new
-    /// one.
+    /// Returns these members plus `count` new nodes of average weight. The new nodes are in
+    /// `location`; if that is `None`, each gets its own new location.
     pub(super) fn with_more(&self, count: usize, location: Option<usize>) -> Members {
         let mut more = self.clone();
         let average = self.weights().sum::<u64>() / u64::try_from(self.len()).unwrap_or(1);

@@ -118,8 +118,8 @@ fn load_limits(members: &Members, partitions: usize, n: usize, flat: &[usize]) -
         .collect()
 }
 
-/// The fewest and most partitions that a node may own so that lists span as many distinct nodes as
-/// possible.
+/// The minimum and maximum number of partitions that a node may own, so that preference lists span
+/// as many distinct nodes as possible.
 fn node_bounds(partitions: usize, n: usize, nodes: usize) -> (usize, usize) {
     let most = if nodes < n {
         partitions

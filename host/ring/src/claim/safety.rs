@@ -1,5 +1,6 @@
-//! Reports how safe a ring's owners are: which preference lists span too few nodes or locations
-//! (*bad lists*), how many of those are unavoidable, and which changes would avoid them.
+//! Reports how well a ring spreads replicas over nodes and locations. A preference list is *unsafe*
+//! (or *bad*) if it spans too few of them. The report lists the unsafe preference lists, how many
+//! are unavoidable, and which cluster changes would avoid them.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,7 @@ use super::spacing::{Assignment, distinct};
 use super::{ClaimError, Claimer};
 use crate::ring::NodeName;
 
-/// How safe the preference lists of a ring are.
+/// A report on whether each key's replicas are on distinct nodes and in distinct locations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Safety {
     /// How replicas are spread over nodes.
@@ -17,8 +18,8 @@ pub struct Safety {
     /// How replicas are spread over locations. A node without a location counts as a separate
     /// location.
     pub locations: Spread,
-    /// Alternative changes to the cluster, each of which would make it possible for every
-    /// preference list to be safe. Empty if that is possible already.
+    /// Alternative cluster changes, each of which would allow every preference list to span enough
+    /// distinct nodes and locations. Empty if no change is needed.
     pub cures: Vec<Cure>,
 }
 
@@ -31,8 +32,9 @@ pub struct Spread {
     /// The preference lists that span fewer than `wanted` nodes or locations. Each is identified by
     /// its first partition, in ring order.
     pub bad: Vec<u16>,
-    /// A lower bound on the number of unsafe preference lists in any ring of these nodes. It
-    /// assumes that no node owns more than twice its share in order to balance locations.
+    /// A lower bound on the number of preference lists that span too few nodes or locations, in any
+    /// ring of these nodes. It assumes that balancing locations gives no node more than twice its
+    /// share.
     pub unavoidable: usize,
     /// The number of preference lists that would be unsafe after the worst-case loss of one node or
     /// location, with the next partition's owner as the fallback. A list is unsafe if it spans
@@ -40,7 +42,8 @@ pub struct Spread {
     pub after_loss: usize,
 }
 
-/// A change to the cluster that would let the ring claim make every preference list safe.
+/// A cluster change that would allow every preference list to span enough distinct nodes and
+/// locations.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cure {
     /// Add nodes of average weight.
@@ -52,12 +55,14 @@ pub enum Cure {
     },
     /// Store fewer replicas of each key.
     SmallerN {
-        /// The largest replica count for which every preference list can be safe.
+        /// The largest replica count at which every preference list can span enough distinct nodes
+        /// and locations.
         n: usize,
     },
 }
 
-/// Reports how safe preference lists of `n` are when the partitions have the owners given.
+/// Reports whether each key's `n` replicas are on distinct nodes and in distinct locations, given
+/// the owner of each partition.
 ///
 /// Owners that are not among the claimers count as nodes without a location.
 ///
@@ -187,7 +192,7 @@ fn cures(members: &Members, partitions: usize, n: usize) -> Vec<Cure> {
     if safe(members, n) {
         return Vec::new();
     }
-    // Do not suggest much more than doubling the cluster.
+    // Limit the suggested number of new nodes to about the cluster's current size.
     let nodes_max = members.len() + n;
     let enough = |location: Option<usize>| {
         (1..=nodes_max).find(|&count| safe(&members.with_more(count, location), n))

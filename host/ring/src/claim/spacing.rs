@@ -1,8 +1,8 @@
-//! Counts bad preference lists.
+//! Counts the preference lists whose replicas span fewer nodes or locations than they could. Such
+//! lists are called *unsafe* or *bad*.
 //!
-//! A list is bad if its replicas span fewer nodes or locations than they could. Lists are windows
-//! of the ring, so changing one owner affects only the few windows that contain its partition, and
-//! a search evaluates only those.
+//! A preference list is a window of consecutive partitions. Changing one partition's owner affects
+//! only the few windows that contain it, so a search evaluates only those.
 
 use super::members::Members;
 
@@ -35,15 +35,15 @@ impl Assignment {
         self.0.swap(one, other);
     }
 
-    /// How many partitions have another owner than in `before`.
+    /// The number of partitions whose owner differs from their owner in `before`.
     pub(super) fn moves_from(&self, before: &Assignment) -> usize {
         let pairs = self.0.iter().zip(&before.0);
         pairs.filter(|(now, before)| now != before).count()
     }
 }
 
-/// The numbers of unsafe preference lists by kind, most important kind first. Also used for the
-/// difference between two such counts.
+/// Counts of the preference lists that span too few nodes or locations, most important count first.
+/// Also used for the difference between two sets of counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Badness {
     /// The number of preference lists that span too few nodes.
@@ -105,7 +105,8 @@ impl<'m> Spacing<'m> {
         distinct(width, |step| ring.owner(first + step)) < wanted
     }
 
-    /// Like `few_nodes`, for locations.
+    /// Whether the `width` partitions from `first` on span fewer distinct locations than they
+    /// could.
     pub(super) fn few_locations(&self, ring: &Assignment, first: usize, width: usize) -> bool {
         let wanted = width.min(self.members.location_count());
         let location = |step| self.members.location(ring.owner(first + step));
@@ -128,12 +129,12 @@ impl<'m> Spacing<'m> {
         i64::from(nodes) + i64::from(locations)
     }
 
-    /// Counts the unsafe preference lists of the whole ring.
+    /// Counts the preference lists in the whole ring that span too few nodes or locations.
     pub(super) fn badness(&self, ring: &Assignment) -> Badness {
         self.sum(ring, 0..ring.len(), 0..ring.len())
     }
 
-    /// Counts the unsafe preference lists that contain `partition`.
+    /// Counts the preference lists that contain `partition` and span too few nodes or locations.
     pub(super) fn badness_at(&self, ring: &Assignment, partition: usize) -> Badness {
         let first = |width| partition + ring.len() + 1 - width;
         let last = partition + ring.len();

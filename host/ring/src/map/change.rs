@@ -104,7 +104,7 @@ pub(super) fn stage(map: &mut ClusterMap, staged: &Staged) -> Result<(), MapErro
             return refuse("leaving");
         }
         Change::ForceReplace { .. } | Change::ForceRemove if status == MemberStatus::Joining => {
-            return refuse("removed; `host cluster leave` cancels its join");
+            return refuse("force-removed; cancel its join with `host cluster leave`");
         }
         Change::Resize { partitions, n } => resize::check(map, *partitions, *n)?,
         Change::Location(Some(location)) => {

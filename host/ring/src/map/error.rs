@@ -20,15 +20,15 @@ pub enum MapError {
     #[error("the founding event must be the first event of the cluster map, and occur only once")]
     NotTheBeginning,
     /// The node is not a member of the cluster.
-    #[error("{node} is not a member; `host cluster status` lists them")]
+    #[error("{node} is not a member of the cluster; `host cluster status` lists the members")]
     NotMember {
         /// The node.
         node: NodeName,
     },
     /// Another node already has this name.
     #[error(
-        "the cluster has another node named {node}; start this one with another --name and a data \
-         directory of its own"
+        "the cluster has another node named {node}; start this node with a different --name and a \
+         separate data directory"
     )]
     NameTaken {
         /// The name.
@@ -42,10 +42,10 @@ pub enum MapError {
     TooManyMembers,
     /// The joining node's ring size or hash differs from the cluster's.
     #[error(
-        "the cluster's ring has {wanted} partitions and hash {wanted_hash}, {node} has {found} and \
-         {hash}; start it with --join and a new data directory, which leaves its keys behind; to \
-         keep them (same hash only), start it alone and double or halve its ring until `host \
-         cluster resize {wanted}` is done"
+        "the cluster's ring has {wanted} partitions and hash {wanted_hash}, but {node} has {found} \
+         partitions and hash {hash}. To join without the node's keys, start it with --join and a \
+         new data directory. To keep the keys, the hashes must match: start the node alone and \
+         double or halve its ring with `host cluster resize` until it has {wanted} partitions"
     )]
     OtherRing {
         /// The node.
@@ -66,7 +66,7 @@ pub enum MapError {
         node: NodeName,
     },
     /// The member's status does not allow the change.
-    #[error("{node} is {status}, which does not allow it to be {wanted}")]
+    #[error("{node} is {status}, so it cannot be {wanted}")]
     Status {
         /// The node.
         node: NodeName,
@@ -77,8 +77,8 @@ pub enum MapError {
     },
     /// A replacement must be a joining node.
     #[error(
-        "{by} is {status}; only a joining node can replace another; stage it with `host cluster \
-         join`"
+        "{by} is {status}; only a joining node can replace a member, so add the replacement with \
+         `host cluster join` first"
     )]
     NotJoining {
         /// The node that was to replace another.
@@ -109,8 +109,8 @@ pub enum MapError {
     },
     /// The staged changes would leave no member to own partitions.
     #[error(
-        "with the staged changes no member would be left to own partitions: every one leaves, is \
-         down or has weight 0; let another node join too, or discard the changes with `host \
+        "the staged changes would leave no member to own partitions, because every member is \
+         leaving, is down or has weight 0; add another node, or discard the changes with `host \
          cluster clear`"
     )]
     NobodyLeft,
@@ -118,7 +118,7 @@ pub enum MapError {
     #[error("a location must have 1 to 128 visible characters")]
     Location,
     /// The transfer has finished, or a newer attempt has begun.
-    #[error("no transfer of partition {partition} is at attempt {attempt}")]
+    #[error("partition {partition} has no transfer in progress with attempt number {attempt}")]
     NoTransfer {
         /// The partition.
         partition: PartitionId,

@@ -56,7 +56,7 @@ impl ClusterMap {
     }
 }
 
-/// The error for an [`Extension`] that the map does not allow. Operators read the reason.
+/// Creates the error for a rejected [`Extension`]. `reason` is shown to operators.
 pub fn refused(reason: impl Into<String>) -> MapError {
     ServiceError::Setting(reason.into()).into()
 }

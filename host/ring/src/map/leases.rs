@@ -114,7 +114,7 @@ impl Lease {
         match self.purpose {
             Purpose::Restore | Purpose::Replace => ServiceError::Restoring(service.to_owned()),
             Purpose::Import => ServiceError::Setting(format!(
-                "another import into {service} is running; wait for it, or stop it"
+                "another import into {service} is running; wait for it to finish, or stop it"
             )),
         }
     }
@@ -290,8 +290,8 @@ impl ClusterMap {
     fn check_not_converting(&self, service: &str) -> Result<(), ServiceError> {
         match self.mode_of(service) {
             Some(Mode::Converting) => Err(ServiceError::Setting(format!(
-                "{service} is being converted to strong; wait for that, or cancel it with \
-                 `host service set {service} --consistency causal`"
+                "{service} is being converted to strong consistency; wait for the conversion to \
+                 finish, or cancel it with `host service set {service} --consistency causal`"
             ))),
             _ => Ok(()),
         }

@@ -80,7 +80,8 @@ pub struct Plan {
     pub moves: Vec<Move>,
     /// The owner of each partition after all moves, in ring order. A resize changes the length.
     pub owners: Vec<NodeName>,
-    /// The safety report of the final ring.
+    /// Whether the final ring keeps each key's replicas on distinct nodes and in distinct
+    /// locations.
     pub safety: Safety,
 }
 
@@ -220,8 +221,8 @@ fn owners_after(
     claim(&owners, claimers, map.n).map_err(|_| MapError::NobodyLeft)
 }
 
-/// Reassigns the partitions of `gone` nodes at once, and starts transfers for the other moves to
-/// `target`.
+/// Reassigns the partitions of the removed nodes in `gone` immediately. Starts a transfer for every
+/// other partition whose owner differs in `target`.
 pub(super) fn reassign(
     after: &mut ClusterMap,
     target: &[NodeName],

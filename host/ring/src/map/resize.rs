@@ -114,8 +114,8 @@ pub enum ResizeError {
     },
     /// A resize can only double or halve the ring.
     #[error(
-        "the ring has {from} partitions and can be resized to twice or half as many, not to \
-         {found}; resize in several steps"
+        "cannot resize the ring from {from} to {found} partitions; one resize can only double or \
+         halve the ring, so resize in several steps"
     )]
     Step {
         /// The size of the ring.
@@ -131,8 +131,8 @@ pub enum ResizeError {
     },
     /// The replica count does not allow a resize.
     #[error(
-        "a ring is resized only for services with an odd number of replicas that fits both sizes, \
-         not yet for n={n}"
+        "cannot resize the ring with n={n}; the replica count must be odd and must not exceed the \
+         old or the new ring size"
     )]
     Replicas {
         /// The number of replicas.
@@ -145,21 +145,26 @@ pub enum ResizeError {
     )]
     Alone,
     /// Transfers must finish before a resize.
-    #[error("{count} partitions are moving; resize the ring when `host transfers` shows none")]
+    #[error(
+        "{count} partitions are moving; resize the ring once `host transfers` shows no transfers"
+    )]
     Transfers {
         /// The number of transfers in progress.
         count: usize,
     },
     /// A rollout must finish before a resize.
     #[error(
-        "service {service} has a rollout in progress; finish that first, see `host guest show`"
+        "service {service} has a rollout in progress; finish the rollout first (see `host guest \
+         show`)"
     )]
     Rollout {
         /// The service.
         service: String,
     },
     /// A ring can only be resized while every member has the status `Valid`.
-    #[error("{node} is {status}; a ring can only be resized when every member is valid")]
+    #[error(
+        "{node} is {status}; the ring can be resized only when every member has the status valid"
+    )]
     Member {
         /// The member.
         node: NodeName,
@@ -179,8 +184,8 @@ pub enum ResizeError {
     },
     /// The change must wait until every member has cleaned up after the resize.
     #[error(
-        "the ring was resized a moment ago, and {left} still has rows of the other size; wait \
-         until `host transfers` shows no resize"
+        "the last resize is still cleaning up: {left} has not deleted its rows of the unused ring \
+         size; wait until `host transfers` shows no resize"
     )]
     Cleaning {
         /// A member that has not cleaned up yet.
@@ -190,13 +195,13 @@ pub enum ResizeError {
     #[error("no such resize is under way")]
     None,
     /// A member has not reported that its rows are copied.
-    #[error("{node} has not copied its rows yet")]
+    #[error("{node} has not copied its rows to the resized ring yet")]
     NotFilled {
         /// The member.
         node: NodeName,
     },
     /// A range of a strong service has not yet stopped serving for the resize.
-    #[error("not every range of the strong services has stopped for the resize yet")]
+    #[error("some ranges of strong services have not yet stopped serving for the resize")]
     NotSealed,
 }
 
@@ -341,8 +346,8 @@ pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName
     let initial_owners = match split.doubles() {
         // Doubling always yields an owner for every partition.
         true => split.owners_after(owners).unwrap_or_default(),
-        // When two partitions merge, start from the owner of one of them, so that only the other
-        // has to move.
+        // When two partitions merge, initially assign the merged partition to one of their owners,
+        // so that only the other partition has to move.
         false => to
             .partitions()
             .filter_map(|target| split.sources(target).pop())
@@ -425,7 +430,7 @@ pub(super) fn apply_event(map: &mut ClusterMap, event: &ResizeEvent) -> Result<(
             left.remove(node);
         }
         (ResizeEvent::Flipped { .. }, ResizeStage::Filling { .. }) => flip(map)?,
-        // The resize is already past this stage.
+        // Ignore the event, because the resize has already completed the stage that it reports.
         (ResizeEvent::Filled { .. } | ResizeEvent::Flipped { .. }, _) => {}
         (ResizeEvent::Cleaned { .. }, _) => return Err(ResizeError::None.into()),
     }

@@ -27,7 +27,8 @@ impl ClusterMap {
         )
     }
 
-    /// How the current or last rollout of a service is guarded.
+    /// Whether the service's current or last rollout runs each command in both guest versions (the
+    /// *guard*).
     #[must_use]
     pub fn guarding(&self, service: &str) -> Guarding {
         let rollout = self.versions.get(service).and_then(Versions::rollout);

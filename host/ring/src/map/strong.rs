@@ -93,7 +93,7 @@ impl ClusterMap {
         self.is_filled() && self.groups.iter().all(has_majorities)
     }
 
-    /// Whether every strong range has stopped for a resize.
+    /// Whether every range of the strong services has stopped serving for a resize.
     pub(super) fn is_sealed(&self) -> bool {
         let mut all = self.groups.values().flat_map(|groups| groups.all());
         all.all(|group| group.sealed.is_some()) && self.is_sealing()

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_next_timestamp_is_always_later() {
+    fn hybrid_logical_clock_timestamps_always_increase() {
         let full_counter = Hlc((7 << 16) | 0xffff);
         let table = [
             // last, wall clock, next
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timestamp_prints_millis_and_counter() {
+    fn hlc_timestamp_is_displayed_as_milliseconds_and_counter() {
         assert_eq!(
             Hlc((1_700_000_000_000 << 16) | 3).to_string(),
             "1700000000000.3"

@@ -202,7 +202,7 @@ mod tests {
         /// For any input, the inline decoder returns the same result as bincode and consumes the
         /// same bytes.
         #[test]
-        fn inline_decoding_matches_bincode(bytes in bytes()) {
+        fn inline_varint_decoder_matches_bincode(bytes in bytes()) {
             let mut reader = Reader::new(&bytes);
             let read = reader.integer("object").ok();
             let known = bincode::borrow_decode_from_slice::<u64, _>(&bytes, CONFIG).ok();

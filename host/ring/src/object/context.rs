@@ -103,7 +103,7 @@ impl Context {
         dots.all(|dot| self.covers(dot))
     }
 
-    /// Whether nothing has been seen.
+    /// Whether the context covers no writes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_covers_its_dots_and_all_earlier_ones() {
+    fn causal_context_covers_its_dots_and_earlier_dots_of_the_same_actors() {
         let context = context(&[(7, 3), (2, 9)]);
         let table = [
             (dot(2, 9), true),
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn join_is_the_pointwise_maximum() {
+    fn joining_causal_contexts_takes_the_pointwise_maximum() {
         let mut joined = context(&[(1, 5), (3, 1)]);
         joined.join(&context(&[(1, 2), (2, 4), (3, 8)]));
         assert_eq!(joined, context(&[(1, 5), (2, 4), (3, 8)]));
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_round_trip_only_for_their_own_key() {
+    fn context_token_decodes_only_with_the_key_it_was_issued_for() {
         for context in [
             Context::default(),
             context(&[(1, 1)]),
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_tokens_are_refused() {
+    fn corrupt_context_tokens_are_rejected() {
         let seen = ClientContext {
             context: context(&[(1, 5), (3, 1)]),
             own: Some(dot(3, 9)),
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn well_formed_tokens_with_bad_content_are_refused() {
+    fn context_token_with_a_valid_checksum_but_invalid_content_is_rejected() {
         let sealed = |body: &[u8]| {
             let mut token = body.to_vec();
             token.extend_from_slice(&token_checksum(body, b"k"));

@@ -280,7 +280,7 @@ impl<'a> Iterator for Versions<'a> {
     }
 }
 
-/// Always inlined, for the same reason as [`Reader::dot`].
+/// Reads one version. Always inlined to avoid a store-forwarding stall; see [`Reader::dot`].
 #[inline(always)]
 fn read_version<'a>(reader: &mut Reader<'a>) -> Result<VersionRef<'a>, ObjectError> {
     let (dot, hlc) = (reader.dot(WHAT)?, reader.hlc(WHAT)?);
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_bincode_of_plain_pairs_and_tuples() {
+    fn object_encoding_equals_the_bincode_encoding_of_equivalent_tuples() {
         let mut written = Object::default();
         let nothing = Context::default();
         let value = Some(b"v".to_vec());
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn only_values_with_a_non_default_schema_are_tagged() {
+    fn object_encoding_stores_a_schema_number_only_if_it_is_not_the_default() {
         let write = |schema, value: Option<&[u8]>| {
             let version = VersionRef {
                 dot: dot(1, 1),
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_that_break_an_invariant_are_refused() {
+    fn decoding_rejects_objects_that_break_an_invariant() {
         let parse = |bytes: &[u8]| ObjectRef::parse(bytes).map(|_| ());
         assert!(matches!(
             parse(&[]),
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn forged_lengths_are_rejected_without_allocating() {
+    fn object_decoder_rejects_forged_lengths_without_allocating() {
         let huge = [253, 255, 255, 255, 255, 255, 255, 255, 127];
         let mut context = vec![FORMAT];
         context.extend_from_slice(&huge);
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn single_returns_the_version_only_if_the_object_has_no_siblings() {
+    fn single_version_accessor_returns_none_for_an_object_with_siblings() {
         let single = |bytes: &[u8]| {
             let object = ObjectRef::parse(bytes).unwrap();
             let single = object.single();

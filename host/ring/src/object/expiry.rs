@@ -226,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn freeing_expired_values_keeps_digests_and_later_reads_and_survives_merges(
+        fn freeing_expired_values_changes_no_digest_or_read_and_is_not_undone_by_a_merge(
             deadlines in prop::collection::vec(prop::option::of(0..9_u64), 0..4),
             swept_ms in 0..9_u64,
             later_ms in 0..9_u64,

@@ -95,7 +95,7 @@ impl ObjectRef<'_> {
         self.context.bytes == other.context.bytes && self.versions.bytes == other.versions.bytes
     }
 
-    /// How many bytes the entries and versions take.
+    /// The encoded size of the context entries and versions, in bytes.
     fn len(&self) -> usize {
         self.context.bytes.len() + self.versions.bytes.len()
     }
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn concurrent_copies_are_written_as_siblings() {
+    fn merging_concurrent_writes_produces_siblings() {
         let ours = object(&[(1, 4)], &[(1, 5, Some("one"))]);
         let theirs = object(&[(1, 4)], &[(2, 3, None)]);
         let both = object(&[(1, 4)], &[(1, 5, Some("one")), (2, 3, None)]);

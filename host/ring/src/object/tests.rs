@@ -46,7 +46,7 @@ fn no_update_is_lost_when_two_clients_read_the_same_value() {
 }
 
 #[test]
-fn a_writer_that_passes_contexts_back_never_piles_up_siblings() {
+fn client_that_writes_with_its_latest_causal_context_does_not_accumulate_siblings() {
     let mut object = Object::default();
     let mut slow = Context::default();
     for round in 0..50 {
@@ -222,7 +222,7 @@ fn a_write_is_refused_above_the_sibling_limit_but_a_merge_is_not() {
 }
 
 #[test]
-fn a_client_cannot_grow_a_context_without_bound() {
+fn a_client_cannot_grow_a_causal_context_without_bound() {
     let crowd = |actors: std::ops::Range<u64>| -> Context {
         actors.map(|actor| dot(Actor(actor), 1)).collect()
     };
@@ -246,7 +246,7 @@ fn a_client_cannot_grow_a_context_without_bound() {
 }
 
 #[test]
-fn repeating_a_write_changes_nothing() {
+fn applying_the_same_write_twice_leaves_the_object_unchanged() {
     let mut object = Object::default();
     write(&mut object, &Context::default(), (A, 1), "v");
     let once = object.clone();

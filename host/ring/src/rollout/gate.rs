@@ -138,7 +138,8 @@ impl Baseline {
     }
 }
 
-/// The limits that a new version must stay within. Each is a setting of the same name.
+/// The health limits that a new guest version must stay within during a rollout. Each field comes
+/// from the node setting of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Thresholds {
     /// The minimum number of commands that the new version must run before the rollout can advance.
@@ -168,7 +169,7 @@ pub enum Verdict {
     Good,
     /// The new version has run too few commands to be judged.
     TooLittle {
-        /// The number of commands that it has run.
+        /// The number of commands that the new version has run.
         commands: u64,
         /// The number of commands required.
         wanted: u64,
@@ -198,14 +199,16 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     let more = !(old.has_trapped || old.traps > 0) || has_more(new, old, |sample| sample.traps);
     if more && traps > usual + thresholds.traps_per_mille {
         return Verdict::Breach(format!(
-            "{} of {} commands trapped or ran out of time; with the old version {} of {} did",
+            "{} of {} commands trapped or ran out of time in the new version, compared with {} of \
+             {} in the old version",
             new.traps, new.commands, old.traps, old.commands
         ));
     }
     let most = thresholds.memory_percent.max(old.memory_percent);
     if old.memory_percent > 0 && new.memory_percent > most {
         return Verdict::Breach(format!(
-            "an instance uses {} % of the memory limit; the old version uses {} %",
+            "an instance of the new version uses {} % of the memory limit, compared with {} % for \
+             the old version",
             new.memory_percent, old.memory_percent
         ));
     }
@@ -213,7 +216,8 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     let more = has_more(new, old, |sample| sample.errors);
     if compares && more && new.per_mille(new.errors) > thresholds.errors_per_mille {
         return Verdict::Breach(format!(
-            "{} of {} commands failed; with the old version {} of {} did",
+            "{} of {} commands failed in the new version, compared with {} of {} in the old \
+             version",
             new.errors, new.commands, old.errors, old.commands
         ));
     }
@@ -227,7 +231,8 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
         let most = (usual.saturating_mul(thresholds.p99_percent) / 100).max(FAST_US);
         if new.p99_above_us().is_some_and(|above| above >= most) {
             return Verdict::Breach(format!(
-                "99 of 100 commands finished within {}; with the old version within {usual} us",
+                "the new version's p99 command duration is {}, compared with {usual} us for the \
+                 old version",
                 new.p99_us().map_or_else(
                     || "more than a second".to_owned(),
                     |p99| format!("{p99} us")

@@ -40,9 +40,9 @@ pub struct Probe {
 /// Why two versions gave different results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The versions differ.
+    /// The two guest versions really behave differently.
     Versions,
-    /// The old version's results differ from each other by this much.
+    /// The old version is nondeterministic: its reruns differ from each other by this distance.
     Nondeterminism(Distance),
 }
 
@@ -128,7 +128,8 @@ impl Findings {
         tallies.fold(Tally::default(), Tally::and)
     }
 
-    /// Why the rollout must be rolled back, if it must.
+    /// Returns a reason to roll back if the new version's failures or differing results exceed
+    /// `tolerance`.
     #[must_use]
     pub fn breach(&self, tolerance: Tolerance) -> Option<String> {
         let total = self.total();

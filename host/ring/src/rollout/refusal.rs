@@ -9,8 +9,8 @@ use crate::ring::NodeName;
 pub enum RolloutError {
     /// The service already has a rollout in progress.
     #[error(
-        "a rollout of {service} to {version} is under way ({stage}); wait for it, or `host guest \
-         rollback`"
+        "a rollout of {service} to {version} is under way ({stage}); wait for it to finish, or run \
+         `host guest rollback`"
     )]
     UnderWay {
         /// The service.
@@ -36,8 +36,8 @@ pub enum RolloutError {
     },
     /// The version being served is not the one that the rollout starts from.
     #[error(
-        "{node} serves {found} of {service}, not {wanted}; all nodes must serve the same version \
-         before a rollout"
+        "{node} serves version {found} of {service} instead of {wanted}; all nodes must serve the \
+         same version before a rollout"
     )]
     OtherVersion {
         /// The service.
@@ -51,8 +51,8 @@ pub enum RolloutError {
     },
     /// The new version cannot read what is stored.
     #[error(
-        "{version} reads schemas from {reads_from} on, and {written} is stored; it could not read \
-         these values. Pass --force to proceed anyway"
+        "version {version} cannot read the stored values: they have schema {written}, but it reads \
+         only schema {reads_from} and later. Pass --force to proceed anyway"
     )]
     Unreadable {
         /// The new version.
@@ -64,8 +64,9 @@ pub enum RolloutError {
     },
     /// The new version does not read the newer schema that is already stored.
     #[error(
-        "{version} reads schemas up to {reads}, and {stored} is stored; it could not read these \
-         values. First roll out a version that stores schema {reads}, or pass --force"
+        "version {version} cannot read the stored values: they have schema {stored}, but it reads \
+         only up to schema {reads}. First roll out a version that stores schema {reads}, or pass \
+         --force"
     )]
     Older {
         /// The new version.
@@ -77,9 +78,10 @@ pub enum RolloutError {
     },
     /// The old version cannot read what the new one stores.
     #[error(
-        "{version} stores schema {writes}, but the previous version reads only up to {read}: there \
-         would be no way back, and replicas of both versions could not read each other. First roll \
-         out a version that reads both schemas, use one that migrates back, or pass --force"
+        "version {version} stores schema {writes}, but the previous version reads only up to \
+         schema {read}. A rollback would be impossible, and replicas on the previous version could \
+         not read new values. First roll out a version that reads both schemas, use a version that \
+         can migrate values back, or pass --force"
     )]
     OneWay {
         /// The new version.
@@ -119,7 +121,10 @@ pub enum RolloutError {
         stage: String,
     },
     /// The rollout has no further stage to advance to.
-    #[error("everything runs the new version; run `host guest finalize` or `host guest rollback`")]
+    #[error(
+        "all partitions already run the new version; run `host guest finalize` or `host guest \
+         rollback`"
+    )]
     AtTheEnd,
     /// Transfers are in progress, so the rollout cannot be finalized.
     #[error(

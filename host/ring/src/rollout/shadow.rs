@@ -129,7 +129,7 @@ pub enum Expected {
 }
 
 impl Expected {
-    /// Whether this command may differ.
+    /// Whether this command's results are allowed to differ between the two versions.
     #[must_use]
     pub fn has(&self, command: &str) -> bool {
         match self {
@@ -176,7 +176,9 @@ pub(super) fn describe(command: &str, found: &Compared) -> String {
             shadow,
             ..
         } = example;
-        format!(" ({command} {key}: {what} {running}, the old version {shadow})")
+        format!(
+            " (for {command} {key}, the new version {what} {running} and the old version {what} \
+             {shadow})")
     });
     format!(
         "{differ} of {compared} {command} results differed from the old version{}",
@@ -204,8 +206,8 @@ pub fn slower(compared: &BTreeMap<String, Compared>, percent: u64) -> Option<Str
     })?;
     let [new, old] = [new, old].map(|time| time.as_nanos() as f64 / 1e3);
     Some(format!(
-        "{of} of 100 {command} calls ran within {new:.1} us in the guest, but in the old version \
-         within {old:.1} us"
+        "the p{of} duration of {command} calls is {new:.1} us in the new version, compared with \
+         {old:.1} us in the old version"
     ))
 }
 
@@ -257,7 +259,7 @@ impl FailureBudget {
 #[derive(Clone, Copy, Debug)]
 pub struct Throttle {
     per_second: u32,
-    /// The second that `left` applies to.
+    /// The one-second window to which the remaining allowance `left` applies.
     second: u64,
     left: u32,
 }

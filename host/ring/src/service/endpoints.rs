@@ -33,8 +33,8 @@ impl Endpoints {
         });
         if !is_prefix || prefix.len() > PREFIX_BYTES_MAX {
             return Err(format!(
-                "{prefix:.128} is not an endpoint; write http[s]://HOST[:PORT][/PATH] in up to \
-                 {PREFIX_BYTES_MAX} bytes, without user, query or wildcards"
+                "{prefix:.128} is not a valid endpoint; expected http[s]://HOST[:PORT][/PATH] of \
+                 at most {PREFIX_BYTES_MAX} bytes, without a user name, query or wildcards"
             ));
         }
         if self.0.len() >= ENDPOINTS_MAX && !self.0.contains(prefix) {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_prefixes_are_rejected() {
+    fn invalid_endpoint_url_prefixes_are_rejected() {
         for prefix in [
             "",
             "http://",

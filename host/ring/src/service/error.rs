@@ -14,13 +14,15 @@ pub enum ServiceError {
     )]
     Exists(String),
     /// The cluster has no service of this name.
-    #[error("the cluster has no service named {0}; `host service list` shows those it has")]
+    #[error(
+        "the cluster has no service named {0}; `host service list` shows the existing services"
+    )]
     Unknown(String),
     /// A prefixed command name of the new service would shadow another service's unprefixed
     /// command.
     #[error(
-        "{command} is a command of {owner}, which a service of this name could hide; deploy under \
-         another name with --as"
+        "the new service's name would shadow the command {command} of service {owner}; deploy \
+         under another name with --as"
     )]
     Hides {
         /// The unprefixed command name.
@@ -30,9 +32,9 @@ pub enum ServiceError {
     },
     /// The new guest cannot read the rows that a removed service left.
     #[error(
-        "the kept rows of {service} have schemas {oldest} to {newest}, and this version cannot \
-         read all of them; deploy the version that wrote them and upgrade it, or delete the rows \
-         with `host service remove {service} --purge --yes`"
+        "the removed service {service} left rows with schemas {oldest} to {newest}, and this \
+         version cannot read all of them; deploy the version that wrote the rows and then upgrade, \
+         or delete the rows with `host service remove {service} --purge --yes`"
     )]
     Unreadable {
         /// The service.
@@ -63,6 +65,9 @@ pub enum ServiceError {
     )]
     Restoring(String),
     /// The event names a service that is no longer part of this restore.
-    #[error("{0} is no longer part of this restore; it was replaced or is finished")]
+    #[error(
+        "{0} is no longer part of this restore; the service was replaced, or the restore has \
+         already finished"
+    )]
     OtherRestore(String),
 }

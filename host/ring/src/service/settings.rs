@@ -100,7 +100,7 @@ pub struct Limits {
 
 /// A change to some of the [`Settings`]. `None` leaves a setting as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "the fields are those of Settings")]
+#[allow(missing_docs, reason = "each field is documented on `Settings`")]
 pub struct Change {
     pub n: Option<u32>,
     pub r: Option<u32>,
@@ -173,8 +173,8 @@ impl Settings {
         Ok(changed)
     }
 
-    /// Adapts these settings for a service that has rows under the settings `before`: causal rows
-    /// must be converted before they are strong.
+    /// Adjusts these settings for a service whose existing rows were written under the settings
+    /// `before`. If the service changes from causal to strong, its mode becomes `Converting` first.
     ///
     /// # Errors
     /// When a strong service would become causal, or the placement would change.
@@ -199,7 +199,7 @@ impl Settings {
         Ok(self)
     }
 
-    /// [`n`](Self::n) in the type that the ring uses.
+    /// The replica count [`n`](Self::n) as a `u16`.
     #[must_use]
     pub fn replicas(&self) -> u16 {
         u16::try_from(self.n).unwrap_or(u16::MAX)
@@ -208,7 +208,7 @@ impl Settings {
     fn check_replication(&self) -> Result<(), String> {
         let n = self.n;
         if !(1..=N_MAX).contains(&self.replicas()) {
-            return Err(format!("n={n}: a key has 1 to {N_MAX} replicas"));
+            return Err(format!("n={n}: the replica count must be from 1 to {N_MAX}"));
         }
         let counts = [
             ("r", self.r, 1),
@@ -220,7 +220,7 @@ impl Settings {
         ];
         for (name, count, least) in counts {
             if !(least..=n).contains(&count) {
-                return Err(format!("{name}={count}: it must be from {least} to n={n}"));
+                return Err(format!("{name}={count}: the value must be from {least} to n={n}"));
             }
         }
         Ok(())

@@ -45,8 +45,8 @@ impl Services {
         entries.map(|entry| entry.generation).max().unwrap_or(0)
     }
 
-    /// Adds the staged service of a restore. `members` must delete the rows of earlier staged
-    /// services.
+    /// Adds the temporary (staged) service into which a restore loads its rows. The nodes in
+    /// `members` must delete the rows left by earlier, abandoned restores.
     pub(crate) fn stage(
         &mut self,
         restoration: &Restoration,

@@ -38,8 +38,8 @@ impl Groups {
         }
     }
 
-    /// Creates the groups of a service that was converted from causal to strong. The given members,
-    /// one per range in ring order, have the rows.
+    /// Creates the replication groups of a service that was converted from causal to strong.
+    /// `holders` yields, for each range in ring order, the member that has the range's rows.
     pub(crate) fn held_by(
         holders: impl Iterator<Item = MemberId>,
         term: u64,

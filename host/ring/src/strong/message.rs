@@ -13,7 +13,8 @@ use super::Position;
 /// The decoder's allocation limit, in bytes. It is far above the size of any real message, and
 /// keeps a corrupt length field from allocating unbounded memory.
 const BYTES_MAX: usize = 1 << 30;
-/// The decoding limit for messages of up to [`SHORT_BYTES`]. bincode's limit has to be a constant.
+/// The decoder's allocation limit for messages of up to [`SHORT_BYTES`] bytes. bincode needs a
+/// constant limit, so the limit cannot scale with the message length.
 const SHORT_BYTES_MAX: usize = 16 << 20;
 const SHORT_BYTES: usize = 64 << 10;
 
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_with_the_most_items_per_byte_decode_below_and_above_the_short_limit() {
+    fn decoder_allocation_limits_accept_valid_messages_with_many_tiny_items() {
         let empty = Span {
             from: Vec::new(),
             until: None,

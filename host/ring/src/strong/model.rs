@@ -79,7 +79,8 @@ impl Rows for Store {
     }
 }
 
-/// The writes that a command saw, and those that had been acknowledged when it ran.
+/// A command's reply in the model: the writes that the command saw, and the writes that it had to
+/// see because they were already acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Reply {
     saw: Writes,
@@ -550,7 +551,7 @@ impl Model for Bounds {
 }
 
 #[test]
-fn every_interleaving_within_the_bounds_is_linearizable() {
+fn strong_protocol_is_linearizable_in_an_exhaustive_bounded_model_check() {
     let faults = std::env::var("MODEL_FAULTS").map_or(1, |text| text.parse().unwrap());
     let bounds = Bounds {
         removed: None,
@@ -624,7 +625,7 @@ fn walk(removed: Option<Rule>, states: usize) -> impl Checker<Bounds> {
 }
 
 #[test]
-fn long_random_runs_are_linearizable() {
+fn strong_protocol_is_linearizable_in_long_random_model_runs() {
     walk(None, 1_000_000).assert_properties();
 }
 

@@ -33,7 +33,8 @@ pub(super) struct Primary {
 pub(super) struct Disk {
     durable: Option<Position>,
     confirmed: u64,
-    /// The disk sync in progress: the last pending reply and the log position that it covers.
+    /// The disk sync in progress, as the sequence number of the last client reply and the log
+    /// position that the sync will make durable.
     syncing: Option<(u64, Option<Position>)>,
     /// The last disk sync failed, so the next sync is delayed until the next tick.
     has_failed: bool,
@@ -138,7 +139,8 @@ impl Primary {
         confirmed.filter(|_| self.is_open).unwrap_or(0)
     }
 
-    /// Whether every member has all that the primary has written.
+    /// Whether every in-sync member has acknowledged all of the primary's log entries, and the
+    /// primary's own disk is synced.
     pub(super) fn is_drained(&self, context: &Context) -> bool {
         let is_synced = self.disk.syncing.is_none() && !self.disk.has_failed;
         is_synced && self.awaited(context).all(Follower::is_idle)

@@ -156,7 +156,7 @@ fn completing_a_restore_replaces_all_its_services_without_moving_restored_rows()
 }
 
 #[test]
-fn restore_lease_expires_only_without_renewal_and_an_expired_restore_cannot_complete() {
+fn restore_cannot_complete_after_its_lease_expires_for_lack_of_renewal() {
     let renewed = [restore(1, &["a"], true), LeaseEvent::Renew(1).into()];
     let mut map = after(&renewed);
     map.apply(&LeaseEvent::Expire(1, 0).into()).unwrap();
@@ -238,7 +238,7 @@ fn event() -> impl Strategy<Value = MapEvent> {
 
 proptest! {
     #[test]
-    fn storage_name_is_either_in_use_or_purged_and_is_never_reused(events in prop::collection::vec(event(), 0..60)) {
+    fn storage_name_of_a_purged_service_is_never_reused(events in prop::collection::vec(event(), 0..60)) {
         let (mut map, mut gone) = (after(&[]), BTreeSet::new());
         for event in events {
             let before = stored(&map);
@@ -254,7 +254,7 @@ proptest! {
 }
 
 #[test]
-fn effects_pause_survives_a_restore_can_be_set_by_one_and_is_cleared_by_a_purge() {
+fn restore_keeps_or_sets_a_services_paused_effects_flag_and_purge_clears_it() {
     let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);
