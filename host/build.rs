@@ -34,8 +34,8 @@ fn main() -> Result<()> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("..");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let workspace = read(&root.join("Cargo.toml"))?;
-    // Watch only these folders as a whole. Cargo watches folders recursively, so in folders that
-    // may contain build artifacts, `read` registers each file separately.
+    // Register only these folders for `rerun-if-changed`. Cargo watches a folder recursively, and
+    // other folders may contain build artifacts, so `read` registers their files individually.
     for folder in ["wit", "guest-sdk/src", "guest-sdk/tests", "host/templates"] {
         println!("cargo::rerun-if-changed={}", root.join(folder).display());
     }

@@ -325,14 +325,14 @@ mod tests {
     }
 
     #[test]
-    fn rejected_preload_write_is_retried_a_limited_number_of_times() {
+    fn rejected_write_during_key_preloading_is_retried_a_limited_number_of_times() {
         assert_eq!(filled(node(|place| place == 2), false).unwrap(), [12]);
         let error = filled(node(|place| place >= 2), false).unwrap_err();
         assert!(error.to_string().contains("BUSY try again"), "{error}");
     }
 
     #[test]
-    fn stop_flag_aborts_the_preload() {
+    fn stop_flag_aborts_preloading_the_benchmark_keys() {
         let ended = filled(node(|_| false), true);
         assert!(matches!(ended, Err(BenchError::Stopped)), "{ended:?}");
     }
@@ -347,11 +347,11 @@ mod tests {
         let node = "127.0.0.1:1".parse().unwrap();
         let words = |code| not_connected(node, std::io::Error::from_raw_os_error(code)).to_string();
         assert!(words(libc::EMFILE).contains("ulimit -n"));
-        assert!(words(libc::ECONNREFUSED).contains("is it running?"));
+        assert!(words(libc::ECONNREFUSED).contains("the node is running"));
     }
 
     #[test]
-    fn info_gives_name_and_version_and_a_pid_only_for_local_nodes() {
+    fn node_name_and_version_are_parsed_from_info_but_the_pid_only_for_local_nodes() {
         let text = "# Server\r\nredis_version:7.0.0\r\nvnode_host_version:0.1.0\r\nnode:a@x\r\nprocess_id:42\r\n";
         let facts = read_facts("127.0.0.1:1".parse().unwrap(), text);
         assert_eq!(facts.name.as_deref(), Some("a@x"));

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comparison_has_metric_ratios_and_differing_settings() {
+    fn benchmark_comparison_reports_metric_ratios_and_differing_settings() {
         let (a, mut b) = (sample(2), sample(4));
         b.operations[0].rate_per_second = 150.0;
         b.operations[2].name = "got".into();

@@ -164,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn operation_csv_round_trips(windows in prop::collection::vec(row(), 0..9)) {
+        fn benchmark_results_round_trip_through_csv(windows in prop::collection::vec(row(), 0..9)) {
             let operation = Operation {
                 name: "put".into(), command: "PUT {key} {value}".into(), weight: 1, successful: 0, failed: 0,
                 rate_per_second: 0.0, latency_microseconds: Latency::default(), percentiles: vec![], windows,
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_csv_error_names_the_line() {
+    fn error_for_an_invalid_csv_file_names_the_line() {
         assert!(parse_operation("").is_err_and(|error| error.contains("first line")));
         assert!(parse_operation("a,b\n1,2\n").is_err_and(|error| error.contains(COLUMNS)));
         for bad in [

@@ -59,7 +59,9 @@ impl Mark {
 }
 
 /// The syntax hint for parse errors.
-const FORM: &str = "write it as TIME:kill NODE, TIME:stop NODE, TIME:cont NODE or TIME:run COMMAND, such as \"10s:kill node2\"";
+const FORM: &str =
+    "write the fault as TIME:kill NODE, TIME:stop NODE, TIME:cont NODE or TIME:run COMMAND, such \
+     as \"10s:kill node2\"";
 
 impl FromStr for Fault {
     type Err = String;
@@ -173,7 +175,8 @@ fn process(node: &NodeFacts) -> Result<u32, String> {
     match listens(process, address.port()) {
         true => Ok(process),
         false => Err(format!(
-            "process {process} of this machine does not listen at {address}, so it is not the node"
+            "local process {process} is not listening on {address}, so it cannot be the node's \
+             process"
         )),
     }
 }
@@ -255,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn fault_parses_into_a_time_and_an_action() {
+    fn fault_specification_is_parsed_into_a_time_and_an_action() {
         let signal = |signal, node: &str| Action::Signal(signal, node.into());
         for (text, seconds, action, label) in [
             ("10s:kill node2", 10, signal("KILL", "node2"), "kill node2"),
@@ -287,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_fault_error_shows_the_syntax() {
+    fn error_for_an_invalid_fault_specification_shows_the_expected_syntax() {
         for (text, why) in [
             ("kill node2", "the time is missing"),
             ("soon:kill a", "\"soon\" is not a valid time"),
@@ -305,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_found_by_name_short_name_or_address() {
+    fn fault_target_node_is_found_by_full_name_short_name_or_address() {
         let at = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let mut nodes = [node("a", at(1), None), node("b", at(2), None)];
         for wanted in ["b", "b@test", "127.0.0.1:2"] {
@@ -341,13 +344,13 @@ mod tests {
                 .act(Duration::ZERO, &mut nodes, &Dialer::default())
                 .error
                 .unwrap();
-            assert!(error.contains("does not listen at 127.0.0.1:"), "{error}");
+            assert!(error.contains("is not listening on 127.0.0.1:"), "{error}");
         }
         assert!(other.wait().unwrap().success());
     }
 
     #[test]
-    fn failed_shell_command_is_reported() {
+    fn failure_of_a_fault_injection_shell_command_is_reported() {
         for (line, error) in [
             ("0s:run exit 7", Some("exit status: 7")),
             ("0s:run true", None),

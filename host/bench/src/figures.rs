@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_grouped_and_short() {
+    fn numbers_are_formatted_with_thousands_separators_or_k_and_m_suffixes() {
         let table = [
             (0, "0"),
             (999, "999"),
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn latencies_have_three_digits_and_a_unit() {
+    fn latencies_are_formatted_with_three_significant_digits_and_a_unit() {
         let table = [
             (0.0, "-"),
             (94.4, "94 µs"),

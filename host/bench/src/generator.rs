@@ -394,8 +394,8 @@ impl<'a> Generator<'a> {
     fn send_due(&mut self) {
         let now = self.now();
         let count = self.slots.len();
-        // `passed` counts consecutive connections that cannot take another request. Stop once that
-        // is all of them.
+        // `passed` counts consecutive connections that cannot take another request. The loop ends
+        // when no connection can take one.
         let mut passed = 0;
         while passed < count {
             let number = self.next_slot % count.max(1);
@@ -462,7 +462,7 @@ impl<'a> Generator<'a> {
         slot.filled = 0;
         slot.node = (slot.node + 1) % nodes;
         slot.failed += 1;
-        // Reconnect at once until every node has been tried, and only then pause.
+        // Try the next node immediately. Pause only after connecting has failed for every node.
         let wait = if slot.failed % nodes == 0 {
             RETRY
         } else {
@@ -499,7 +499,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reply_after_the_end_is_counted_without_extending_the_run() {
+    fn reply_that_arrives_after_the_benchmark_ends_is_counted_without_extending_its_duration() {
         let shared = shared(Workload::named("write").unwrap());
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let node = listener.local_addr().unwrap();

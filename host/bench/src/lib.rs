@@ -52,8 +52,8 @@ pub use workload::Workload;
 pub enum BenchError {
     /// The connection to a node failed.
     #[error(
-        "no node answers Redis clients\n  in: {node}\n  next: is it running? name another with \
-         --node ADDR, or the cluster's HTTP address with -e URL"
+        "cannot connect to the node's RESP port\n  in: {node}\n  next: check that the node is \
+         running; select another node with --node ADDR, or another cluster with -e URL"
     )]
     Connect {
         /// The node's RESP address.
@@ -74,12 +74,12 @@ pub enum BenchError {
     },
     /// The connections exceed the process's open-file limit.
     #[error(
-        "the open-file limit is too low for this many connections\n  next: `ulimit -n 65536` \
-         raises it in this shell; or use fewer --workers"
+        "the open-file limit is too low for this many connections\n  next: raise the limit with \
+         `ulimit -n 65536`, or use fewer --workers"
     )]
     Files(#[source] std::io::Error),
     /// The run was interrupted before measurement began.
-    #[error("stopped before all keys were filled, so nothing was measured")]
+    #[error("the benchmark was stopped while preloading keys, so nothing was measured")]
     Stopped,
     /// A node returned an error or an unexpected reply while the run was being prepared.
     #[error(
@@ -100,8 +100,8 @@ pub enum BenchError {
     Keys(String),
     /// A scheduled fault cannot be injected.
     #[error(
-        "cannot {label:?}: {why}\n  next: `host cluster status` has the names of nodes; only nodes \
-         on this machine can be signalled"
+        "cannot inject the fault {label:?}: {why}\n  next: `host cluster status` lists the node \
+         names; only nodes on this machine can be signalled"
     )]
     Fault {
         /// A short description of the fault.

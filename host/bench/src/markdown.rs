@@ -93,7 +93,7 @@ fn operations(out: &mut String, report: &Report) -> std::fmt::Result {
         )?;
     }
     let from = match report.settings.rate_per_second {
-        Some(_) => "the time at which the operation was meant to be sent",
+        Some(_) => "the time at which the operation was scheduled to be sent",
         None => "the time at which the operation was sent",
     };
     writeln!(
@@ -163,7 +163,7 @@ fn conditions(out: &mut String, report: &Report) -> std::fmt::Result {
     if let Some(filled) = &report.filled {
         writeln!(
             out,
-            "- {} keys were filled before the run, in {:.2} s",
+            "- {} keys were preloaded before the run, in {:.2} s",
             grouped(filled.keys),
             filled.seconds
         )?;

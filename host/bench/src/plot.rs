@@ -12,7 +12,7 @@ use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 use scale::Axis;
 
-/// Layout, in pixels.
+/// Width of the SVG image. This and the following layout constants are in pixels.
 const WIDTH: u32 = 960;
 const HEADER_HEIGHT: u32 = 62;
 const PANEL_HEIGHT: u32 = 330;
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn markup_in_labels_is_escaped() {
+    fn markup_in_chart_labels_is_escaped() {
         let svg = picture("t&t", "e", &[panel(vec![])]);
         assert!(
             svg.contains("a &lt; b &amp; c")
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn long_labels_are_truncated() {
+    fn long_chart_labels_are_truncated() {
         assert_eq!(shortened("kill node2", 10), "kill node2");
         assert_eq!(shortened("host --vnode kv", 6), "host…");
         assert_eq!(shortened("ääää", 3), "ää…");

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn output_matches_the_splitmix64_test_vector() {
+    fn random_generator_matches_the_splitmix64_test_vector() {
         let mut rng = SplitMix64(1_234_567);
         let published = [
             6_457_827_717_110_365_317,
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_below_a_bound_are_uniform() {
+    fn bounded_random_numbers_are_uniformly_distributed() {
         let mut rng = SplitMix64::of(1, 0);
         let mut seen = [0_u32; 10];
         for _ in 0..100_000 {
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_start_at_first_key_and_do_not_overflow() {
+    fn benchmark_key_range_starts_at_the_configured_first_key_and_does_not_overflow() {
         for exponent in [None, Some(0.9)] {
             let mut rng = SplitMix64::of(3, 0);
             let keys = Keys::new(1000, 5, exponent).unwrap();
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn each_seed_and_worker_gets_a_distinct_sequence() {
+    fn each_combination_of_seed_and_worker_gets_a_distinct_random_sequence() {
         let first = |seed, worker| SplitMix64::of(seed, worker).number();
         let all: std::collections::BTreeSet<u64> = (0..30)
             .flat_map(|seed| (0..30).map(move |worker| first(seed, worker)))

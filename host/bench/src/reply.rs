@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reply_type_is_parsed() {
+    fn every_resp_reply_type_is_parsed() {
         assert_eq!(one(b"+OK\r\n"), Reply::Simple(b"OK"));
         assert_eq!(one(b"-ERR no\r\n"), Reply::Error(b"ERR no"));
         assert_eq!(one(b":-7\r\n"), Reply::Int(-7));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_replies_are_rejected() {
+    fn malformed_resp_replies_are_rejected() {
         for bytes in [
             &b"hello\r\n"[..],
             b"+OK\rx",

@@ -134,7 +134,7 @@ fn report_totals_equal_the_sum_over_all_sampling_windows() {
 }
 
 #[test]
-fn report_round_trips_and_a_newer_format_is_rejected() {
+fn benchmark_report_round_trips_through_json_and_a_newer_format_is_rejected() {
     let text = serde_json::to_string(&sample(2)).unwrap();
     let again = Report::parse(&text).unwrap();
     assert_eq!(serde_json::to_string(&again).unwrap(), text);
@@ -144,7 +144,7 @@ fn report_round_trips_and_a_newer_format_is_rejected() {
 }
 
 #[test]
-fn markdown_lists_failures_faults_and_unsent_operations() {
+fn markdown_report_lists_failures_injected_faults_and_unsent_operations() {
     let page = markdown(&sample(2));
     for words in [
         "| put | 100 | 0 | 100 µs | 109 µs | 100 µs | 100 µs | 100 µs | 1.00 ms | 1.00 ms |",
@@ -161,7 +161,7 @@ fn markdown_lists_failures_faults_and_unsent_operations() {
 }
 
 #[test]
-fn graphs_label_every_series_and_fault() {
+fn benchmark_graphs_label_every_series_and_injected_fault() {
     let pictures = graphs::of_report(&sample(2));
     // Each series has an entry in the legend, and a curve if it has values.
     let lines = |svg: &str| svg.matches("stroke-width=\"3\" points").count();
@@ -207,7 +207,7 @@ fn graphs_label_every_series_and_fault() {
 }
 
 #[test]
-fn run_without_replies_produces_valid_graphs() {
+fn benchmark_without_any_replies_produces_valid_graphs() {
     let mut report = sample(2);
     report.operations.iter_mut().for_each(|operation| {
         operation.windows.clear();
@@ -221,7 +221,7 @@ fn run_without_replies_produces_valid_graphs() {
 }
 
 #[test]
-fn markup_from_users_and_servers_is_escaped() {
+fn benchmark_report_escapes_markup_from_users_and_servers() {
     let mut report = sample(2);
     report.marks[0].label = "echo `date` <b>\n# *now*".into();
     report.failures[0].first = "ERR <b> a\\|b".into();

@@ -84,7 +84,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn threads_divide_the_scheduled_operations_among_themselves(rate in 1..5_000_u64, lanes in 1..5_u64, ms in 0..2_000_u64, taken in 0..100_usize) {
+        fn load_generator_threads_divide_the_scheduled_operations_among_themselves(rate in 1..5_000_u64, lanes in 1..5_u64, ms in 0..2_000_u64, taken in 0..100_usize) {
             let end = Duration::from_millis(ms);
             let mut all = Vec::new();
             for lane in 0..lanes {

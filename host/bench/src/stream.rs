@@ -83,7 +83,7 @@ impl<S: Read + Write> Read for Stream<S> {
             match self.receive(&mut byte)? {
                 0 => return Ok(0),
                 _ if byte == [*expected] => self.awaited = rest,
-                _ => return Err(Error::other("the node refuses the credentials")),
+                _ => return Err(Error::other("the node rejected the credentials")),
             }
         }
         self.receive(into)

@@ -56,7 +56,8 @@ impl Values {
             let at = usize::try_from(bits).unwrap_or_default();
             LETTERS.get(at).copied().unwrap_or(b'A')
         };
-        // Pad the block by one value's size, so that a slice can start anywhere in it.
+        // Extend the block of random text by the size of one value, so that a value can start at
+        // any offset below `BLOCK`.
         Self {
             run,
             size,
@@ -148,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn value_yields_its_write_id_and_is_rejected_under_a_different_key(
+        fn benchmark_value_identifies_its_write_and_fails_verification_under_another_key(
             run: u64, size in 0..300_usize, key: u64, other: u64, worker: u16, seq in 0..1_u64 << 48, flip: prop::sample::Index,
         ) {
             let values = Values::new(run, size);
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn value_of_the_wrong_length_is_classified_as_not_written_by_this_run() {
+    fn benchmark_value_of_the_wrong_length_fails_verification() {
         let values = Values::new(1, 10);
         assert_eq!(values.origin(1, b"short"), Origin::Foreign);
         assert_eq!(values.origin(1, b"ten bytes."), Origin::Headerless);

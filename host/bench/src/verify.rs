@@ -8,8 +8,8 @@ use super::reply::Reply;
 use super::values::{LOADER, Origin, Values, WriteId};
 use super::workload::Check;
 
-/// What a worker knew about a key when it sent a request. The reply is verified against this state,
-/// because the request need not see writes that were acknowledged later.
+/// A worker's knowledge of a key at the time when it sent a request. The reply is verified against
+/// this snapshot, because a request need not see writes that were acknowledged after it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Known {
     /// Nothing is known, so any value or nil is correct.
@@ -91,9 +91,9 @@ pub(super) struct ReplyContext<'a> {
 }
 
 impl ReplyContext<'_> {
-    /// Whether the value written by `write_id` is stale, given that this worker's put `seq` was
-    /// acknowledged. A value from a failed put is never stale, because that put may take effect
-    /// late.
+    /// Whether a read that returned the value of `write_id` is stale, because this worker's newer
+    /// put `seq` was already acknowledged. The value of a failed put is never stale, since a failed
+    /// put may take effect late.
     fn knows_newer(&self, write_id: WriteId, seq: u64) -> bool {
         let pending = |history: &History| history.may_still_apply(write_id.seq);
         match write_id.worker {
@@ -164,8 +164,9 @@ impl History {
         self.pending.push_back(seq);
     }
 
-    /// Whether put `seq` failed, and so may still take effect late. Once old failures have been
-    /// evicted, this is also true for any put that is older than the oldest recorded failure.
+    /// Whether the put with sequence number `seq` may have failed, and so may still take effect
+    /// late. If the list of failed puts is full, any put older than the whole list is assumed to
+    /// have failed.
     fn may_still_apply(&self, seq: u64) -> bool {
         let full = self.pending.len() == self.capacity;
         let forgotten = full && self.pending.front().is_some_and(|first| seq < *first);
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn unwritten_key_may_have_any_value_but_preloaded_key_needs_a_value_from_this_run() {
+    fn read_verification_accepts_any_value_for_an_unwritten_key_but_not_for_a_preloaded_key() {
         for reply in [Reply::Nil, Reply::Bulk(b"something")] {
             assert_eq!(verified(Check::Get, Known::Nothing, reply), Ok(None));
         }
@@ -338,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn decreasing_counter_is_reported_as_stale() {
+    fn counter_read_lower_than_an_earlier_value_is_reported_as_stale() {
         let table = [
             (Check::Increment, Known::Nothing, 1, Ok(Some(1))),
             (Check::Increment, Known::Seen(5), 6, Ok(Some(6))),
@@ -361,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn history_keeps_the_highest_sequence_number_per_key_and_limits_its_size() {
+    fn worker_write_history_keeps_the_highest_sequence_number_per_key_and_has_a_size_limit() {
         let mut rng = SplitMix64::of(1, 1);
         let mut history = History::new(10);
         assert_eq!(history.any(&mut rng), None);

@@ -283,7 +283,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_reply_is_counted_once_and_windows_are_contiguous(steps in prop::collection::vec((0..700_u64, 0..3_u8), 0..60), duration in 1..20_000_u64) {
+        fn sampling_windows_are_contiguous_and_count_every_reply_once(steps in prop::collection::vec((0..700_u64, 0..3_u8), 0..60), duration in 1..20_000_u64) {
             let mut windows = Windows::new(cells(1), SECOND, ms(duration));
             let (mut now, mut good, mut bad) = (0, 0, 0);
             let mut closed = Vec::new();

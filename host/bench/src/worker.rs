@@ -266,7 +266,7 @@ impl Worker {
 fn explain(request: &InFlight, reply: Reply<'_>, violation: Violation) -> String {
     let known = match request.known {
         Known::Nothing => "no earlier value is known".into(),
-        Known::Loaded => "the key was filled before the run".into(),
+        Known::Loaded => "the key was preloaded before the run".into(),
         Known::Seen(number) => format!("{number} was acknowledged"),
     };
     let shown = match reply {
@@ -284,10 +284,12 @@ fn explain(request: &InFlight, reply: Reply<'_>, violation: Violation) -> String
         Reply::Error(_) | Reply::Other => "something else".into(),
     };
     let next = match violation {
-        Violation::Wrong => "; if another run uses the same keys, separate them with --first-key",
+        Violation::Wrong =>
+            "; if another benchmark run uses the same keys, give each run its own key range with \
+             --first-key",
         _ => "",
     };
-    format!("key {}: {known}, the answer is {shown}{next}", request.key)
+    format!("key {}: {known}; the reply was {shown}{next}", request.key)
 }
 
 #[cfg(test)]

@@ -111,7 +111,7 @@ fn worker_reports_no_failures_for_a_correct_store_and_detects_lost_puts() {
 }
 
 #[test]
-fn stale_and_swapped_values_are_detected() {
+fn benchmark_worker_detects_stale_values_and_values_of_other_keys() {
     let shared = shared(Workload::named("rkv").unwrap());
     for (kind, falsify) in [
         (
@@ -174,7 +174,7 @@ fn unacknowledged_put_that_takes_effect_late_is_not_reported_as_incorrect() {
 }
 
 #[test]
-fn error_replies_are_counted_by_error_code_and_missing_replies_by_cause() {
+fn benchmark_worker_counts_error_replies_by_error_code_and_missing_replies_by_cause() {
     let shared = shared(Workload::named("write").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
     (0..4).for_each(|_| worker.enqueue(&shared, Duration::ZERO, Duration::ZERO));
@@ -203,7 +203,7 @@ fn error_replies_are_counted_by_error_code_and_missing_replies_by_cause() {
 }
 
 #[test]
-fn unsolicited_and_non_resp_replies_are_malformed() {
+fn benchmark_worker_rejects_unsolicited_and_non_resp_replies() {
     let shared = shared(Workload::named("write").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
     assert_eq!(
@@ -218,7 +218,7 @@ fn unsolicited_and_non_resp_replies_are_malformed() {
 }
 
 #[test]
-fn scan_continues_from_the_returned_cursor() {
+fn scan_workload_continues_from_the_returned_cursor() {
     let shared = shared(Workload::named("scan").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
     worker.enqueue(&shared, Duration::ZERO, Duration::ZERO);

@@ -60,8 +60,8 @@ pub enum WorkloadError {
     Unknown(String),
     /// A command template cannot be parsed.
     #[error(
-        "{template:?} is not a valid command: {why}\n  next: write it as in redis-cli, with \
-         {{key}} and {{value}} where a key and a value go"
+        "{template:?} is not a valid command: {why}\n  next: write the command as in redis-cli, \
+         with {{key}} and {{value}} as placeholders"
     )]
     Template {
         /// The template as written.
@@ -87,8 +87,8 @@ pub enum WorkloadError {
 /// An operation of a built-in workload: name, weight, check and command.
 type Row = (&'static str, u64, Check, &'static str);
 const RKV: &[Row] = &[
-    // The operation mix of Basho's benchmark driver in the riak_core tutorial. Its keys are plain
-    // numbers.
+    // The operations and weights match Basho's benchmark driver in the riak_core tutorial, which
+    // uses plain numbers as keys.
     ("put", 10, Check::Put, "PUT {key} {value}"),
     ("get-own-puts", 3, Check::GetOwnPut, "GET {key}"),
     ("get", 2, Check::Get, "GET {key}"),
@@ -305,7 +305,7 @@ impl Template {
         };
         let line = format!("{}\r\n", template.trim());
         if line.starts_with('*') {
-            return Err(wrong("the command begins with '*'".into()));
+            return Err(wrong("a command may not begin with '*'".into()));
         }
         let mut args = Args::default();
         let limits = Limits::default();
@@ -316,7 +316,7 @@ impl Template {
         };
         let words: Vec<Vec<Part>> = args.of(line.as_bytes()).iter().map(parts).collect();
         if !whole || words.is_empty() {
-            return Err(wrong("the text is not one line with a command".into()));
+            return Err(wrong("the template must be a single line that contains a command".into()));
         }
         Ok(Self { words })
     }

@@ -40,7 +40,7 @@ fn command_template_is_filled_in_and_encoded_as_a_resp_request() {
 }
 
 #[test]
-fn invalid_template_is_rejected() {
+fn invalid_benchmark_command_template_is_rejected() {
     for template in ["", "  ", "SET 'k", "*1", "a\r\nb"] {
         let error = Template::parse(template).unwrap_err().to_string();
         assert!(
@@ -51,7 +51,7 @@ fn invalid_template_is_rejected() {
 }
 
 #[test]
-fn custom_commands_get_unique_operation_names() {
+fn custom_benchmark_commands_get_unique_operation_names() {
     let commands = [
         "SET a{key} {value}",
         "get {key}",
@@ -121,7 +121,7 @@ fn mix_option_sets_operation_weights_by_name_or_by_position() {
 }
 
 #[test]
-fn invalid_mix_error_includes_a_valid_example() {
+fn error_for_an_invalid_operation_mix_includes_a_valid_example() {
     for (mix, why) in [
         ("1:2", "2 weights for 3 operations"),
         ("1:2:x", "\"x\" is not a valid weight"),
@@ -157,7 +157,7 @@ fn workers_record_their_writes_only_if_the_workload_verifies_reads() {
 
 proptest! {
     #[test]
-    fn operation_is_drawn_if_and_only_if_its_weight_is_nonzero(weights in prop::collection::vec(0..20_u32, 3)) {
+    fn workload_selects_an_operation_if_and_only_if_its_weight_is_nonzero(weights in prop::collection::vec(0..20_u32, 3)) {
         prop_assume!(weights[0] > 0);
         let mix = format!("{}:{}:{}", weights[0], weights[1], weights[2]);
         let workload = Workload::named("rkv").unwrap().mixed(&mix).unwrap();

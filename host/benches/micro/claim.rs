@@ -41,7 +41,9 @@ fn one_joins(bencher: Bencher, (nodes, partitions): (usize, usize)) {
 /// Prints how long the ring claim takes when one node joins, and how many partitions it moves. The
 /// moves are compared with the minimum possible, which is the new node's share of the ring.
 pub(crate) fn print() {
-    println!("claim of a new ring and of one join, n={N}; limits: 1 s, 1.2x the minimum moves");
+    println!(
+        "ring claim for a new ring and for one joining node, n={N}; a claim may take at most 1 s \
+         and move at most 1.2x the minimum number of partitions");
     println!(
         "{:>6}{:>12}{:>12}{:>12}{:>8}{:>8}{:>8}{:>8}",
         "nodes", "partitions", "scratch ms", "join ms", "moved", "least", "ratio", "unsafe"

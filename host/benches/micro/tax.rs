@@ -19,7 +19,9 @@ const COMMANDS: usize = 12_800;
 
 /// Prints the native and guest time per command for each backend, command and batch size.
 pub(crate) fn print() {
-    println!("ns per command, {ROUNDS} alternating rounds; guest/native limit 2.0x, goal 1.3x");
+    println!(
+        "nanoseconds per command over {ROUNDS} alternating rounds; the ratio of guest to native \
+         time must be at most 2.0 (goal: 1.3)");
     println!(
         "{:<8}{:<8}{:>7}{:>10}{:>10}{:>9}",
         "store", "", "batch", "native", "guest", "ratio"

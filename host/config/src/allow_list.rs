@@ -13,7 +13,8 @@ pub struct AllowList(Vec<Entry>);
 enum Entry {
     /// An allowed host: an exact name, a `*.suffix` pattern, or `*` for any host.
     Host(String),
-    /// An allowed origin, written as in a browser's `Origin` header, and the host name in it.
+    /// An allowed origin. `origin` is written as in a browser's `Origin` header, and `host` is its
+    /// host name.
     Origin { origin: String, host: String },
 }
 
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_match_by_name_or_by_suffix() {
+    fn http_allow_list_matches_hosts_by_exact_name_or_wildcard_suffix() {
         let allowed = list("DB.example, *.svc,https://ops.example").unwrap();
         for name in ["db.Example", "a.b.svc", "ops.example"] {
             assert!(allowed.has_host(name), "{name}");
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn origins_are_compared_as_browsers_send_them() {
+    fn http_allow_list_matches_origins_by_scheme_host_and_port() {
         let allowed = list("https://a.example:443/,http://b.example:8080,https://[::1]").unwrap();
         assert_eq!(
             allowed.to_string(),
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_entries_are_rejected() {
+    fn malformed_http_allow_list_entries_are_rejected() {
         for text in [
             "a:80",
             "a*",

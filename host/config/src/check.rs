@@ -12,8 +12,8 @@ fn readable_value_bytes(config: &Config) -> usize {
     config.memory_per_vnode / crate::VALUE_COPIES
 }
 
-/// Adjusts size limits that are still at their defaults, so that the largest value can be read
-/// back.
+/// Adjusts the value and reply size limits, unless they were set explicitly, so that a guest can
+/// read and return a value of the maximum size.
 pub(super) fn fit_defaults(config: &mut Config) {
     let is_default = |key| config.origin(key) == Origin::Default;
     let (mut value, mut reply) = (config.limits.value_bytes_max, config.limits.reply_bytes_max);
@@ -30,8 +30,8 @@ pub(super) fn fit_defaults(config: &mut Config) {
     (config.limits.value_bytes_max, config.limits.reply_bytes_max) = (value, reply);
 }
 
-/// Fails on the first pair of settings that conflict. The error names the setting that was set
-/// explicitly.
+/// Checks that the settings are consistent with each other, and returns an error for the first
+/// conflict. The error names the conflicting setting that the user set explicitly.
 pub(super) fn check(config: &Config, file: &Contents) -> Result<(), ConfigError> {
     quorums(config)?;
     services(config, file)?;
@@ -41,21 +41,22 @@ pub(super) fn check(config: &Config, file: &Contents) -> Result<(), ConfigError>
         return Err(conflict(
             config,
             &["limits.reply_bytes_max", "limits.value_bytes_max"],
-            "a reply must have room for one value and its framing; raise limits.reply_bytes_max",
+            "the reply size limit must fit the largest value plus its framing; raise \
+             limits.reply_bytes_max",
         ));
     }
     if limits.value_bytes_max > readable_value_bytes(config) {
         return Err(conflict(
             config,
             &["limits.value_bytes_max", "memory_per_vnode"],
-            "a guest needs four times the size of a value to read it; raise memory_per_vnode",
+            "guest memory must be at least four times the value size limit; raise memory_per_vnode",
         ));
     }
     if limits.key_bytes_max > limits.value_bytes_max {
         return Err(conflict(
             config,
             &["limits.key_bytes_max", "limits.value_bytes_max"],
-            "keys may not be longer than values; lower limits.key_bytes_max",
+            "the key size limit may not exceed the value size limit; lower limits.key_bytes_max",
         ));
     }
     Ok(())
@@ -66,7 +67,7 @@ fn quorums(config: &Config) -> Result<(), ConfigError> {
     for (key, value) in [("r", replication.r), ("w", replication.w)] {
         if value > replication.n {
             let why = format!(
-                "{key}={value} waits for more replicas than there are (n={})",
+                "{key}={value} exceeds the number of replicas (n={})",
                 replication.n
             );
             return Err(conflict(config, &[key, "n"], &why));
@@ -93,7 +94,7 @@ fn services(config: &Config, file: &Contents) -> Result<(), ConfigError> {
             if let Some(value) = value.filter(|value| *value > n) {
                 return refuse(
                     name,
-                    format!("{name}={value} waits for more replicas than there are (n={n})"),
+                    format!("{name}={value} exceeds the number of replicas (n={n})"),
                 );
             }
         }

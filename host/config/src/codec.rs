@@ -49,11 +49,11 @@ pub(super) trait Codec {
     fn show(value: &Self::Value) -> String;
 }
 
-/// A count from MIN to MAX.
+/// Codec for a whole number from `MIN` to `MAX`.
 pub(super) struct Count<const MIN: usize, const MAX: usize>;
-/// A number of bytes, within MIN and MAX.
+/// Codec for a size from `MIN` to `MAX` bytes.
 pub(super) struct Bytes<const MIN: u64, const MAX: u64>;
-/// A duration from MIN to MAX milliseconds.
+/// Codec for a duration from `MIN` to `MAX` milliseconds.
 pub(super) struct Time<const MIN: u64, const MAX: u64>;
 /// A size of at least 1 MiB, 0 for no limit, or `auto`.
 pub(super) struct MemoryLimit;
@@ -61,7 +61,7 @@ pub(super) struct MemoryLimit;
 pub(super) struct Replicas;
 /// The base port, which is the first of three consecutive ports.
 pub(super) struct Port;
-/// A power of two from 8 to 4096.
+/// Codec for the number of partitions, a power of two from 8 to 4096.
 pub(super) struct RingSize;
 /// HOST:PORT to connect to, where the host may be a name.
 pub(super) struct Endpoint;
@@ -69,9 +69,9 @@ pub(super) struct Endpoint;
 pub(super) struct Contact;
 /// A boolean. A flag without a value means true.
 pub(super) struct Switch;
-/// The identity of a node.
+/// Codec for a node name.
 pub(super) struct NodeName;
-/// A directory.
+/// Codec for a directory path.
 pub(super) struct Directory;
 /// A short printable label, such as a rack name.
 pub(super) struct Label;
@@ -247,7 +247,9 @@ impl Codec for Port {
 
     fn parse(text: &str) -> Result<u16, String> {
         text.parse().ok().filter(|port| *port <= u16::MAX - 2).ok_or_else(|| {
-            format!("{text:?} is not a port from 0 to 65533 (HTTP takes the next one, peers the one after)")
+            format!(
+                "{text:?} is not a port from 0 to 65533 (the next two ports are used for HTTP and \
+                 for peers)")
         })
     }
 

@@ -1,4 +1,5 @@
-//! `VNODE_…` variables that are not settings: misspelt ones, and those that Kubernetes injects.
+//! Handles `VNODE_…` environment variables that are not settings, such as misspelt names and
+//! variables that Kubernetes injects.
 
 use super::settings::{SETTINGS, nearest};
 

@@ -148,8 +148,8 @@ impl Contents {
                     consistency.insert(service.to_owned(), mode);
                     continue;
                 }
-                // `placement` depends on `consistency`, which was read first because the keys are
-                // sorted.
+                // Validating `placement` needs the service's `consistency`. That key has already
+                // been read, because keys are processed in alphabetical order.
                 "placement" => {
                     let text: String = text(Kind::Word)?;
                     let wanted = Placement::parse(&text, consistency.get(service).copied());

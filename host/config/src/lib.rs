@@ -78,9 +78,9 @@ pub struct Config {
     pub tls_dir: Option<PathBuf>,
     /// Directory with the certificate for TLS with RESP and HTTP clients; `None` disables TLS.
     pub client_tls_dir: Option<PathBuf>,
-    /// Whether clients without TLS are served despite `client_tls_dir`. Default false.
+    /// Whether clients may connect without TLS even though `client_tls_dir` is set. Default false.
     pub client_tls_optional: bool,
-    /// How long before its expiry a certificate is reported as a problem. Default 21 days.
+    /// A certificate that expires within this time is reported as a problem. Default 21 days.
     pub tls_expiry_warning: Duration,
     /// Further host names and origins that the HTTP listener accepts. Default none.
     pub http_allow: AllowList,
@@ -203,7 +203,7 @@ pub struct Limits {
     /// Time limit for receiving the rest of a partly sent request. Default 30 s. Exceeding it
     /// closes the connection.
     pub request_read_timeout: Duration,
-    /// Time that a draining node gives to work in flight before dropping it. Default 10 s.
+    /// How long a draining node waits for work in flight before it drops that work. Default 10 s.
     pub drain_timeout: Duration,
     /// Maximum concurrent outgoing transfers of each kind; further transfers wait. Default 1,
     /// because each transfer adds client latency.
@@ -224,7 +224,8 @@ pub struct Limits {
     /// version's by more than this number. Default 0.
     pub rollout_traps_per_mille: usize,
     /// A rollout is rolled back if the new version has more than this many errors per 1000
-    /// commands. Its error count must also exceed twice the old version's count by 10. Default 1.
+    /// commands, and also clearly more errors than the old version (twice its error rate, plus 10
+    /// errors). Default 1.
     pub rollout_errors_per_mille: usize,
     /// A rollout is rolled back if the new version's 99th percentile latency exceeds this
     /// percentage of the old version's. Default 150.

@@ -17,8 +17,8 @@ impl Codec for Address {
         }
         let invalid = || {
             format!(
-                "{text:?} is not an IP address and a port, such as 127.0.0.1:7379 or [::1]:7379, \
-                 nor NAME:PORT or :PORT"
+                "{text:?} is not a listen address; use IP:PORT (such as 127.0.0.1:7379 or \
+                 [::1]:7379), NAME:PORT or :PORT"
             )
         };
         let (host, port) = text.rsplit_once(':').ok_or_else(invalid)?;
@@ -40,7 +40,9 @@ impl Codec for Address {
 /// picks the same one.
 fn resolve(name: &str, port: u16) -> Result<SocketAddr, String> {
     let addresses = (name, port).to_socket_addrs().map_err(|error| {
-        format!("cannot resolve {name:?} ({error}); give an IP address, or :{port} for all")
+        format!(
+            "cannot resolve {name:?} ({error}); give an IP address, or :{port} to listen on all \
+             interfaces")
     })?;
     addresses
         .min()

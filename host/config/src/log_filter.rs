@@ -8,7 +8,7 @@ use tracing_subscriber::filter::LevelFilter;
 
 use super::codec::{Codec, Kind};
 
-/// Prefixes of the log targets that a filter may name without also giving a level.
+/// Log target prefixes that are accepted in a filter on their own, without `=LEVEL`.
 const TARGETS: [&str; 4] = ["vnode", "guest", "openraft", "host"];
 
 /// A filter of log lines.
@@ -27,7 +27,7 @@ impl Codec for LogFilter {
         match is_meaningful && EnvFilter::try_new(&filter).is_ok() {
             true => Ok(filter),
             false => Err(format!(
-                "{text:?} is not a filter: give off, error, warn, info, debug or trace, \
+                "{text:?} is not a valid log filter; use off, error, warn, info, debug or trace, \
                  or a list such as warn,vnode_handoff=debug"
             )),
         }

@@ -21,8 +21,8 @@ const MOVED: [(&str, &[&str]); 12] = [
     ("node", &["vnode_server"]),
     ("resp", &["vnode_protocol"]),
     ("store", &["vnode_store"]),
-    // Keep the `::`. Log targets match by prefix, so `vnode` alone would select every `vnode_*`
-    // crate.
+    // The trailing `::` is needed because log targets match by prefix. `vnode` alone would select
+    // every `vnode_*` crate.
     ("vnode", &["vnode::"]),
     ("wasm", &["vnode_wasm", "vnode_replica"]),
 ];

@@ -13,7 +13,9 @@ pub fn expand_home(path: &Path) -> Result<PathBuf, String> {
             std::env::home_dir()
                 .map(|home| home.join(rest))
                 .ok_or_else(|| {
-                    format!("{path:?} needs a home directory; set HOME or give a full path")
+                    format!(
+                        "cannot expand ~ in {path:?} because the home directory is unknown; set \
+                         HOME or give a full path")
                 })
         }
         _ => Ok(path.to_owned()),
@@ -27,5 +29,5 @@ pub(super) fn literal_warning(text: &str) -> Option<String> {
     let path = path.to_str()?;
     let surprising =
         path.starts_with(['~', '"', '\'']) || path.contains('$') || path.trim() != path;
-    surprising.then(|| format!("{text:?} is used literally as the name of a directory"))
+    surprising.then(|| format!("{text:?} is used literally as a directory name, without shell expansion"))
 }

@@ -99,7 +99,7 @@ const HTTP_ALLOW: Setting = Setting {
     env: "VNODE_HTTP_ALLOW",
     kind: Kind::List,
     value_name: "HOST|ORIGIN,...",
-    help: "Further host names (db.example, *.example) and origins (https://db.example) that HTTP \
+    help: "Additional host names (db.example, *.example) and origins (https://db.example) that HTTP \
            requests may use",
     set: |config, values| {
         config.http_allow = AllowList::parse(values)?;
@@ -159,8 +159,7 @@ pub const SETTINGS: &[Setting] = &[
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
     setting!("founding_delay", "founding-delay", "VNODE_FOUNDING_DELAY", Time<0, HOUR>, "TIME", founding_delay,
-        "How long a named node with a new data directory and no --join waits before it creates a \
-         cluster; if it was a member before, its peers can contact it during this time"),
+        "Delay before a named node with an empty data directory and no --join creates a new cluster; it gives former peers time to contact the node"),
     setting!("assume_restored", "assume-restored", "VNODE_ASSUME_RESTORED", Switch, "BOOL", assume_restored,
         "Assume that the data directory was restored from an older copy, such as a disk snapshot"),
     setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,
@@ -176,18 +175,18 @@ pub const SETTINGS: &[Setting] = &[
         "With --client-tls-dir: also serve clients without TLS on the same ports, while they \
          migrate"),
     setting!("tls_expiry_warning", "tls-expiry-warning", "VNODE_TLS_EXPIRY_WARNING", Time<0, YEAR>, "TIME", tls_expiry_warning,
-        "How long before its expiry `host status` reports a certificate"),
+        "`host status` reports certificates that expire within this time"),
     HTTP_ALLOW,
     setting!("ring_size", "ring-size", "VNODE_RING_SIZE", RingSize, "N", ring_size,
-        "Partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 \
+        "Number of partitions of a new cluster, a power of two: 64 suits up to 8 nodes, 256 up to 32, 1024 \
          up to 100"),
     setting!("hash", "hash", "VNODE_HASH", Word<super::HashId>, "ID", hash,
         "Key hash of a new cluster: v1, slots for Redis Cluster clients, or etf-sha1 to place keys \
          as riak_core does"),
     setting!("n", "n", "VNODE_N", Replicas, "N", replication.n,
-        "Replicas of each key, unless the service sets its own"),
-    setting!("r", "r", "VNODE_R", Replicas, "R", replication.r, "Replicas that a read waits for"),
-    setting!("w", "w", "VNODE_W", Replicas, "W", replication.w, "Replicas that a write waits for"),
+        "Number of replicas of each key, unless the service sets its own"),
+    setting!("r", "r", "VNODE_R", Replicas, "R", replication.r, "Number of replicas that a read waits for"),
+    setting!("w", "w", "VNODE_W", Replicas, "W", replication.w, "Number of replicas that a write waits for"),
     setting!("storage", "storage", "VNODE_STORAGE", Word<super::StorageKind>, "KIND", storage,
         "Storage backend: disk, or memory (data is lost when the process stops)"),
     setting!("sync", "sync", "VNODE_SYNC", Word<super::SyncMode>, "MODE", sync,
@@ -204,7 +203,7 @@ pub const SETTINGS: &[Setting] = &[
         "Memory limit for data: --storage memory replies OOM above it, --storage disk sizes its \
          caches to fit; auto is half the cgroup limit, 0 is unlimited"),
     setting!("executors", "executors", "VNODE_EXECUTORS", Count<0, 1024>, "N", executors,
-        "Threads that run vnodes; 0 is one per core"),
+        "Number of threads that run vnodes; 0 means one per core"),
     setting!("memory_per_vnode", "memory-per-vnode", "VNODE_MEMORY_PER_VNODE", Bytes<{ 2 * MIB }, { 4 * GIB }>, "SIZE", memory_per_vnode,
         "Memory limit of one guest instance; exceeding it gives GUESTTRAP"),
     setting!("command_budget", "command-budget", "VNODE_COMMAND_BUDGET", Time<1, HOUR>, "TIME", command_budget,
@@ -269,7 +268,7 @@ pub const SETTINGS: &[Setting] = &[
         "Time limit for receiving the rest of a partly sent request; exceeding it closes the \
          connection"),
     setting!("limits.drain_timeout", "drain-timeout", "VNODE_DRAIN_TIMEOUT", Time<0, HOUR>, "TIME", limits.drain_timeout,
-        "Time that a draining node gives to work in flight before dropping it"),
+        "How long a draining node waits for work in flight before it drops that work"),
     setting!("limits.transfers_out_max", "transfers-out-max", "VNODE_TRANSFERS_OUT_MAX", Count<1, 1024>, "N", limits.transfers_out_max,
         "Maximum concurrent outgoing transfers; `host transfers limit` changes it at run time"),
     setting!("limits.transfers_in_max", "transfers-in-max", "VNODE_TRANSFERS_IN_MAX", Count<1, 1024>, "N", limits.transfers_in_max,
@@ -289,8 +288,8 @@ pub const SETTINGS: &[Setting] = &[
         "Roll back if the new version's traps per 1000 commands exceed the old version's by more \
          than this"),
     setting!("limits.rollout_errors_per_mille", "rollout-errors-per-mille", "VNODE_ROLLOUT_ERRORS_PER_MILLE", Count<0, 1000>, "N", limits.rollout_errors_per_mille,
-        "Roll back if the new version has more errors per 1000 commands than this; its error count \
-         must also exceed twice the old version's by 10"),
+        "Roll back if the new version has more errors per 1000 commands than this, and also \
+         clearly more errors than the old version (twice its error rate, plus 10 errors)"),
     setting!("limits.rollout_p99_percent", "rollout-p99-percent", "VNODE_ROLLOUT_P99_PERCENT", Count<100, 1_000_000>, "N", limits.rollout_p99_percent,
         "Roll back if the new version's p99 latency exceeds this percentage of the old version's"),
     setting!("limits.rollout_divergence_per_mille", "rollout-divergence-per-mille", "VNODE_ROLLOUT_DIVERGENCE_PER_MILLE", Count<0, 1000>, "N", limits.rollout_divergence_per_mille,

@@ -39,7 +39,7 @@ fn refusal(file: &str) -> String {
 }
 
 #[test]
-fn precedence_is_flag_then_environment_then_file_then_default() {
+fn setting_precedence_is_flag_then_environment_then_file_then_default() {
     let file = "n = 5\nr = 3\nw = 4\nring_size = 128";
     let config = resolve(&[("n", "8")], &[("n", "7"), ("r", "6")], file);
     assert_eq!(
@@ -130,7 +130,7 @@ fn samples(setting: &Setting) -> [&'static str; 3] {
 }
 
 #[test]
-fn every_default_value_can_be_formatted_and_parsed_back() {
+fn default_value_of_every_setting_can_be_formatted_and_parsed_back() {
     for setting in SETTINGS {
         let shown = (setting.show)(&Config::default());
         if shown.is_empty() {
@@ -150,7 +150,7 @@ fn every_default_value_can_be_formatted_and_parsed_back() {
 }
 
 #[test]
-fn flag_and_variable_names_follow_from_the_key() {
+fn flag_and_environment_variable_names_are_derived_from_the_setting_key() {
     let mut seen = BTreeSet::new();
     for setting in SETTINGS {
         let last = setting.key.rsplit('.').next().unwrap();
@@ -309,7 +309,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
     ),
     (
         "[service.kv]\npw = 4",
-        "service.kv.pw: pw=4 waits for more replicas than there are (n=3)",
+        "service.kv.pw: pw=4 exceeds the number of replicas (n=3)",
     ),
     (
         "[service.kv]\ndw = 9",
@@ -344,11 +344,11 @@ const INVALID_FILES: &[(&str, &str)] = &[
     ),
     (
         "r = 4",
-        "r: r=4 waits for more replicas than there are (n=3)",
+        "r: r=4 exceeds the number of replicas (n=3)",
     ),
     (
         "n = 2\nw = 3",
-        "w: w=3 waits for more replicas than there are (n=2)",
+        "w: w=3 exceeds the number of replicas (n=2)",
     ),
     (
         "n = 16",
@@ -360,7 +360,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
     ),
     (
         "resp = \"7379\"",
-        "resp: \"7379\" is not an IP address and a port",
+        "resp: \"7379\" is not a listen address",
     ),
     (
         "resp = \"127.0.0.1:7380\"",
@@ -425,11 +425,11 @@ const INVALID_FILES: &[(&str, &str)] = &[
     ),
     (
         "[limits]\nvalue_bytes_max = \"8MiB\"\nreply_bytes_max = \"8MiB\"",
-        "limits.reply_bytes_max: a reply must have room",
+        "limits.reply_bytes_max: the reply size limit must fit",
     ),
     (
         "[service.kv]\nn = 2\nr = 3",
-        "service.kv.r: r=3 waits for more replicas than there are (n=2)",
+        "service.kv.r: r=3 exceeds the number of replicas (n=2)",
     ),
     (
         "[service.kv]\nn = \"2\"",
@@ -439,7 +439,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn error_is_one_line_that_names_the_key() {
+fn invalid_settings_file_gives_a_one_line_error_that_names_the_key() {
     for (file, expected) in INVALID_FILES {
         let error = refusal(file);
         let (what, place) = error.split_once("\n  in: ").expect(&error);
@@ -452,7 +452,7 @@ fn error_is_one_line_that_names_the_key() {
 }
 
 #[test]
-fn invalid_value_error_names_the_key_and_flag() {
+fn error_for_an_invalid_setting_value_names_the_setting_and_its_flag() {
     for setting in SETTINGS
         .iter()
         .filter(|setting| !matches!(setting.kind, Kind::Path | Kind::List))
@@ -484,7 +484,7 @@ fn variables_injected_by_kubernetes_are_ignored_without_a_warning() {
 }
 
 #[test]
-fn values_accept_common_spellings_and_whitespace() {
+fn setting_values_may_use_any_case_common_synonyms_and_extra_whitespace() {
     for (key, typed, meant) in [
         ("storage", "DISK", "disk"),
         ("sync", " Always\r", "always"),
@@ -515,7 +515,7 @@ fn values_accept_common_spellings_and_whitespace() {
 }
 
 #[test]
-fn probable_mistakes_produce_warnings() {
+fn suspicious_setting_values_and_misspelt_environment_variables_produce_warnings() {
     let mut config = resolve(&[("tombstone_grace", "5M")], &[], "data = '$HOME/data'");
     for name in [
         "VNODE_SYNCH",
@@ -529,7 +529,8 @@ fn probable_mistakes_produce_warnings() {
     assert_eq!(
         config.warnings(),
         [
-            "data: \"$HOME/data\" is used literally as the name of a directory (in node.toml:1)",
+            "data: \"$HOME/data\" is used literally as a directory name, without shell expansion \
+             (in node.toml:1)",
             "tombstone_grace: M in \"5M\" means months; write m for minutes (in --tombstone-grace)",
             "VNODE_SYNCH is not a setting and is ignored; did you mean VNODE_SYNC?",
             "VNODE_LIMITS_ARGS_MAX is not a setting and is ignored; did you mean VNODE_ARGS_MAX?",
@@ -538,7 +539,7 @@ fn probable_mistakes_produce_warnings() {
 }
 
 #[test]
-fn missing_file_error_names_the_path() {
+fn error_for_a_missing_settings_file_names_its_path() {
     let error = FileContents::read(Path::new("/nowhere/node.toml")).unwrap_err();
     assert_eq!(
         error.to_string(),
@@ -548,13 +549,13 @@ fn missing_file_error_names_the_path() {
 
 proptest::proptest! {
     #[test]
-    fn file_parser_never_panics(text in "[a-z_.=\\[\\]\"0-9 \n{}]{0,60}") {
+    fn settings_file_parser_never_panics(text in "[a-z_.=\\[\\]\"0-9 \n{}]{0,60}") {
         let _ = FileContents::parse(Path::new("x"), &text)
             .and_then(|file| Config::resolve(&Layers { file, ..Layers::default() }));
     }
 
     #[test]
-    fn value_parsers_never_panic(at in 0..SETTINGS.len(), text in "\\PC{0,20}") {
+    fn setting_value_parsers_never_panic(at in 0..SETTINGS.len(), text in "\\PC{0,20}") {
         let _ = Config::resolve(&layers(&[(SETTINGS[at].key, &text)], &[], ""));
     }
 

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_selects_the_encoding() {
+    fn text_file_encoding_is_detected_from_the_byte_order_mark() {
         let marked = "\u{feff}Zürich";
         let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();

@@ -180,8 +180,8 @@ pub enum Command {
     /// Create test certificates for TLS
     #[command(subcommand)]
     Tls(Tls),
-    /// Make a stopped node usable again after most Raft voters, or the cluster that it was joining,
-    /// are lost for good
+    /// Make a stopped node usable again after the permanent loss of most Raft voters, or of the
+    /// cluster that the node was joining
     Recover(Recover),
     /// Measure throughput and latency under load, and verify the replies
     #[command(subcommand)]
@@ -339,7 +339,7 @@ fn plan_name(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         Ok(text.into())
     } else {
-        Err("a plan's name has eight hexadecimal digits; `host cluster plan` shows it".into())
+        Err("expected a plan id of eight hexadecimal digits, as shown by `host cluster plan`".into())
     }
 }
 
@@ -473,8 +473,8 @@ pub struct Terms {
     /// Proceed even if `guest plan` reports removed commands or unreadable values
     #[arg(long)]
     pub force: bool,
-    /// Allow the new version to reply differently from the old version to these commands, or to all
-    /// commands if none is named
+    /// Commands whose replies may differ between the old and the new version; without a value, all
+    /// commands may differ
     #[arg(long, value_name = "COMMAND,…", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
     pub expect_divergence: Option<String>,
     /// Use the new version's results without first checking them against the old version; only a
@@ -576,8 +576,8 @@ pub struct Dev {
     /// Number of nodes in the cluster; their data is deleted on exit
     #[arg(long, default_value = "1", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=16))]
     pub nodes: u16,
-    /// RESP port of the first node; its HTTP and peer ports are the next two, and each further
-    /// node's ports are 10 higher; 0 picks free ports
+    /// RESP port of the first node; each node also uses the next two ports for HTTP and peers, and
+    /// consecutive nodes are 10 ports apart; 0 picks free ports
     #[arg(long, default_value = "7379", value_name = "PORT")]
     pub port: u16,
 }

@@ -186,8 +186,8 @@ fn create(
     options: CreateOptions,
 ) -> Result<Manifest, Error> {
     let (remote, repository) = (Remote::new(session).map_err(boxed)?, at.open(true)?);
-    // Catch interrupts, so that a cancelled backup can resume the delivery of guest messages, which
-    // it has paused.
+    // A backup pauses the delivery of guest messages. Catch Ctrl-C, so that delivery can be resumed
+    // if the backup is cancelled.
     let (bar, interrupt) = (Bar::new(session, "backing up"), Interrupt::watch()?);
     let mut show = until_interrupted(&interrupt, show_progress(&bar, "backing up"));
     vnode_backup::create(&remote, &repository, options, &mut show)
@@ -289,7 +289,7 @@ impl Chosen {
             && let Some(last) = repository.list()?.pop().filter(|last| !last.is_finished)
         {
             warn(&format!(
-                "the backup {} is unfinished; using {}",
+                "the latest backup, {}, is unfinished; using backup {} instead",
                 last.id, manifest.id
             ));
         }
@@ -332,7 +332,7 @@ fn to_cli_error(error: Error) -> anyhow::Error {
         Error::Destination { why, next } => Failure::usage(why).next(next).into(),
         Error::Refused { why, next } => Failure::refused(why).next(next).into(),
         Error::HalfRestored(error) => {
-            warn("nothing was restored; the services that the cluster had are unchanged");
+            warn("nothing was restored; the cluster's existing services are unchanged");
             to_cli_error(*error)
         }
         other => other.into(),

@@ -145,7 +145,7 @@ fn targets(
         .map(|member| address(&member.addresses.resp))
         .collect::<anyhow::Result<_>>()?;
     if nodes.is_empty() {
-        return Err(Failure::new("no member is up")
+        return Err(Failure::new("no cluster member is up")
             .next("check `host cluster status`, or name a node with --node ADDR")
             .into());
     }
@@ -176,7 +176,7 @@ fn fetch_cluster(client: &Client) -> Result<(ClusterView, Vec<Member>), ClientEr
 
 fn address(text: &str) -> anyhow::Result<SocketAddr> {
     let found = text.to_socket_addrs().ok().and_then(|mut all| all.next());
-    let next = "write it as HOST:PORT, the address that Redis clients use, such as 127.0.0.1:7379";
+    let next = "give the node's RESP address as HOST:PORT, such as 127.0.0.1:7379";
     found.ok_or_else(|| {
         Failure::usage(format!("{text:?} is not the address of a node"))
             .next(next)
@@ -224,7 +224,7 @@ fn show(
         Progress::Filled(keys, took) => {
             bar.spin("measuring");
             let seconds = took.as_secs_f64();
-            format!("filled {} keys in {seconds:.1} s", grouped(*keys))
+            format!("preloaded {} keys in {seconds:.1} s", grouped(*keys))
         }
         Progress::Mark(mark) => {
             let failed = mark
@@ -336,7 +336,7 @@ mod tests {
     use super::super::report::{Exit, exit_of};
 
     #[test]
-    fn fault_scheduled_after_the_run_is_rejected() {
+    fn fault_scheduled_after_the_end_of_the_benchmark_is_rejected() {
         for fault in ["5s:kill a", "1m:run true"] {
             let line = [
                 "host",

@@ -125,7 +125,7 @@ fn require_target() -> anyhow::Result<()> {
     };
     let library = PathBuf::from(String::from_utf8_lossy(&output.stdout).trim());
     if !output.status.success() || !library.is_dir() {
-        return Err(Failure::new(format!("the compiler has no target {TARGET}"))
+        return Err(Failure::new(format!("the Rust target {TARGET} is not installed"))
             .place(library.display())
             .next(format!("rustup target add {TARGET}"))
             .into());
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn project_component_is_found_in_cargo_json_output() {
+    fn path_of_the_built_component_is_extracted_from_cargo_json_output() {
         let folder = tempfile::tempdir().unwrap();
         let (own, other) = (
             folder.path().join("Cargo.toml"),

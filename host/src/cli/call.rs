@@ -108,7 +108,7 @@ fn find<'a>(services: &'a [Service], name: &str) -> Result<(&'a str, &'a str), F
             "this node serves no guest".to_owned()
         } else {
             format!(
-                "this node has {}; `host guest show` describes the commands",
+                "available commands include {}; `host guest show` describes them",
                 known.join(" ")
             )
         };
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_resolve_by_short_or_qualified_name_in_any_case() {
+    fn guest_command_lookup_ignores_case_and_accepts_an_optional_service_prefix() {
         let body: Services = serde_json::from_value(json!({"services": [
             {"name": "kv", "commands": [{"name": "GET"}, {"name": "A.B"}]},
             {"name": "ping", "commands": [{"name": "PING"}, {"name": "GET"}]},

@@ -101,16 +101,16 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
             let listed = match withdrawn {
                 true => String::new(),
                 false => format!(
-                    "No member of that cluster answered: if it still lists the node, run `host \
-                     cluster leave {node}` there\n"
+                    "The cluster that the node was joining did not respond. If that cluster still \
+                     lists the node, run `host cluster leave {node}` on one of its members\n"
                 ),
             };
             format!(
-                "{node} gives up joining and ends; after a restart it forms its own cluster with \
-                 its remaining data\n{listed}"
+                "{node} cancels its join and shuts down; after a restart it forms its own cluster \
+                 with its remaining data\n{listed}"
             )
         }
-        _ if withdrawn => format!("{} is no longer joining and stops\n", change.node),
+        _ if withdrawn => format!("{} is no longer joining and will shut down\n", change.node),
         ChangeAction::Join if outcome.returned == Some(true) => format!(
             "{} is a member again and refills its partitions\nWait for it with:  host cluster \
              wait\n",
@@ -140,7 +140,7 @@ pub(super) fn clear(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     }
     let cleared: Cleared = client.view(&body)?;
     for node in cleared.withdrawn {
-        session.print(&format!("{node} is no longer joining and stops\n"))?;
+        session.print(&format!("{node} is no longer joining and will shut down\n"))?;
     }
     session.print("discarded all staged changes\n")?;
     Ok(Exit::Ok)
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_location_clears_the_location() {
+    fn setting_an_empty_location_clears_the_nodes_location() {
         let command = args::Cluster::Location {
             node: "b".into(),
             place: String::new(),
@@ -252,35 +252,37 @@ mod tests {
     }
 
     #[test]
-    fn leave_cancels_an_uncommitted_join() {
+    fn cluster_leave_cancels_a_nodes_uncommitted_join() {
         let answer = json!({"action": "leave", "node": "b", "withdrawn": true, "epoch": 9});
         let (_, output) = staged("host cluster leave b", answer);
-        assert_eq!(output, "b is no longer joining and stops\n");
+        assert_eq!(output, "b is no longer joining and will shut down\n");
         for (withdrawn, more) in [
             (true, ""),
             (
                 false,
-                "No member of that cluster answered: if it still lists the node, run `host cluster \
-                 leave b` there\n",
+                "The cluster that the node was joining did not respond. If that cluster still \
+                 lists the node, run `host cluster leave b` on one of its members\n",
             ),
         ] {
             let answer =
                 json!({"action": "leave", "node": "b", "gives_up": true, "withdrawn": withdrawn});
             let (_, output) = staged("host cluster leave", answer);
-            let ends = "b gives up joining and ends; after a restart it forms its own cluster with its remaining data\n";
+            let ends =
+                "b cancels its join and shuts down; after a restart it forms its own cluster with \
+                 its remaining data\n";
             assert_eq!(output, format!("{ends}{more}"));
         }
     }
 
     #[test]
-    fn clear_discards_all_staged_changes() {
+    fn cluster_clear_discards_all_staged_changes() {
         let answer = json!({"staged": [], "withdrawn": ["b"], "epoch": 9});
         let node = FakeNode::with(std::slice::from_ref(&answer));
         let (exit, output, requests) = node.run("host cluster clear");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(
             output,
-            "b is no longer joining and stops\ndiscarded all staged changes\n"
+            "b is no longer joining and will shut down\ndiscarded all staged changes\n"
         );
         assert_eq!(requests, [("DELETE /v1/changes".into(), String::new())]);
         let node = FakeNode::with(std::slice::from_ref(&answer));
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_change_shows_the_error_detail_and_hint_from_the_node() {
+    fn rejected_cluster_change_prints_the_nodes_error_detail_and_hint() {
         for (status, exit) in [
             (404, Exit::Failed),
             (409, Exit::Refused),

@@ -47,7 +47,7 @@ pub(super) enum ClientError {
         /// The underlying connection error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The file of `--ca-cert` is unusable.
+    /// The CA file given with `--ca-cert` cannot be used.
     #[error(
         "cannot use {} as a CA: {why}\n  next: give --ca-cert or VNODE_CA_CERT the CA's \
          certificate as a PEM file",
@@ -184,7 +184,7 @@ impl Client {
         Self::trusting(&endpoint, self.timeout, self.ca_file.as_deref())
     }
 
-    /// The file of `--ca-cert`, if the endpoint uses TLS.
+    /// Returns the CA file given with `--ca-cert`, if the endpoint uses TLS.
     pub(super) fn ca_file(&self) -> Option<&Path> {
         self.ca_file.as_deref()
     }

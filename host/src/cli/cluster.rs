@@ -11,7 +11,7 @@ use super::{args, changes, plan, wait};
 
 /// Width of the member table, in characters.
 const WIDTH: usize = 79;
-/// A member's default weight, which the table does not show.
+/// The default ring weight of a member. The member table shows only weights that differ from it.
 const DEFAULT_WEIGHT: u16 = 100;
 
 /// Runs one subcommand of `host cluster`.
@@ -111,7 +111,7 @@ fn versions(view: &Cluster) -> String {
     let next = view.feature_level_supported.unwrap_or(level);
     if level < next {
         text.push_str(&format!(
-            "; rises to {next} once every member is upgraded and up"
+            "; the level rises to {next} once all members are upgraded and running"
         ));
     }
     text + "\n"
@@ -213,7 +213,7 @@ Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0
     }
 
     #[test]
-    fn members_are_grouped_by_host_version_during_an_upgrade() {
+    fn cluster_status_groups_members_by_host_version_during_an_upgrade() {
         let view = json!({
             "feature_level": 1,
             "feature_level_supported": 2,
@@ -230,13 +230,13 @@ Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0
 Host version 0.1.0: b
 Host version 0.1.1: a, c
 Host version unknown: d
-Feature level 1; rises to 2 once every member is upgraded and up
+Feature level 1; the level rises to 2 once all members are upgraded and running
 "
         );
     }
 
     #[test]
-    fn staged_changes_are_listed_below_the_table() {
+    fn cluster_status_lists_staged_changes_below_the_member_table() {
         let body = json!({
             "as_seen_by": "a", "cluster": "c1", "epoch": 7, "claimant": "a", "ring_size": 64, "n": 3, "ready": true,
             "members": [

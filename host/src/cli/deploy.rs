@@ -37,9 +37,9 @@ pub(super) fn run(
         } => {
             let pending = session.client().ok();
             let pending = pending.and_then(|client| effects::pending(&client, name));
-            let pending = pending.map(|pending| format!(", with {pending} that are pending"));
+            let pending = pending.map(|pending| format!(", and its pending effects ({pending})"));
             let failure = Failure::usage(format!(
-                "--purge deletes every row of {name} for good{}",
+                "--purge permanently deletes every row of {name}{}",
                 pending.unwrap_or_default()
             ));
             Err(failure
@@ -117,7 +117,7 @@ fn set(session: &mut Session<'_>, name: &str, change: &ServiceChange) -> anyhow:
     if *change == ServiceChange::default() {
         let failure = Failure::usage("no setting to change");
         return Err(failure
-            .next("give one, such as --n 3 or --set KEY=VALUE; --help lists them")
+            .next("specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings")
             .into());
     }
     let client = long_timeout_client(session)?;
@@ -134,16 +134,17 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
     let pending = effects::pending(&client, name);
     let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;
     match (pending, purge) {
-        (Some(pending), true) => warn(&format!("{pending} were pending, and are deleted")),
-        (Some(pending), false) => warn(&format!("{pending} wait until {name} is deployed again")),
+        (Some(pending), true) => warn(&format!("the service's pending effects were deleted: {pending}")),
+        (Some(pending), false) => warn(&format!("{pending} stay pending until {name} is deployed again")),
         (None, _) => {}
     }
     effects::check(&client);
     let text = match client.view(&body)? {
         Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
         Removed { name, .. } => format!(
-            "{name} is removed; a deploy under this name serves its rows again\n\
-             its short command names are free for a service that is deployed or upgraded later\n"
+            "{name} is removed; its rows are kept, and are served again if it is redeployed\na \
+             service that is deployed or upgraded later may take over its unqualified command \
+             names\n"
         ),
     };
     print(session, &body, &text)

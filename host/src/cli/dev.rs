@@ -84,8 +84,8 @@ pub(super) fn dev(session: &mut Session<'_>, args: &Dev) -> anyhow::Result<Exit>
         None => Ok(Exit::Ok),
         Some(node) => {
             let status = status.map_or_else(String::new, |status| status.to_string());
-            Err(Failure::new(format!("{node} ended by itself: {status}"))
-                .next("see its last log lines above; the other nodes were stopped too")
+            Err(Failure::new(format!("{node} exited unexpectedly: {status}"))
+                .next("see the node's last log lines above; the other nodes were stopped too")
                 .into())
         }
     }
@@ -138,7 +138,7 @@ fn ports(first: u16, nodes: u16) -> Result<Vec<u16>, Failure> {
     let last = nodes.saturating_sub(1).checked_mul(PORTS_APART);
     let end = last.and_then(|last| first.checked_add(last)?.checked_add(PORTS_EACH - 1));
     if end.is_none() {
-        let what = format!("there is no room for {nodes} nodes above port {first}");
+        let what = format!("there are not enough ports above {first} for {nodes} nodes");
         return Err(Failure::usage(what).next("--port 0 picks free ports"));
     }
     Ok((0..nodes).map(|nth| first + nth * PORTS_APART).collect())
@@ -182,11 +182,11 @@ fn build_and_swap(
         let began = Instant::now();
         let text = match current_component(source).and_then(|file| swapper.swap(&file)) {
             Ok(Some(digest)) => outcome(session, &digest, began.elapsed()),
-            Ok(None) => "the component is the same as before\n".into(),
+            Ok(None) => "the component has not changed\n".into(),
             Err(error) => format!(
                 "{}\n{}\n",
                 render(&error),
-                session.bad("not swapped: the previous version keeps serving")
+                session.bad("the guest was not reloaded; the previous version keeps serving")
             ),
         };
         session.print(&text)?;
@@ -302,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_node_has_ports_of_its_own() {
+    fn host_dev_assigns_distinct_ports_to_each_node() {
         assert_eq!(ports(7379, 1).unwrap(), [7379]);
         assert_eq!(ports(7379, 3).unwrap(), [7379, 7389, 7399]);
         assert_eq!(ports(0, 3).unwrap(), [0, 0, 0]);
@@ -310,7 +310,7 @@ mod tests {
         for (first, nodes) in [(65_514, 3), (65_534, 1), (1, 65_535)] {
             let error = ports(first, nodes).unwrap_err().to_string();
             assert!(
-                error.contains("no room") && error.contains("next: --port 0"),
+                error.contains("not enough ports") && error.contains("next: --port 0"),
                 "{error}"
             );
         }

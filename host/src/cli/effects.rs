@@ -151,8 +151,8 @@ pub(super) fn check(client: &Client) {
 fn warn_of_stranded(effects: &Effects) {
     for stranded in &effects.stranded {
         warn(&format!(
-            "{stranded}; they will become dead letters of {0} unless the command is deployed \
-             again; `host effects pause {0}` keeps them pending",
+            "{stranded}; these effects will become dead letters unless their target command is \
+             redeployed; to keep them pending, run `host effects pause {0}`",
             effects.service
         ));
     }

@@ -20,12 +20,13 @@ pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit>
     let entry = find(&catalog, name)?;
     if let Some(shortfall) = &entry.shortfall {
         super::output::warn(&format!(
-            "the export may lack acknowledged writes: {shortfall}"
+            "the export may be missing acknowledged writes: {shortfall}"
         ));
     }
     if let Some(pending) = super::effects::pending(&session.client()?, name) {
         super::output::warn(&format!(
-            "the export lacks {pending} that are pending; only `host backup create` keeps them"
+            "the export omits the service's pending effects ({pending}); use `host backup create` \
+             to include them"
         ));
     }
     let mut out = BufWriter::new(&mut *session.out);

@@ -120,7 +120,8 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
             Failure::new("nothing was checked; this build has no conformance checks")
                 .place(file.display())
                 .next(
-                    "use a host build with the checks; `host inspect` shows what the component is",
+                    "use a host build that includes the conformance checks, or describe the \
+                     component with `host inspect`",
                 )
                 .into(),
         );
@@ -190,7 +191,7 @@ pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
     let handoff = if inspection.doors.lifecycle {
         ""
     } else {
-        "   (no lifecycle export: data lives in store)"
+        "   (no lifecycle export: all data is kept in the host's store)"
     };
     let quorum = [
         ("n", descriptor.quorum.n),
@@ -223,7 +224,7 @@ pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
     )
 }
 
-/// Summarizes interfaces, as in `store, log, 13 of wasi`. Host interfaces are listed by short name,
+/// Summarizes interfaces, as in `store, log, 13 from WASI`. Host interfaces are listed by short name,
 /// and WASI interfaces are counted.
 fn interfaces(names: &[String]) -> String {
     let short = |name: &String| {
@@ -239,7 +240,7 @@ fn interfaces(names: &[String]) -> String {
     parts.extend(names.iter().filter(foreign).cloned());
     if wasi > 0 {
         parts.push(format!(
-            "{wasi} of wasi (imported by the standard library; they grant no access)"
+            "{wasi} from WASI (imported by the standard library; they grant no access)"
         ));
     }
     if parts.is_empty() {
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn inspection_text_matches_the_documented_layout() {
+    fn host_inspect_output_matches_the_documented_layout() {
         let get = CommandSpec {
             name: "GET".into(),
             summary: "Value of key".into(),
@@ -336,8 +337,8 @@ mod tests {
             "\
 kv 0.3.1   71.0 KiB   vnode:host@0.1.0   supported by this host
 sha256     9f2c
-imports    store, log, 1 of wasi (imported by the standard library; they grant no access)
-exports    vnode, batch   (no lifecycle export: data lives in store)
+imports    store, log, 1 from WASI (imported by the standard library; they grant no access)
+exports    vnode, batch   (no lifecycle export: all data is kept in the host's store)
 merge      last-write   schema writes 2, reads from 1   n=3
 COMMAND  ARITY  KIND  KEY  N  R  W  SUMMARY
 GET          2  read  1    3  2  -  Value of key [key]
@@ -346,7 +347,7 @@ GET          2  read  1    3  2  -  Value of key [key]
     }
 
     #[test]
-    fn check_results_are_printed_in_aligned_columns_with_totals() {
+    fn conformance_results_are_printed_in_aligned_columns_with_totals() {
         let finding = |name: &str, outcome, detail: &str| Finding {
             name: name.into(),
             outcome,

@@ -5,7 +5,7 @@ use vnode_config::{SETTINGS, Setting};
 /// The settings that `host --help` shows. `host run --help` shows all.
 const COMMON: [&str; 5] = ["vnode", "name", "port", "data", "join"];
 
-/// A heading in the list of settings, in the order of display.
+/// A group of settings in `host run --help`. The variants are in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Group {
     Node,
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn run_help_shows_every_setting_in_a_group() {
+    fn host_run_help_lists_every_setting_under_a_heading() {
         let help = help(&["host", "run", "--help"]);
         for setting in SETTINGS {
             let group = Group::of(setting);

@@ -128,8 +128,9 @@ fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Re
 
 fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     let Services { services, .. } = client.fetch("/v1/services")?;
-    let deploy = "deploy one with `host service deploy redis --placement single`, \
-                  or name one with --service";
+    let deploy =
+        "deploy a Redis service with `host service deploy redis --placement single`, or select an \
+         existing service with --service";
     let Some(service) = services.iter().find(|service| service.name == name) else {
         let failure = Failure::new(format!("there is no service {name:?} to import into"));
         return Err(failure.place(client.endpoint()).next(deploy).into());
@@ -199,4 +200,4 @@ impl Interrupt {
     }
 }
 
-const RUN_AGAIN: &str = "run the import again; it skips the keys that are complete";
+const RUN_AGAIN: &str = "run the import again; keys that are already copied will be skipped";

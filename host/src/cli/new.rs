@@ -114,7 +114,7 @@ impl Project {
         };
         if args.template.is_some() || args.sdk.is_some() {
             return Err(Failure::usage("--template and --sdk are only for Rust")
-                .next("leave them out: Python and TypeScript have one template each"));
+                .next("omit --template and --sdk: Python and TypeScript have one template each"));
         }
         let build = "host build        install the tools into the project, and compile";
         Ok(Project {
@@ -214,7 +214,7 @@ fn refuse_used(root: &Path) -> Result<(), Failure> {
             "{} exists and is not an empty directory",
             root.display()
         ))
-        .next("use another name, or move it away; nothing was written"));
+        .next("use another project name, or move the existing file or directory; nothing was written"));
     }
     Ok(())
 }
@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn name_must_be_a_valid_crate_and_service_name() {
+    fn project_name_must_be_a_valid_crate_and_service_name() {
         for name in ["a", "kv", "my-counter", "x_2", &"a".repeat(32)] {
             assert!(check_name(name).is_ok(), "{name}");
         }
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_non_empty_directories_are_refused() {
+    fn host_new_refuses_to_overwrite_a_file_or_non_empty_directory() {
         let folder = tempfile::tempdir().unwrap();
         assert!(refuse_used(folder.path()).is_ok());
         assert!(refuse_used(&folder.path().join("new")).is_ok());
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn every_template_gives_a_manifest_without_placeholders() {
+    fn generated_project_manifest_has_no_placeholders_left_for_any_template() {
         for template in Template::value_variants() {
             for file in template.files() {
                 let text = fill(file.text, "my-guest", "\"0.1.0\"");

@@ -126,7 +126,7 @@ fn describe(entry: &LogEntry) -> String {
 fn warn_of_unresponsive<'a>(nodes: impl IntoIterator<Item = &'a String>) {
     for node in nodes {
         warn(&format!(
-            "{node} does not answer, so its entries are missing"
+            "{node} did not respond, so the output omits its entries"
         ));
     }
 }

@@ -13,9 +13,9 @@ use crate::text;
 /// The default timeout for a node's response.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A terminal text style, such as bold. Styled text contains a Unicode noncharacter as a
-/// placeholder, which becomes an ANSI escape sequence only when the text is printed. All other
-/// control characters in the text can therefore be escaped as untrusted.
+/// A terminal text style, such as bold. Until text is printed, a Unicode noncharacter stands in for
+/// the style's ANSI escape sequence. Printing can therefore escape every real control character as
+/// untrusted.
 #[derive(Clone, Copy)]
 struct Style {
     mark: char,

@@ -117,8 +117,8 @@ fn pair_text(pair: &PlannedTransfer) -> String {
 
 fn resize_text(resize: &PlannedResize) -> String {
     format!(
-        "  Copies:    {} in {} objects that stay on their nodes, about {:.0}s; commands are still \
-         served\n",
+        "  Copies:    {} in {} objects are copied locally on each node, in about {:.0}s; commands \
+         are still served\n",
         size(resize.bytes),
         resize.objects,
         resize.estimated_seconds.max(1.0)
@@ -143,7 +143,7 @@ fn total_text(total: &PlanTotal) -> String {
     };
     if total.unknown_partitions > 0 {
         text.push_str(&format!(
-            "  Unknown:   the size of {} partitions, whose owners do not answer\n",
+            "  Unknown:   the size of {} partitions, because their owners did not respond\n",
             total.unknown_partitions
         ));
     }
@@ -166,7 +166,7 @@ fn transfers(session: &Session<'_>, pairs: &[PlannedTransfer]) -> String {
     let mut text = format!("{}\n", text.trim_end());
     for pair in lossy {
         text.push_str(&format!(
-            "  {} {} -> {} {}: moved at once without data; the replicas on {} are discarded\n",
+            "  {} {} -> {} {}: reassigned without copying data; the replicas on {} are discarded\n",
             session.bad("!"),
             pair.from,
             pair.to,
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_shows_ring_shares_transfers_and_partitions_with_colocated_replicas() {
+    fn cluster_plan_shows_ring_shares_transfers_and_partitions_with_colocated_replicas() {
         let (exit, output, requests) = FakeNode::with(&[grown()]).run("host cluster plan");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(requests, [("GET /v1/plan".into(), String::new())]);
@@ -243,7 +243,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn plan_flags_transfers_that_discard_replicas() {
+    fn cluster_plan_warns_about_transfers_that_discard_replicas() {
         let text = changed(|plan| {
             plan["changes"] = json!([{"action": "force-replace", "node": "a", "by": "d"}]);
             plan["members"][0]["status"] = Value::Null;
@@ -253,13 +253,15 @@ Commit with:  host cluster commit 1a2b3c4d
         assert!(text.contains("\n  ~ force-replace a by d\n"), "{text}");
         assert!(text.contains("  64 -> 22    gone\n"), "{text}");
         assert!(
-            text.contains("  Transfers: 0\n  ! a -> d 64: moved at once without data; the replicas on a are discarded\n"),
+            text.contains(
+                "  Transfers: 0\n  ! a -> d 64: reassigned without copying data; the replicas on \
+                 a are discarded\n"),
             "{text}"
         );
     }
 
     #[test]
-    fn unreported_partition_sizes_are_shown_as_unknown() {
+    fn cluster_plan_shows_unreported_partition_sizes_as_unknown() {
         let text = changed(|plan| {
             plan["transfers"][1]["unknown_partitions"] = json!(20);
             plan["total"]["unknown_partitions"] = json!(20);
@@ -268,7 +270,7 @@ Commit with:  host cluster commit 1a2b3c4d
             text.contains("a -> b 21 (2.0 MiB), a -> c 21 (over 2.0 MiB)\n"),
             "{text}"
         );
-        let unknown = "  Unknown:   the size of 20 partitions, whose owners do not answer\n";
+        let unknown = "  Unknown:   the size of 20 partitions, because their owners did not respond\n";
         assert!(text.contains(unknown), "{text}");
         let none = changed(|plan| plan["total"] = json!({"bytes": 0, "unknown_partitions": 0}));
         assert!(
@@ -278,7 +280,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn long_transfer_list_wraps() {
+    fn cluster_plan_wraps_a_long_transfer_list_over_several_lines() {
         let pairs = vec![json!({"from": "a", "to": "b", "partitions": 1}); 7];
         let text = changed(|plan| plan["transfers"] = json!(pairs));
         let line = "a -> b 1, ".repeat(6);
@@ -290,7 +292,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn commit_sends_the_plan_id() {
+    fn cluster_commit_sends_the_plan_id_to_the_node() {
         let answer = json!({"id": "1a2b3c4d", "epoch": 8});
         for (line, path) in [("commit 1a2b3c4d", "1a2b3c4d"), ("commit", "shown")] {
             let node = FakeNode::with(std::slice::from_ref(&answer));
@@ -308,7 +310,7 @@ Commit with:  host cluster commit 1a2b3c4d
     }
 
     #[test]
-    fn commit_with_wait_blocks_until_settled() {
+    fn cluster_commit_with_wait_blocks_until_transfers_finish() {
         let answer = json!({"id": "1a2b3c4d", "epoch": 8});
         let cluster = |ready: bool| json!({"ring_size": 64, "ready": ready, "members": []});
         let moves = |count: usize| json!({"transfers": vec![json!({"kind": "ownership", "from": "a", "to": "b"}); count]});
@@ -325,7 +327,7 @@ Commit with:  host cluster commit 1a2b3c4d
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(
             output,
-            "committed plan 1a2b3c4d at ring v8\n21 of 64 partitions still move: a -> b \
+            "committed plan 1a2b3c4d at ring v8\n21 of 64 partitions are still moving: a -> b \
              21\nsettled\n"
         );
         let line = "host cluster commit --wait 1m --format json";
@@ -337,11 +339,11 @@ Commit with:  host cluster commit 1a2b3c4d
         assert!(output.starts_with("committed plan 1a2b3c4d"), "{output}");
         let error = exit.unwrap_err();
         assert_eq!(exit_of(&error), Exit::WaitRanOut);
-        assert!(render(&error).contains("12 of 64 partitions still move: a -> b 12\n"));
+        assert!(render(&error).contains("12 of 64 partitions are still moving: a -> b 12\n"));
     }
 
     #[test]
-    fn conflict_response_to_plan_or_commit_gives_the_refused_exit_code() {
+    fn cluster_plan_and_commit_exit_with_code_5_on_an_http_409_response() {
         for line in ["plan", "commit", "commit 1a2b3c4d --wait 1m"] {
             let problem = json!({"status": 409, "detail": "it is stale", "hint": null}).to_string();
             let node = FakeNode::answering(vec![(409, problem)]);

@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn bar_is_drawn_on_a_terminal_and_erased_on_drop() {
+    fn progress_bar_is_drawn_on_a_terminal_and_erased_on_drop() {
         let screen = Screen::default();
         let bar = Bar::on(ProgressDrawTarget::term_like(Box::new(screen.clone())), "");
         let shows = |part: &str| assert!(screen.text().contains(part), "{}", screen.text());

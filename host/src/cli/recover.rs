@@ -32,7 +32,9 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
     };
     if !args.force {
         return Err(Failure::refused(format!("nothing was changed: {WARNING}"))
-            .next("if the majority is lost for good, run it again with --force")
+            .next(
+                "if a majority of the Raft voters is permanently lost, repeat the command with \
+                 --force")
             .into());
     }
     // Opening locks the directory, so this fails if the node is running.
@@ -48,8 +50,9 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
         return Ok(Exit::Ok);
     }
     session.print(&format!(
-        "{name} is the only voter now, and the epoch has jumped to {}\n{WARNING}\n\
-         next: start it, then `host cluster force-remove NODE` or `force-replace` for each node that will not return\n",
+        "{name} is the only voter now, and the epoch has jumped to {}\n{WARNING}\nnext: start the \
+         node, then run `host cluster force-remove NODE` or `force-replace` for each node that \
+         will not return\n",
         recovered.epoch
     ))?;
     Ok(Exit::Ok)
@@ -63,8 +66,9 @@ fn alone(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
         return Ok(Exit::Ok);
     }
     session.print(&format!(
-        "{name} has given up joining: it will start as a cluster of its own, with its data\n\
-         next: if it is listed as joining elsewhere, `host cluster leave {name}` there removes it\n"
+        "{name} has cancelled its join, and will start as a single-node cluster with its \
+         data\nnext: if the other cluster still lists the node as joining, run `host cluster leave \
+         {name}` on that cluster\n"
     ))?;
     Ok(Exit::Ok)
 }

@@ -116,7 +116,7 @@ fn settings_page() -> String {
 }
 
 #[test]
-fn generated_pages_are_current() {
+fn generated_cli_and_settings_reference_pages_are_up_to_date() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
     for (name, page) in [
         ("cli.md", commands_page()),

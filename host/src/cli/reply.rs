@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn piped_replies_are_raw_bytes() {
+    fn replies_are_printed_as_raw_bytes_when_stdout_is_a_pipe() {
         let cases: [(Value, &[u8]); 6] = [
             (json!("a"), b"a\n"),
             (json!(null), b"\n"),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn binary_arguments_are_encoded_as_base64() {
+    fn binary_command_arguments_are_encoded_as_base64() {
         assert_eq!(json!(encode(b"plain")), json!("plain"));
         assert_eq!(json!(encode(b"\xff\x00")), json!({"base64": "/wA="}));
         assert!(

@@ -12,8 +12,8 @@ use super::{args, vnode};
 
 /// Width of the banners, as in riak_core's output.
 const WIDTH: usize = 79;
-/// Number of partitions per line of the ring display, where each is shown as its owner's letter:
-/// sixteen groups of four.
+/// Number of partitions per line of `host ring` output. Each partition is one letter, and the
+/// letters are printed in sixteen groups of four.
 const LINE: usize = 64;
 
 /// Prints the owner of each partition.
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn ring_text_matches_the_riak_core_layout() {
+    fn host_ring_output_matches_the_riak_core_layout() {
         let owners = format!("{}{}{}", "1233".repeat(10), "12231221", "1221".repeat(4));
         assert_eq!(
             text(&ring(&owners)),
@@ -284,7 +284,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn two_letter_labels_are_separated_by_spaces() {
+    fn ring_display_separates_two_letter_node_labels_with_spaces() {
         let mut many = ring("1");
         many.owners = (0..28).map(|n| format!("{n:03}")).collect();
         let text = text(&many);
@@ -295,7 +295,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn partition_ring_positions_are_exact() {
+    fn partition_position_on_the_hash_ring_is_computed_without_rounding() {
         assert_eq!(index(0, 64), "0".repeat(40));
         // The expected value is 63 * 2^154, which riak_core prints as
         // 1438665674247607560106752257205091097473808596992.

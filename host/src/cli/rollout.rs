@@ -109,13 +109,15 @@ fn service_with_open_rollout(client: &Client, restore: bool) -> anyhow::Result<S
         ([one], _) => Ok((*one).to_owned()),
         ([], [only]) => Ok(only.name.clone()),
         ([], _) => Err(Failure::new("no rollout is under way")
-            .next("`host guest upgrade FILE` starts one; --service selects a service")
+            .next(
+                "start a rollout with `host guest upgrade FILE`, or select a service with \
+                 --service")
             .into()),
         (several, _) => {
             let names = several.join(", ");
             Err(
                 Failure::usage(format!("several rollouts are under way: {names}"))
-                    .next("select one with --service NAME")
+                    .next("select a service with --service NAME")
                     .into(),
             )
         }
@@ -220,7 +222,7 @@ pub(super) fn follow(
         };
         if rollout.id != begun.id {
             return Err(Failure::new("another rollout has begun")
-                .next("`host guest show` shows its progress")
+                .next("`host guest show` shows the new rollout's progress")
                 .into());
         }
         let line = progress(&rollout);
@@ -241,7 +243,9 @@ pub(super) fn follow(
                     && !session.wants_json()
                 {
                     let stages = unverified.join(", ");
-                    session.print(&format!("the new version is unverified in stages where too few commands came to judge it: {stages}\n"))?;
+                    session.print(&format!(
+                        "the new version is unverified in these stages, which received too few \
+                         commands: {stages}\n"))?;
                 }
                 return finish(session, &rollout, &body);
             }
@@ -272,7 +276,7 @@ pub(super) fn follow(
 
 fn ran_out(limit: Duration, last: &str) -> anyhow::Error {
     let limit = humantime::format_duration(limit);
-    Failure::ran_out(format!("not done within {limit}: {last}"))
+    Failure::ran_out(format!("the rollout did not finish within {limit}: {last}"))
         .next("the rollout continues; `host guest show` shows its progress")
         .into()
 }
@@ -288,7 +292,9 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
         session.print_json(body)?;
     } else if rollout.state == RolloutState::Done {
         if rollout.guard == GuardState::On {
-            session.print("still guarded: both versions run each command until enough results have been compared\n")?;
+            session.print(
+                "the rollout is still guarded: both versions run each command until enough \
+                 results have been compared\n")?;
         }
         let line =
             "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";
@@ -353,8 +359,8 @@ pub(super) fn rollout_text(rollout: &Rollout) -> String {
         let soak = humantime::format_duration(Duration::from_millis(rollout.soak_milliseconds));
         let (new, old, both) = (&gate.new, &gate.old, &gate.compared);
         text.push_str(&format!(
-            "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {}, \
-             {}, {}   {} of {} results differ\n",
+            "gate       {}: {}   {} of {soak}   new: {} commands, {} errors, {} traps   old: {} \
+             commands, {} errors, {} traps   {} of {} results differ\n",
             gate.state,
             entry(&gate.text),
             humantime::format_duration(Duration::from_secs(gate.watched_milliseconds / 1000)),
@@ -406,7 +412,7 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
                 "values are migrated when they are read; the new version writes the new schema at \
                  once"
             }
-            (false, _) => "values stay as they are until they are written",
+            (false, _) => "stored values keep the old schema until they are next written",
         };
         list("schema", &[format!("{old} -> {new}   {how}")]);
     }
@@ -419,13 +425,13 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     list("canaries", &canaries);
     let soak = humantime::format_duration(Duration::from_millis(plan.soak_milliseconds));
     let back = match plan.way_back {
-        true => "any time before it is finalized, without data loss",
-        false => "none: the old version cannot read what the new one writes",
+        true => "roll back without data loss at any time before the rollout is finalized",
+        false => "none: the old version cannot read the values that the new version writes",
     };
     text.push_str(&format!("soak       {soak} each\nway back   {back}\n"));
     if plan.guarded {
         text.push_str(
-            "guard      the old version checks every command before its result is used\n",
+            "guard      both versions run every command, and the old version's result is used\n",
         );
     }
     for warning in &plan.warnings {
@@ -450,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn pause_applies_to_the_service_with_a_running_rollout() {
+    fn guest_pause_defaults_to_the_service_with_a_running_rollout() {
         let services = json!({ "services": [
             {"name": "kv", "versions": {"rollout": {"state": "running"}}},
             {"name": "ping", "versions": null},
@@ -471,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn upgrade_with_wait_prints_each_stage_once_and_fails_on_rollback() {
+    fn guest_upgrade_with_wait_prints_each_rollout_stage_once_and_fails_on_rollback() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut back = rollout("rolled-back", "rolled-back", 0);
         back["why"] = json!("canary: 1 of 5 commands trapped");

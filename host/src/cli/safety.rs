@@ -39,9 +39,8 @@ pub(super) fn text(safety: &Safety, session: &Session<'_>, all: usize) -> String
     text
 }
 
-/// Whether the spread of replicas over locations is worth printing, because it differs from their
-/// spread over nodes. The two are usually the same, since a node without a location counts as its
-/// own location.
+/// Whether a plan should also report how replicas are spread over locations. The report is omitted
+/// if it would add nothing to the report on nodes, as when no node has a location.
 fn locations_matter(safety: &Safety) -> bool {
     let Spread { wanted, bad, .. } = &safety.locations;
     let fewer = (2..safety.nodes.wanted).contains(wanted);
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_with_colocated_replicas_are_listed_or_counted() {
+    fn plan_lists_partitions_with_colocated_replicas_or_counts_them_if_there_are_many() {
         assert_eq!(
             text((3, (0..64).collect()), (1, vec![])),
             "  Replicas:  n=3 on distinct nodes for 0 of 64 partitions
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn location_spread_is_shown_only_if_it_differs_from_node_spread() {
+    fn plan_reports_replicas_per_location_only_if_that_differs_from_replicas_per_node() {
         let safe = "  Replicas:  n=3 on distinct nodes for 64 of 64 partitions\n";
         assert_eq!(text((3, vec![]), (3, vec![])), safe);
         assert_eq!(text((3, vec![]), (1, vec![])), safe);

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn command_table_columns_are_aligned() {
+    fn table_of_guest_commands_has_aligned_columns() {
         let json = serde_json::json!([
             {"name": "GET", "arity": 2, "kind": "read", "keys": {"first": 1, "last": 1, "step": 1, "prefix": ""},
              "r": 2, "summary": "Value of key", "syntax": "key"},

@@ -95,7 +95,7 @@ fn shadowed_service(client: &Client) -> anyhow::Result<String> {
             "several services have a shadow run: {}",
             several.join(", ")
         ))
-        .next("select one with --service NAME")
+        .next("select a service with --service NAME")
         .into()),
     }
 }
@@ -179,7 +179,7 @@ fn text(session: &Session<'_>, report: &ShadowReport) -> String {
     line(
         "memory",
         format!(
-            "largest instance: {} in the running version, {} in the shadow",
+            "largest guest instance: {} in the running version, {} in the shadow version",
             size(running),
             size(shadow)
         ),
@@ -283,7 +283,7 @@ GET            40        4        0        0      0     0  1.2us   3.0us  2.0us 
 differs    GET k7   reply 5, shadow 6
 failed     partition 3 given up: GET: guest used its budget
 left out   TTL: only the new version has it
-memory     largest instance: 1.0 KiB in the running version, 2.0 KiB in the shadow
+memory     largest guest instance: 1.0 KiB in the running version, 2.0 KiB in the shadow version
 40 compared, 4 differ (4 replies, 0 effects), 0 refused, 0 trapped, 0 too slow
 "
         );
@@ -292,7 +292,7 @@ memory     largest instance: 1.0 KiB in the running version, 2.0 KiB in the shad
     }
 
     #[test]
-    fn shadow_run_without_commands_fails() {
+    fn shadow_run_that_compared_no_commands_fails() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let node = FakeNode::with(&[json!({"state": "ended"})]);
         let line = format!("host guest shadow {} --service kv", file.path().display());

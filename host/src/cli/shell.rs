@@ -27,7 +27,7 @@ pub(super) fn completions(
     session
         .out
         .write_all(&script)
-        .context("cannot write the script")?;
+        .context("cannot write the completion script")?;
     Ok(Exit::Ok)
 }
 
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn completions_use_the_invoked_program_name() {
+    fn shell_completions_use_the_invoked_program_name() {
         let script = run(&["/usr/bin/vnode-host", "completions", "zsh"]);
         assert!(script.starts_with("#compdef vnode-host\n"), "{script}");
     }

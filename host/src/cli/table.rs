@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_without_trailing_spaces() {
+    fn table_columns_are_aligned_without_trailing_spaces() {
         let mut table = Table::new(&["NODE", ">OBJECTS", "STATE"]).indented(1);
         table.row(["a".into(), "12".into(), "ready".into()]);
         table.row(["a-long-näme".into(), "12345678".into(), String::new()]);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn banners_match_the_riak_core_layout() {
+    fn section_headings_are_centred_as_in_riak_core_output() {
         let membership =
             "================================= Membership ==================================\n";
         assert_eq!(banner("Membership", 79), membership);

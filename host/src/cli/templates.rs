@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_template_file_is_embedded() {
+    fn every_project_template_file_is_embedded_in_the_binary() {
         for template in Template::value_variants() {
             let name = template.to_possible_value().unwrap().get_name().to_owned();
             let root = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn templates_use_only_known_placeholders() {
+    fn project_templates_use_only_known_placeholders() {
         for file in Template::value_variants()
             .iter()
             .flat_map(|template| template.files())

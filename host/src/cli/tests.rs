@@ -40,7 +40,7 @@ fn run_subcommand_is_optional_for_starting_a_node() {
 }
 
 #[test]
-fn every_documented_flag_parses() {
+fn every_documented_cli_flag_is_accepted() {
     let line = "host --vnode kv --name node1@127.0.0.1 --port 0 --resp 127.0.0.1:1 --http 127.0.0.1:2 --peer 127.0.0.1:3 \
         --advertise h:9 --data /d --tls-dir /t --ring-size 16 --n 4 --r 3 --w 4 --storage memory --sync always --sync-interval 5ms \
         --memory-per-vnode 8MiB --command-budget 1s --location rack1 --log debug --log-format json";
@@ -91,7 +91,7 @@ fn invalid_setting_error_has_message_origin_and_hint() {
 }
 
 #[test]
-fn wrong_command_lines_are_refused() {
+fn invalid_command_lines_are_rejected() {
     for line in [
         "host --vnode",
         "host nonsense",
@@ -146,7 +146,7 @@ fn wrong_command_lines_are_refused() {
 }
 
 #[test]
-fn every_documented_command_parses() {
+fn every_documented_cli_command_is_accepted() {
     for line in [
         "host call set k v",
         "host call get -x --y",
@@ -248,7 +248,7 @@ fn shell_completions_include_subcommands_and_flags() {
 }
 
 #[test]
-fn status_exit_code_reflects_node_health() {
+fn host_status_exit_code_reflects_node_health() {
     let ok = json!({"verdict": "ok", "problems": [], "as_seen_by": "a", "epoch": 9});
     let (exit, output, requests) = FakeNode::with(&[ok]).run("host status");
     assert_eq!(exit.unwrap(), Exit::Ok);
@@ -302,7 +302,7 @@ fn host_call_sends_a_command_to_the_service_that_defines_it() {
         .unwrap_err();
     let text = render(&error);
     assert!(
-        text.starts_with("error: unknown command \"flush\"\n  next: this node has SET;"),
+        text.starts_with("error: unknown command \"flush\"\n  next: available commands include SET;"),
         "{text}"
     );
 }
@@ -433,7 +433,7 @@ fn connection_refused_error_suggests_starting_a_node() {
 }
 
 #[test]
-fn timeout_and_response_from_an_unrelated_server_give_different_errors() {
+fn cli_distinguishes_a_timeout_from_a_response_by_a_server_that_is_not_a_node() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let (exit, _) = execute(&format!("host status -e {address} --timeout 50ms"));

@@ -106,7 +106,7 @@ fn report(
             certificate.display()
         );
         text += &format!(
-            "made {} for clients of {}, with its key in {CLIENT_KEY_FILE}\n",
+            "made {} for clients that connect to {}, with its key in {CLIENT_KEY_FILE}\n",
             directory.join(CLIENT_CERTIFICATE_FILE).display(),
             hosts.join(", ")
         );
@@ -172,10 +172,12 @@ impl Ca {
         let found = found(&path)?.zip(found(&key_path)?);
         if found.is_none() && (path.exists() || key_path.exists()) {
             let what = format!(
-                "{} has one of {CA_FILE} and {CA_KEY_FILE} without the other",
+                "{} contains only one of {CA_FILE} and {CA_KEY_FILE}; a CA needs both files",
                 dir.display()
             );
-            let next = "give another directory, or move the file away; nothing was written";
+            let next =
+                "use another directory, or move the existing CA file out of this one; nothing was \
+                 written";
             return Err(Failure::new(what).next(next).into());
         }
         let made = found.is_none();
@@ -315,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn default_certificate_is_valid_for_any_node() {
+    fn tls_dev_without_node_names_creates_a_certificate_valid_for_any_node() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path().join("new");
         let text = make(&dir, "");
@@ -363,7 +365,7 @@ mod tests {
         fs::write(dir.join(CA_FILE), "existing").unwrap();
         let error = refusal(dir, "");
         assert!(
-            error.contains("has one of ca.pem and ca-key.pem without the other"),
+            error.contains("contains only one of ca.pem and ca-key.pem"),
             "{error}"
         );
         assert_eq!(fs::read(dir.join(CA_FILE)).unwrap(), b"existing");
@@ -383,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn the_certificate_for_clients_has_the_given_hosts() {
+    fn client_facing_certificate_lists_the_requested_host_names() {
         let folder = tempfile::tempdir().unwrap();
         make(
             folder.path(),
@@ -405,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn node_name_cannot_escape_the_directory() {
+    fn tls_dev_rejects_node_names_that_would_escape_the_output_directory() {
         let folder = tempfile::tempdir().unwrap();
         let dir = folder.path().join("new");
         for name in ["..", ".", "a/b", "../x"] {

@@ -95,7 +95,8 @@ pub(super) fn control(
     let text = if let args::Transfers::Repair { partition } = command {
         let RepairStarted { node, .. } = client.view(&body)?;
         format!(
-            "{node} repairs partition {partition}; `host transfers --watch` shows the progress\n"
+            "{node} is repairing partition {partition}; `host transfers --watch` shows the \
+             progress\n"
         )
     } else {
         let LimitsChanged { limits } = client.view(&body)?;
@@ -112,7 +113,7 @@ fn text(list: &Transfers) -> String {
     let silent = match list.silent.as_slice() {
         [] => String::new(),
         silent => format!(
-            "no answer from {}, whose transfers may be missing here\n",
+            "no response from {}, so this list of transfers may be incomplete\n",
             silent.join(", ")
         ),
     };
@@ -234,11 +235,11 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
         assert_eq!(requests[0].0, "POST /v1/transfers/pause");
         let (_, output, _) =
             FakeNode::with(&[json!({"node": "b"})]).run("host transfers repair 17");
-        assert!(output.starts_with("b repairs partition 17"), "{output}");
+        assert!(output.starts_with("b is repairing partition 17"), "{output}");
     }
 
     #[test]
-    fn transfers_are_listed_once_without_watch() {
+    fn host_transfers_without_watch_prints_the_list_once() {
         let (exit, output, requests) = FakeNode::with(&[three()]).run("host transfers");
         assert_eq!(exit.unwrap(), Exit::Ok);
         assert_eq!(output, THREE);
@@ -248,7 +249,7 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
     }
 
     #[test]
-    fn watch_stops_when_no_transfer_is_left() {
+    fn host_transfers_with_watch_exits_when_no_transfer_is_left() {
         let none = json!({"running": 0, "transfers": [], "limits": {}});
         let node = FakeNode::with(&[three(), three(), none.clone()]);
         let (exit, output, _) = node.run("host transfers --watch");
@@ -257,7 +258,7 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
         let silent = json!({"running": 0, "transfers": [], "silent": ["b"], "limits": {}});
         let node = FakeNode::with(&[silent, none.clone()]);
         let (_, output, _) = node.run("host transfers --watch");
-        let silent = "no transfers\nno answer from b, whose transfers may be missing here\n";
+        let silent = "no transfers\nno response from b, so this list of transfers may be incomplete\n";
         assert_eq!(output, format!("{silent}\nno transfers\n"));
         let (_, output, _) = FakeNode::with(&[none]).run("host transfers --watch");
         assert_eq!(output, "no transfers\n");

@@ -72,7 +72,7 @@ fn read_pem(file: &Path) -> Result<Vec<Certificate<'static>>, String> {
         }
     }
     if certificates.is_empty() {
-        return Err("there is no certificate in it".into());
+        return Err("the file contains no certificate".into());
     }
     Ok(certificates)
 }
@@ -93,10 +93,12 @@ pub(super) fn advice(error: &rustls::Error) -> &'static str {
     };
     match error {
         rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
-            "name the CA of the node's certificate with --ca-cert FILE or VNODE_CA_CERT"
+            "specify the CA that issued the node's certificate with --ca-cert FILE or \
+             VNODE_CA_CERT"
         }
         rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
-            "use a name that is in the node's certificate, or reissue it for this host name"
+            "connect with a host name that the node's certificate lists, or reissue the \
+             certificate for this host name"
         }
         rustls::Error::InvalidCertificate(_) => {
             "replace the certificate in the node's --client-tls-dir"

@@ -139,7 +139,7 @@ fn read_password() -> anyhow::Result<Secret> {
     if input.is_terminal() {
         let failure = Failure::usage("a terminal would show the password as it is typed");
         return Err(failure
-            .next(r#"pipe it in: read -rs PASSWORD; echo "$PASSWORD" | host user …"#)
+            .next(r#"pass the password through a pipe: read -rs PASSWORD; echo "$PASSWORD" | host user …"#)
             .into());
     }
     // Read a few bytes past the limit, to allow for a line ending and so that the node rejects an
@@ -167,7 +167,8 @@ fn report(
     if !changed.unconfirmed.is_empty() {
         let members = changed.unconfirmed.join(", ");
         warn(&format!(
-            "not confirmed by {members}; each member applies the change once it is reachable again"
+            "the change is not yet confirmed by {members}; each member applies the change once it \
+             is reachable again"
         ));
     }
     let state = if changed.access_control { "on" } else { "off" };

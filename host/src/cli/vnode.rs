@@ -36,7 +36,9 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
     };
     let Ok(partition) = number.parse::<u32>() else {
         return Err(Failure::usage(format!("{id:?} is not a vnode"))
-            .next("write SERVICE/PARTITION such as kv/14, or a partition alone; `host vnode list` shows all")
+            .next(
+                "give SERVICE/PARTITION, such as kv/14, or a partition number; `host vnode list` \
+                 shows all vnodes")
             .into());
     };
     let client = session.client()?;

@@ -28,8 +28,9 @@ const REPRINT_AFTER: Duration = Duration::from_secs(5);
 enum Check {
     /// The awaited condition is met. Contains the node's response.
     Done(Value),
-    /// The awaited condition is not met yet. Contains the reason, the number of partitions still
-    /// moving, and the addresses of other members to poll if the polled node leaves the cluster.
+    /// The awaited condition is not met yet. Contains the reason and the number of partitions still
+    /// moving. Also contains other members' addresses, to poll in case the polled node leaves the
+    /// cluster.
     Open {
         why: String,
         moving: usize,
@@ -74,7 +75,7 @@ pub(super) fn until(
             Err(error) if error.is_transient() => match others.pop() {
                 Some(other) => {
                     client = client.elsewhere(&other)?;
-                    (format!("the node has left; asking {other} instead"), 0)
+                    (format!("the polled node has left the cluster; polling {other} instead"), 0)
                 }
                 None => (first_line(&error), 0),
             },
@@ -133,7 +134,8 @@ impl Goal {
         match self {
             Goal::Ready => "`host status` shows the node's problems",
             Goal::Settled => {
-                "`host transfers` shows what delays the transfers; `host cluster wait` waits again"
+                "run `host transfers` to see why transfers are delayed, or `host cluster wait` to \
+                 keep waiting"
             }
         }
     }
@@ -185,7 +187,7 @@ fn settled(client: &Client) -> Result<Check, ClientError> {
     if !moves.is_empty() {
         let (count, all) = (moves.len(), view.ring_size);
         open.push(format!(
-            "{count} of {all} partitions still move: {}",
+            "{count} of {all} partitions are still moving: {}",
             pairs(&moves)
         ));
     }
@@ -264,9 +266,8 @@ fn others(view: &Cluster) -> Vec<String> {
     others.map(|member| member.addresses.http.clone()).collect()
 }
 
-/// Returns a message that names the reachable members that have yet to become Raft voters. Returns
-/// `None` if there are no such members, or if the cluster already has `VOTERS_MAX` voters, counting
-/// unreachable voters.
+/// Returns a message that names the reachable members that still have to become Raft voters.
+/// Returns `None` if there are none, or if the cluster already has the maximum number of voters.
 fn pending_voters(members: &[Member]) -> Option<String> {
     let valid = || {
         members
@@ -284,8 +285,8 @@ fn pending_voters(members: &[Member]) -> Option<String> {
     let names = silent.join(", ");
     match silent.len() {
         0 => None,
-        1 => Some(format!("{names} does not vote on changes yet")),
-        _ => Some(format!("{names} do not vote on changes yet")),
+        1 => Some(format!("{names} is not a Raft voter yet")),
+        _ => Some(format!("{names} are not Raft voters yet")),
     }
 }
 
@@ -302,8 +303,8 @@ fn pairs(moves: &[&Transfer]) -> String {
     pairs.join(", ")
 }
 
-/// Returns an error's message without its `in:` and `next:` lines, because the timeout error that
-/// quotes it has its own.
+/// Returns only the first line of an error. Its `in:` and `next:` lines are dropped, because the
+/// text is embedded in a timeout error that adds its own hint.
 fn first_line(error: &ClientError) -> String {
     let text = error.to_string();
     text.lines().next().unwrap_or_default().to_owned()

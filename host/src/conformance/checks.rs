@@ -23,15 +23,17 @@ const MANY_ROWS: usize = 2500;
 const LARGE_ROWS: usize = 12;
 /// Maximum total number of reads whose replies the handoff check compares.
 const HANDOFF_READS_MAX: usize = 6000;
-/// Number of hash seeds used to vary the iteration order of the guest's hash maps. Several are
-/// needed, because half of all seeds give a two-entry map the same order.
+/// Number of hash seeds that are tried to vary the iteration order of the guest's hash maps. One
+/// other seed is not enough, because it leaves the order of a two-entry map unchanged half of the
+/// time.
 const HASH_SEEDS: u64 = 4;
 
 /// A conformance run for one guest.
 pub(super) struct Run<'a> {
     guest: &'a Arc<Guest>,
     none_left_out: BTreeSet<u16>,
-    /// Commands that failed the arguments check. The later checks skip them.
+    /// Commands that failed the check with arbitrary arguments. Later conformance checks skip these
+    /// commands.
     broken: RefCell<BTreeSet<u16>>,
 }
 
@@ -80,8 +82,8 @@ impl<'a> Run<'a> {
         let names = descriptor.commands.iter().map(|spec| spec.name.as_str());
         if let Some(name) = names.clone().find(|name| is_http(name.as_bytes())) {
             return Verdict::Failed(format!(
-                "a command named {name} looks like HTTP, and the Redis port closes such a \
-                 connection; rename it, or clients have to send {service}.{name}"
+                "the command name {name} looks like an HTTP request, so the RESP listener would \
+                 close the connection; rename the command, or have clients send {service}.{name}"
             ));
         }
         let catalog = Catalog::new(vec![Arc::clone(descriptor)]);
@@ -114,7 +116,8 @@ impl<'a> Run<'a> {
         );
         let mut broken: BTreeMap<u16, String> = BTreeMap::new();
         let (mut calls, mut refused, mut largest) = (0, 0, 0);
-        // Call each command without prior data, after each write command, and at the size limits.
+        // Run three scripts: each command with varied arguments, each command after each write
+        // command, and each command with maximum-size arguments.
         let scripts: [&mut dyn Iterator<Item = Step>; 3] = [
             &mut commands.shapes().into_iter(),
             &mut commands.pairs().into_iter(),
@@ -171,7 +174,7 @@ impl<'a> Run<'a> {
                 let fits = heard.reply.starts_with(wanted) || heard.reply.starts_with(b"-");
                 if !fits {
                     return Err(format!(
-                        "{} answered {}, which the aggregate {:?} cannot combine",
+                        "{} returned {}, which cannot be combined with the declared aggregate {:?}",
                         commands.show(&step),
                         preview(&heard.reply),
                         spec.aggregate
@@ -205,8 +208,9 @@ impl<'a> Run<'a> {
             let names = ["the typed interface", "the batch interface"];
             same_replies(commands, &steps, &one_by_one, &again, names)?;
             same_values(&typed.values()?, &other.values()?, names)?;
-            // Find the commands whose replies expose write sequence numbers in a causal context.
-            // Batching changes those numbers, so those replies are not compared.
+            // Batching changes write sequence numbers, which some replies expose in a causal
+            // context. Find the commands with such replies, so that they can be left out of the
+            // comparison.
             let (_, renumbered) = alone(Plan {
                 writes_from: 7,
                 ..Plan::USUAL
@@ -227,7 +231,9 @@ impl<'a> Run<'a> {
             same_values(&typed.values()?, &packed.values()?, names)?;
             let count = packed.packed();
             Ok(match count {
-                0 => Verdict::Skipped("the batch interface defers every command".into()),
+                0 => Verdict::Skipped(
+                    "the guest defers every command from the batch interface to the typed \
+                     interface".into()),
                 _ => Verdict::Passed(format!(
                     "{count} commands batched, {} calls through each interface",
                     steps.len()
@@ -250,12 +256,13 @@ impl<'a> Run<'a> {
             }
             self.hash_map_orders(commands, &steps).map_err(|why| {
                 format!(
-                    "{why}; the result depends on the order of a hash map, so a rollout cannot \
-                     compare it between versions; use a BTreeMap, or sort the items"
+                    "{why}; the result depends on hash map iteration order, so a rollout cannot \
+                     compare the results of two versions; use a BTreeMap, or sort the items"
                 )
             })?;
             Ok(Verdict::Passed(format!(
-                "{} calls run twice, and with {HASH_SEEDS} hash map orders; {} rows",
+                "{} calls run twice, and again with {HASH_SEEDS} hash map iteration orders; {} \
+                 rows compared",
                 steps.len(),
                 rows.len()
             )))
@@ -266,8 +273,8 @@ impl<'a> Run<'a> {
     /// maps.
     fn hash_map_orders(&self, commands: &Commands<'_>, steps: &[Step]) -> Result<(), String> {
         let play = |hash_seed| -> Result<(Vec<StepResult>, Values), String> {
-            // Use the typed interface, because the hash seed applies only to a vnode's own guest
-            // instance, which does not run batch calls.
+            // Use the typed interface, because the hash seed does not apply to the guest instance
+            // that runs batch calls.
             let plan = Plan {
                 hash_seed,
                 typed: true,
@@ -299,7 +306,7 @@ impl<'a> Run<'a> {
             let steps = commands.pairs();
             let once: Vec<StepResult> = steps.iter().map(|step| lasting.play(step)).collect();
             let again: Vec<StepResult> = steps.iter().map(|step| fresh.play(step)).collect();
-            let names = ["one instance", "an instance for each call"];
+            let names = ["one instance", "a new guest instance for each call"];
             // Skip commands of kind `Any`. They are not tied to a partition, so their replies may
             // depend on which instance ran them.
             let placed = |step: &Step| {
@@ -310,7 +317,7 @@ impl<'a> Run<'a> {
             same_replies_where(placed, commands, &steps, &once, &again, names)?;
             same_values(&lasting.values()?, &fresh.values()?, names)?;
             Ok(Verdict::Passed(format!(
-                "a fresh instance for each of {} calls",
+                "ran each of {} calls in a fresh guest instance",
                 steps.len()
             )))
         }))
@@ -324,7 +331,8 @@ impl<'a> Run<'a> {
                 return Ok(Verdict::Skipped("no command reads".into()));
             }
             let (mut rows, mut compared) = (0, 0);
-            // Test each write command separately, since another command may delete its rows.
+            // Test each write command on a fresh node, because a later command could delete the
+            // rows that it wrote.
             let writes = commands.writes();
             let every = (writes.len() * reads.len()).div_ceil(HANDOFF_READS_MAX);
             for (nth, write) in writes.iter().enumerate() {
@@ -417,7 +425,7 @@ impl<'a> Run<'a> {
             Ok(match most {
                 0 => Verdict::Skipped("no command takes a key and a value".into()),
                 _ => Verdict::Passed(format!(
-                    "{} commands on {most} rows, and on values of {large} bytes",
+                    "ran {} coverage commands on {most} rows, and on values of {large} bytes",
                     covers.len()
                 )),
             })
@@ -458,7 +466,7 @@ fn same_replies_where(
         }
         if comparable(step) && a.reply != b.reply {
             return Err(format!(
-                "{} (call {}): {} answered {}, {} answered {}",
+                "{} (call {}): {} returned {}, but {} returned {}",
                 commands.show(step),
                 step.number,
                 names[0],
@@ -486,7 +494,7 @@ fn same_values(one: &Values, other: &Values, names: [&str; 2]) -> Result<(), Str
             .join(" and "),
     };
     Err(format!(
-        "key {}: {} stored {}, {} stored {}",
+        "key {}: {} stored {}, but {} stored {}",
         preview(&at.1),
         names[0],
         shown(one),

@@ -63,8 +63,8 @@ fn samples(
     Ok(samples)
 }
 
-/// Returns the maximum number of sample values per key that writers 0 to `writer` may contribute in
-/// total.
+/// Returns how many sample values a key may have after writer number `writer` has run. The limit
+/// grows with each writer, which leaves room for the later writers' values.
 fn per_writer(writer: u64) -> usize {
     VALUES_MAX * usize::try_from(writer + 1).unwrap_or(1) / 3
 }
@@ -84,17 +84,17 @@ fn check(guest: &Guest, samples: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>) -> Result<Ver
                 &join([a, a])?,
                 a,
                 &[a, a],
-                "merging a value with itself gives another value",
+                "merging a value with itself changes the value",
             )?;
             laws += 1;
             for b in known {
                 let ab = join([a, b])?;
-                equal(&ab, &join([b, a])?, &[a, b], "the order of values matters")?;
+                equal(&ab, &join([b, a])?, &[a, b], "merge is not commutative")?;
                 laws += 1;
                 for c in known {
                     let left = join([&ab, c])?;
                     let right = join([a, &join([b, c])?])?;
-                    equal(&left, &right, &[a, b, c], "the grouping of values matters")?;
+                    equal(&left, &right, &[a, b, c], "merge is not associative")?;
                     let three = guest
                         .join(key, &[a, b, c], budget)
                         .map_err(|error| error.to_string())?;

@@ -420,8 +420,8 @@ impl Rig {
         }
     }
 
-    /// Sets the write sequence numbers for a step from the step's number, so that they do not
-    /// depend on how many writes earlier steps made.
+    /// Derives a partition's next write sequence number from the script step's number. The sequence
+    /// numbers then do not depend on how many writes earlier steps made.
     fn number_writes(&mut self, partition: PartitionId, step: u64) {
         if let Some(cell) = self.cells.get(&partition) {
             cell.rows.number_from(self.plan.writes_from + (step << 20));

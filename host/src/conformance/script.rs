@@ -122,8 +122,8 @@ impl<'a> Commands<'a> {
             })
     }
 
-    /// Generates a call of every command after every write command on the same key. The calls of
-    /// [`Self::shapes`] are appended.
+    /// Generates pairs of calls on one key: a write command followed by any command. The calls from
+    /// [`Self::shapes`] are added after the pairs.
     pub(super) fn pairs(&self) -> Vec<Step> {
         let (mut firsts, mut seconds) = (Vec::new(), Vec::new());
         for (command, spec) in self.iter() {
@@ -152,7 +152,7 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
-    /// Reads every key that the other scripts may have written.
+    /// Generates read and coverage calls for the keys that the other scripts may have written.
     pub(super) fn reads(&self) -> Vec<Step> {
         let is_read = |kind| matches!(kind, CommandKind::Read | CommandKind::Coverage);
         let steps = self.shapes().into_iter();
@@ -163,7 +163,8 @@ impl<'a> Commands<'a> {
         numbered(reads.map(|step| (step.command, step.args)).collect())
     }
 
-    /// Calls every keyed write command once each with text, integer and binary arguments.
+    /// Generates three calls of each write command that takes a key: with text, integer and binary
+    /// arguments.
     pub(super) fn writes(&self) -> Vec<Step> {
         let mut calls = Vec::new();
         for words in [ArgKind::Text, ArgKind::Integer, ArgKind::Binary] {
@@ -328,8 +329,8 @@ fn counts(spec: &CommandSpec) -> impl Iterator<Item = usize> {
         .into_iter()
 }
 
-/// Whether a call with `count` arguments is sent to one vnode as a whole. It is not if it has
-/// several keys and an aggregate, because the host then splits it by key.
+/// Whether a call with `count` arguments runs on a single vnode. Returns false for a multi-key
+/// command with aggregated replies, which the host splits by key.
 fn is_one_call(spec: &CommandSpec, count: usize) -> bool {
     spec.aggregate == Aggregate::Single || spec.key_positions(count).nth(1).is_none()
 }

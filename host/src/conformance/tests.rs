@@ -26,7 +26,7 @@ fn load(name: &str) -> Arc<Guest> {
 }
 
 #[test]
-fn built_in_guests_pass_and_every_check_applies_to_at_least_one() {
+fn built_in_guests_pass_conformance_and_together_exercise_every_check() {
     let mut passed = BTreeSet::new();
     let mut skipped = BTreeSet::new();
     for (name, _) in BUILT_IN {

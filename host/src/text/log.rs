@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn log_spans_fields_and_messages_cannot_control_the_terminal_or_fake_a_line() {
+    fn control_characters_in_log_spans_fields_and_messages_are_escaped() {
         let lines = || tracing_subscriber::fmt().with_ansi(false);
         logged(|file| lines().fmt_fields(TextFields).with_writer(file).into());
         let json = logged(|file| lines().json().with_writer(Mutex::new(JsonLog(file))).into());

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn ticks_are_at_round_values() {
+    fn axis_ticks_are_at_round_values() {
         assert_eq!(
             names(&Axis::seconds(60.0)),
             ["0", "10", "20", "30", "40", "50", "60"]

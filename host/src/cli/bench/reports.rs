@@ -14,7 +14,8 @@ use super::super::table::Table;
 /// Name of the JSON report. All other files in a report directory can be regenerated from it.
 const REPORT: &str = "report.json";
 
-/// The report directory. If this run created it, it is removed on drop unless `keep` was called.
+/// The output directory of a benchmark report. A newly created directory is removed on drop, unless
+/// `keep` was called.
 pub(super) struct Folder {
     pub(super) path: PathBuf,
     made: bool,
@@ -192,7 +193,7 @@ fn text(file: &Path) -> anyhow::Result<String> {
     read.map_err(|error| {
         Failure::new(format!("cannot read: {error}"))
             .place(file.display())
-            .next("`host bench run` writes reports")
+            .next("create a report with `host bench run`")
             .into()
     })
 }
@@ -200,7 +201,7 @@ fn text(file: &Path) -> anyhow::Result<String> {
 fn not_a_report(file: &Path, why: &str, wanted: &str) -> Failure {
     Failure::new(format!("this is not a benchmark report: {why}"))
         .place(file.display())
-        .next(format!("give {wanted}, as `host bench run` writes it"))
+        .next(format!("give {wanted} that was written by `host bench run`"))
 }
 
 #[cfg(test)]
@@ -208,7 +209,7 @@ mod tests {
     use super::super::super::testing::execute;
 
     #[test]
-    fn operation_graphs_do_not_overwrite_the_report_graphs() {
+    fn plotting_one_operations_csv_file_does_not_overwrite_the_reports_graphs() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("put_latencies.csv");
         let head = "elapsed,window,successful,failed,min,mean,median,p95,p99,p99.9,max";

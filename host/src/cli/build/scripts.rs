@@ -28,7 +28,7 @@ pub(super) fn python(dir: &Path) -> anyhow::Result<PathBuf> {
         Ok(toml::from_str::<Pyproject>(text)?.project)
     })?;
     if !dir.join(PYTHON_SCRIPT).is_file() {
-        return Err(Failure::usage(format!("there is no {PYTHON_SCRIPT}"))
+        return Err(Failure::usage(format!("the build script {PYTHON_SCRIPT} is missing"))
             .place(dir.display())
             .next("copy sdk/ from a project made with `host new NAME --lang python`")
             .into());
@@ -74,7 +74,7 @@ fn run(dir: &Path, program: &str, args: &[&str], needs: &str) -> anyhow::Result<
         Ok(status) if status.success() => return Ok(()),
         Ok(_) => Failure::new(format!("`{program} {}` failed", args.join(" ")))
             .place(dir.display())
-            .next("see its output above"),
+            .next("see the command's output above"),
         Err(error) if error.kind() == ErrorKind::NotFound => {
             Failure::new(format!("there is no {program} on the PATH"))
                 .next(format!("install {needs}"))
@@ -89,7 +89,7 @@ fn output(dir: &Path, name: &str) -> anyhow::Result<PathBuf> {
     if !file.is_file() {
         return Err(Failure::new("the build produced no component")
             .place(file.display())
-            .next("have the project's build script write this file")
+            .next("make sure that the project's build script writes the component to this path")
             .into());
     }
     Ok(file)

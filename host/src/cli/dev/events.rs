@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn watcher_reports_a_save_by_rename_and_ignores_build_output() {
+    fn file_watcher_reports_a_file_replaced_by_rename_and_ignores_build_output() {
         for name in ["Cargo.toml", "src/lib.rs"] {
             let (_folder, root) = project();
             let paths = first_event(&Source::of(&root).unwrap(), || {
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn watcher_reports_a_new_subdirectory_and_files_in_it() {
+    fn file_watcher_reports_a_new_subdirectory_and_files_in_it() {
         let (_folder, root) = project();
         let source = Source::of(&root).unwrap();
         let (deep, file) = (root.join("src/deep"), root.join("src/deep/more.rs"));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn component_is_still_watched_after_its_directory_is_recreated() {
+    fn component_file_is_still_watched_after_its_directory_is_recreated() {
         let (_folder, root) = project();
         let (target, file) = (root.join("target"), root.join("target/made.wasm"));
         let source = Source::of(&file).unwrap();

@@ -21,7 +21,7 @@ use super::Notice;
 /// Log filter for the nodes: warnings and all guest output, without cluster formation noise.
 const LOG: &str = "warn,openraft=off,vnode_cluster=error,guest=debug";
 
-/// All nodes that were started.
+/// The node processes that `host dev` has started.
 pub(super) struct Fleet {
     notices: Sender<Notice>,
     /// Whether log lines are prefixed with the node's name.
@@ -76,7 +76,7 @@ impl Started {
 }
 
 impl Fleet {
-    /// Creates an empty fleet and its temporary data directory.
+    /// Creates the temporary data directory for the nodes of `host dev`. No node is started yet.
     pub(super) fn new(notices: Sender<Notice>, named: bool) -> anyhow::Result<Fleet> {
         let data = tempfile::Builder::new().prefix("host-dev-").tempdir();
         let data = data.context("cannot create the nodes' data directory")?;
@@ -102,8 +102,8 @@ impl Fleet {
         let (ready, readiness) = mpsc::channel();
         let name = self.spawn(file, port, join, ready)?;
         readiness.recv().map_err(|_| {
-            Failure::new(format!("{name} ended before it was ready"))
-                .next("see its log lines above")
+            Failure::new(format!("{name} exited before it was ready"))
+                .next("see the node's log lines above")
                 .into()
         })
     }
@@ -118,7 +118,7 @@ impl Fleet {
         let mut state = self.state();
         let data = state.data.as_ref().context("`host dev` is shutting down")?;
         let name = format!("node{}", state.nodes.len() + 1);
-        let program = std::env::current_exe().context("cannot find this program")?;
+        let program = std::env::current_exe().context("cannot find the path of the running executable")?;
         let mut command = Command::new(program);
         command
             .args(["run", "--storage", "memory", "--color", "never"])
@@ -174,8 +174,8 @@ impl Fleet {
         })
     }
 
-    /// Kills all nodes and deletes their data. `gone` may name a node that has exited by itself. In
-    /// that case, forwards the rest of that node's log first and returns its exit status.
+    /// Kills all nodes and deletes their data. If `gone` names a node that has already exited,
+    /// first forwards the rest of that node's log, and returns its exit status.
     pub(super) fn end(&self, gone: Option<&str>) -> Option<ExitStatus> {
         let mut state = self.state();
         let mut nodes = std::mem::take(&mut state.nodes);
@@ -240,7 +240,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_parsed_from_the_startup_banner() {
+    fn node_addresses_are_parsed_from_the_startup_banner() {
         let banner = "\
 node      node1@127.0.0.1   (new data directory /tmp/x)
 guest     hits 0.1.0  sha256 9f2c  vnode:host@0.1.0  2 commands: INCR COUNT

@@ -12,9 +12,10 @@ use super::super::language::Language;
 use super::super::report::Failure;
 use super::events::Events;
 
-/// How long the files must stay unchanged before they are built.
+/// How long the source files must stay unchanged before a rebuild starts.
 const SETTLE: Duration = Duration::from_millis(200);
-/// How often to scan without an event, since network and container mounts may deliver none.
+/// Interval at which the source files are scanned even without a file system event, since network
+/// and container mounts may deliver no events.
 const RESCAN: Duration = Duration::from_secs(2);
 /// The files in a project's root that affect its build.
 const ROOT_FILES: [&str; 5] = [
@@ -51,7 +52,9 @@ impl Source {
             Ok(folder) if Language::of(&folder).is_some() => Ok(Source::Project(folder)),
             Ok(file) if file.is_file() => Ok(Source::Component(file)),
             _ => Err(
-                Failure::usage("there is neither a Cargo.toml, pyproject.toml or package.json nor a component to serve")
+                Failure::usage(
+                    "the path is neither a component nor a project with a Cargo.toml, \
+                     pyproject.toml or package.json")
                     .place(path.display())
                     .next("go to a guest's directory, or make one with `host new NAME`"),
             ),
@@ -65,7 +68,7 @@ impl Source {
         }
     }
 
-    /// Whether a change to `path` can change what [`Source::scan`] finds.
+    /// Whether a change to `path` can affect the source files that [`Source::scan`] lists.
     pub(super) fn depends_on(&self, path: &Path) -> bool {
         let Ok(inside) = path.strip_prefix(self.path()) else {
             return self.path().starts_with(path);
@@ -143,7 +146,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    /// Creates a watch. `made` is the state of the source files that the first build uses.
+    /// Creates a watcher. `made` is the snapshot of the source files that the first build uses.
     pub(super) fn new(made: Snapshot) -> Watch {
         let last = made.clone();
         Watch { made, last }
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn added_removed_and_modified_files_count_as_changed() {
+    fn snapshot_comparison_finds_added_removed_and_modified_files() {
         let before = snapshot(&[("a", 1), ("b", 1), ("c", 1)]);
         assert_eq!(changed(&before, &before), paths(&[]));
         let after = snapshot(&[("a", 1), ("b", 2), ("d", 1)]);
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn change_is_reported_once_after_the_files_settle() {
+    fn source_change_is_reported_once_after_the_files_stop_changing() {
         let (first, half, whole) = (
             snapshot(&[("a", 1)]),
             snapshot(&[("a", 2)]),
@@ -239,7 +242,7 @@ mod tests {
             Some(paths(&["a", "b"]))
         );
         assert_eq!(watch.settled_changes(whole.clone()), None);
-        // A change that is reverted before the files settle is not reported.
+        // A file change that is reverted before the next scan is not reported.
         assert_eq!(watch.settled_changes(first), None);
         assert_eq!(watch.settled_changes(whole), None);
     }

@@ -338,7 +338,7 @@ fn refusal(error: &Value) -> Skip {
         Some("TOOBIG") => Reason::TooLarge,
         Some("CROSSSLOT") => {
             return Reason::Refused
-                .because("the existing key cannot be replaced in one step; delete it first");
+                .because("the existing key cannot be replaced atomically; delete it first");
         }
         // The temporary key expired before it could be renamed to the real key.
         Some("ERR") if wire::describe(error).contains("no such key") => Reason::Vanished,

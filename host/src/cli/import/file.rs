@@ -45,7 +45,7 @@ pub(super) fn run(session: &mut Session<'_>, path: &Path, args: &Import) -> anyh
         .as_ref()
         .or(header.as_ref().map(|one| &one.service));
     let name = name.ok_or_else(|| {
-        Failure::usage("the file does not name its service").next("add --service NAME")
+        Failure::usage("the file does not specify a service").next("add --service NAME")
     })?;
     let remote = Remote::new(session)?;
     let catalog = remote.fetch_catalog()?;
@@ -84,8 +84,8 @@ fn write(
     let send = |rows: &Batch, dry_run| {
         remote.import(service, ImportQuery { lease, dry_run }, rows.as_bytes())
     };
-    // Do a dry run only if the node granted a lease. Otherwise the node may be an old version,
-    // which would ignore `dry_run` and write the rows.
+    // Validate the rows with a dry run only if the node granted an import lease. A node that
+    // granted no lease may be too old to know `dry_run`, and would write the rows.
     if lease.is_some() {
         bar.spin("checking the rows");
         for_each_batch(
@@ -97,7 +97,7 @@ fn write(
     let mut store = |rows: &Batch| {
         send(rows, false).with_context(|| {
             let done = count(done, "row");
-            format!("the import stopped after {done}; running it again needs --replace")
+            format!("the import stopped after {done}; add --replace when you run it again")
         })?;
         done += rows.len();
         bar.count(done, counts.total, "rows");
@@ -149,7 +149,7 @@ fn check(
     }
     while let Some(line) = lines.next()? {
         let (key, object) = match line {
-            _ if has_ended => return Err(lines.bad("a line follows the end mark")),
+            _ if has_ended => return Err(lines.bad("unexpected line after the export's end marker")),
             Line::Header(_) => return Err(lines.bad("only the first line can be a header")),
             Line::Row(key, object) => (key, object),
             Line::End => {
@@ -158,10 +158,14 @@ fn check(
             }
         };
         if is_private(&key) && !is_origin {
-            let why = "a private row can be imported only with the service name, placement and hash of its export";
+            let why =
+                "to import a guest's private rows, the service must have the same name, placement \
+                 and key hash as the exported service";
             return Err(lines
                 .bad(why)
-                .next("nothing was imported; deploy the service as it was when exported"));
+                .next(
+                    "nothing was imported; deploy the service with the name and settings that it \
+                     had when it was exported"));
         }
         let versions = ObjectRef::parse(&object)
             .into_iter()
@@ -169,14 +173,14 @@ fn check(
         let mut found = versions.map(|version| version.content().schema);
         if let Some(schema) = found.find(|schema| !schemas.contains(schema)) {
             return Err(lines.bad(&format!(
-                "the guest does not read values of schema {schema}"
+                "the guest cannot read values of schema {schema}"
             )));
         }
         rows.total += 1;
         rows.private += usize::from(is_private(&key));
     }
     if header.is_some() && !has_ended {
-        let failure = lines.bad("the export is cut short: its end mark is missing");
+        let failure = lines.bad("the export is truncated: its end marker is missing");
         return Err(failure.next("nothing was imported; export the service again"));
     }
     Ok(rows)

@@ -21,8 +21,8 @@ use crate::cli::report::Failure;
 const UNFINISHED: &[u8] = b"vnode-import:unfinished";
 const LEASE: &[u8] = b"vnode-import:lease";
 const STAGING_SUFFIX: &[u8] = b":vnode-import:new";
-/// Suffix of a staging name that is formed by wrapping the key in braces. It differs from
-/// `STAGING_SUFFIX`, because otherwise `foo` and `{foo}` would get the same staging name.
+/// Suffix for the temporary name of a key that has to be wrapped in braces to keep its hash tag. It
+/// differs from `STAGING_SUFFIX`, so that `foo` and `{foo}` get different temporary names.
 const WRAPPED_SUFFIX: &[u8] = b":vnode-import:wrapped";
 const LEASE_MS: u64 = 10_000;
 const RENEW_AFTER: Duration = Duration::from_secs(1);
@@ -66,11 +66,13 @@ impl Ledger {
             if remaining == -1 || remaining_before.is_some_and(|before| remaining > before) {
                 return Err(
                     Failure::refused("another import into this service is running")
-                        .next("wait until it has finished; it holds the key vnode-import:lease"),
+                        .next(
+                            "wait for the other import to finish; its lease is stored in the key \
+                             vnode-import:lease"),
                 );
             }
             if remaining_before.replace(remaining).is_none() {
-                warn("another import holds the lease; waiting in case it has died");
+                warn("another import holds the lease; waiting to see whether the lease expires");
             }
             interrupt.check()?;
             std::thread::sleep(POLL);
@@ -84,7 +86,7 @@ impl Ledger {
         }
         let renewed = Instant::now();
         if !try_acquire(target)? {
-            let next = format!("when it has finished, {RUN_AGAIN}");
+            let next = format!("after the other import has finished, {RUN_AGAIN}");
             return Err(Failure::refused("another import has taken over the service").next(next));
         }
         target.must(lease(target))?;
@@ -147,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn staging_key_names_are_unique_reserved_and_keep_the_hash_tag() {
+    fn temporary_import_key_names_are_unique_reserved_and_keep_the_hash_tag() {
         let keys = ["foo", "{foo}", "{foo}:1", "a{b"].map(str::as_bytes);
         let names = keys.map(staging_name);
         assert_eq!(

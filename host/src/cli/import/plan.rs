@@ -89,14 +89,14 @@ impl Entry {
         average.unwrap_or(ELEMENT_BYTES_GUESS).max(1)
     }
 
-    /// The number of elements to request per page. At least two, because the pages of a list
-    /// overlap by one.
+    /// Returns the number of elements to read from this collection per page. It is at least two,
+    /// because consecutive pages of a list overlap by one element.
     pub(super) fn page_elements(&self) -> usize {
         (ROUND_BYTES / self.element_bytes()).clamp(2, PAGE_ELEMENTS_MAX)
     }
 
-    /// Returns how many bytes and elements this key counts for in one round trip. A collection that
-    /// needs several pages counts as a whole round trip.
+    /// Estimates the bytes and elements that reading this key adds to one round trip. A collection
+    /// that needs several pages is counted as filling a whole round trip.
     fn weight(&self) -> (usize, usize) {
         match self.kind {
             Kind::String => (self.length, 1),
@@ -133,7 +133,8 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// The smallest `args_max` that leaves room for a hash field and its value.
+    /// The smallest `args_max` limit with which an import can still write a hash field and its
+    /// value in one command.
     pub(super) const WORDS_MIN: usize = HEAD_WORDS + 4;
 
     /// Parses the name and value pairs in the reply to `CONFIG GET limits.*`.
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn argument_chunks_fit_the_limits_keep_their_order_and_do_not_split_pairs() {
+    fn import_splits_arguments_into_ordered_chunks_within_limits_and_keeps_pairs_together() {
         let limits = Limits {
             key_bytes: 0,
             value_bytes: 0,
@@ -208,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn key_groups_are_limited_in_size_and_a_large_collection_gets_its_own_group() {
+    fn import_batches_keys_up_to_a_size_limit_and_copies_a_large_collection_alone() {
         let mut entries = vec![entry(Kind::String, 1 << 20, 0); 5];
         entries.push(entry(Kind::Hash, 1_000_000, 50_000_000));
         entries.extend(vec![entry(Kind::Set, 900, 9000); 6]);

@@ -12,7 +12,7 @@ use super::wire::{self, Info};
 use crate::cli::report::Failure;
 
 const SCAN_COUNT: usize = 500;
-const FORM: &str = "write it as redis://[USER:PASSWORD@]HOST:PORT[/DB], and percent-encode \
+const FORM: &str = "write the URL as redis://[USER:PASSWORD@]HOST:PORT[/DB], and percent-encode \
                     / ? # @ and % in the password";
 
 /// The source URL as the user typed it. It is never printed, since it may contain a password.
@@ -51,8 +51,8 @@ impl SourceUrl {
                 "import from a local port that forwards to the source, such as with stunnel",
             ));
         }
-        // Reject an unescaped `?` or `#`. Inside a password, it would make the parser read the
-        // start of the password as the port.
+        // Reject a URL with an unescaped `?` or `#`. If the character is in the password, the URL
+        // parser would mistake the start of the password for the port.
         let is_plain = matches!(scheme, Some("redis" | "valkey")) && !self.0.contains(['?', '#']);
         let url = self.0.parse::<ConnectionInfo>().ok().filter(|_| is_plain);
         let url = url.ok_or_else(|| {
@@ -181,8 +181,8 @@ impl Source {
             Value::BulkString(text) => source.info = Info::parse(&text),
             other => return Err(source.refusal("INFO", &other)),
         }
-        // Reject a Redis Cluster node, but accept a node of this program. With `--hash slots`, such
-        // a node also reports cluster mode, but it serves all keys.
+        // Reject a Redis Cluster node, because it has only some of the keys. A vnode host with
+        // `--hash slots` also reports cluster mode, but it serves all keys and is accepted.
         if source.info.get("cluster_enabled") == Some("1") && source.info.node().is_none() {
             return Err(Failure::refused(
                 "the source is a node of a Redis Cluster, and has only some of its keys",
@@ -287,7 +287,7 @@ impl Source {
             let failure = match error.kind() {
                 ErrorKind::Parse => Failure::new("the source does not speak RESP")
                     .next("give the port that Redis clients use, without TLS"),
-                _ => Failure::new(format!("the source does not answer: {error}")).next(RUN_AGAIN),
+                _ => Failure::new(format!("the source server does not respond: {error}")).next(RUN_AGAIN),
             };
             failure.place(&self.name)
         })
@@ -322,21 +322,21 @@ impl Source {
 
     fn refusal(&self, what: &str, reply: &Value) -> Failure {
         let next = match wire::error_code(reply) {
-            Some("NOAUTH") => "give its password in the URL or in REDISCLI_AUTH",
+            Some("NOAUTH") => "give the source's password in the URL or in REDISCLI_AUTH",
             Some("NOPERM") => "use a user with the permissions `~* +@read +info +select`",
             _ => "check that the source is a working Redis or Valkey, and run the import again",
         };
-        let what = format!("the source answers {what} with {}", wire::describe(reply));
+        let what = format!("the source server replied to {what} with {}", wire::describe(reply));
         Failure::new(what).place(&self.name).next(next)
     }
 }
 
 fn unreachable(name: &str, error: &RedisError) -> Failure {
     let failure = match error.kind() {
-        ErrorKind::AuthenticationFailed => Failure::new("the source refuses the user or password")
+        ErrorKind::AuthenticationFailed => Failure::new("the source server rejected the user name or password")
             .next("check the URL and REDISCLI_AUTH; percent-encode / ? # @ and % in a URL"),
         _ => Failure::new(format!("cannot connect to the source: {error}"))
-            .next("check its address and database number with redis-cli"),
+            .next("check the source's address and database number with redis-cli"),
     };
     failure.place(name)
 }
@@ -364,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invalid_source_url_is_rejected_without_printing_its_password() {
+    fn invalid_import_source_url_is_rejected_without_printing_its_password() {
         for text in [
             "localhost:6379",
             "dump.rdb",

@@ -221,14 +221,15 @@ impl fmt::Display for Summary {
         if !types.is_empty() {
             writeln!(f, "  {}", types.join(", "))?;
         }
-        let why = "an earlier import had not finished these keys; they are copied again if the \
-                   source still has them";
+        let why =
+            "an earlier import left these keys partly copied; they are copied again if they still \
+             exist in the source";
         self.leftovers_removed.write(f, "removed", why)?;
         for (reason, keys) in &self.skipped {
             keys.write(f, "skipped", reason.text())?;
         }
         for (database, count) in &self.other_databases {
-            let why = format!("in database {database} (end the URL in /{database} to import it)");
+            let why = format!("in database {database} (append /{database} to the URL to import that database)");
             writeln!(f, "skipped {}: {why}", keys(*count))?;
         }
         if self.hashes_with_field_ttls > 0 {
@@ -238,7 +239,7 @@ impl fmt::Display for Summary {
                 "skipped the TTLs of hash fields in {hashes}: these fields do not expire"
             )?;
         }
-        let why = "do not use them; the next import removes and copies them again";
+        let why = "do not use these keys; the next import deletes them and copies them again";
         self.incomplete.write(f, "half-copied", why)
     }
 }

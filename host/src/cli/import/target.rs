@@ -74,7 +74,7 @@ impl Target {
         let mut addresses = Vec::new();
         for node in &args.node {
             let what = format!("{node:?} is not the address of a node");
-            let failure = Failure::usage(what).next("write it as HOST:PORT");
+            let failure = Failure::usage(what).next("write the address as HOST:PORT");
             addresses.push(resolve(node).ok_or(failure)?);
         }
         if addresses.is_empty() {
@@ -98,22 +98,23 @@ impl Target {
             return Err(
                 Failure::refused("the source is a node of the target cluster")
                     .next(
-                        "give the URL of the Redis to copy; -e names the cluster that receives it",
+                        "give the URL of the Redis server to copy from, and select the target \
+                         cluster with -e",
                     )
                     .into(),
             );
         }
         let connection = target.reconnect().map_err(|why| {
             Failure::new(format!("cannot reach the RESP port of any node: {why}"))
-                .next("name it with --node HOST:PORT")
+                .next("specify a node's RESP address with --node HOST:PORT")
         })?;
         target.connections.push(connection);
         Ok(target)
     }
 
-    /// Whether `server` is a member of the target cluster, judged by its node name. Another cluster
-    /// may use the same names, so this returns false if the member with that name reports a
-    /// different `run_id` than `server`.
+    /// Whether `server` is a member of the target cluster. Its node name must match a member's
+    /// name. Since two clusters may use the same node names, that member must not report a
+    /// different `run_id`.
     fn includes(&self, server: &Info) -> bool {
         let is_other_node_with_same_name = |address: &SocketAddr| {
             self.connect(*address).is_ok_and(|(_, info)| {
@@ -250,7 +251,7 @@ impl Target {
             let patience = self.timeout.saturating_mul(PATIENCE_TIMEOUTS);
             if last_progress.elapsed() > patience {
                 let patience = humantime::format_duration(patience);
-                let what = format!("{} did not answer for {patience}: {why}", self.service);
+                let what = format!("service {} did not respond for {patience}: {why}", self.service);
                 return Err(Failure::new(what).next(format!("see `host status`, then {RUN_AGAIN}")));
             }
             // Retry on the next node, because the current node may be draining or partitioned from
@@ -330,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wildcard_and_loopback_addresses_resolve_to_the_members_machine() {
+    fn members_wildcard_address_is_replaced_and_remote_loopback_address_is_skipped() {
         for (resp, endpoint, is_endpoint, expected) in [
             ("0.0.0.0:1", "192.0.2.1", true, Some("192.0.2.1:1")),
             ("[::]:1", "192.0.2.1", false, Some("192.0.2.2:1")),

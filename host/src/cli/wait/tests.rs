@@ -32,7 +32,7 @@ fn cluster_wait_blocks_until_all_eligible_members_are_raft_voters() {
     let node = FakeNode::with(&views);
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
-    assert_eq!(output, "n1, n2 do not vote on changes yet\nsettled\n");
+    assert_eq!(output, "n1, n2 are not Raft voters yet\nsettled\n");
     // With seven members and five voters the wait ends, because a cluster has at most five voters.
     let (_, output, _) = FakeNode::with(&[view(5, 7, true), moves(&[])]).run("host cluster wait");
     assert_eq!(output, "settled\n");
@@ -43,7 +43,7 @@ fn cluster_wait_blocks_until_all_eligible_members_are_raft_voters() {
 }
 
 #[test]
-fn wait_blocks_until_transfers_and_leaves_finish() {
+fn cluster_wait_blocks_until_transfers_finish_and_leaving_members_are_gone() {
     let staged = cluster(true, &[("a", "valid"), ("b", "joining"), ("c", "down")]);
     let node = FakeNode::with(&[staged, moves(&[])]);
     let (exit, output, requests) = node.run("host cluster wait");
@@ -66,12 +66,13 @@ fn wait_blocks_until_transfers_and_leaves_finish() {
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(
         output,
-        "3 of 64 partitions still move: b -> a 2, b -> c 1; b is leaving\nb is exiting\nsettled\n"
+        "3 of 64 partitions are still moving: b -> a 2, b -> c 1; b is leaving\nb is \
+         exiting\nsettled\n"
     );
 }
 
 #[test]
-fn wait_blocks_on_hinted_handoff_only_if_the_target_is_up() {
+fn cluster_wait_blocks_on_hinted_handoff_only_if_the_target_node_is_up() {
     let member = |name: &str, up: bool| json!({"name": name, "status": "valid", "up": up});
     let down = json!({"name": "c", "status": "down", "up": false});
     let view = json!({"ready": true, "members": [member("a", true), member("b", true), down]});
@@ -86,7 +87,7 @@ fn wait_blocks_on_hinted_handoff_only_if_the_target_is_up() {
 }
 
 #[test]
-fn wait_blocks_while_a_node_does_not_report_its_transfers() {
+fn cluster_wait_blocks_while_a_node_does_not_report_its_transfers() {
     let silent = json!({"transfers": [], "silent": ["b"]});
     let node = FakeNode::with(&[
         cluster(true, VALID),
@@ -120,10 +121,10 @@ fn cluster_wait_polls_another_member_after_the_polled_node_leaves() {
     let node = FakeNode::with(&[leaving(other.url()), moves(&[("a", "b", 1)])]);
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
-    let left = format!("the node has left; asking {} instead", other.url());
+    let left = format!("the polled node has left the cluster; polling {} instead", other.url());
     assert_eq!(
         output,
-        format!("1 of 64 partitions still move: a -> b 1; a is leaving\n{left}\nsettled\n")
+        format!("1 of 64 partitions are still moving: a -> b 1; a is leaving\n{left}\nsettled\n")
     );
     assert_eq!(other.requests().len(), 2);
 }
@@ -147,14 +148,15 @@ fn cluster_wait_with_format_json_prints_only_the_final_response() {
 }
 
 #[test]
-fn timeout_error_names_the_unmet_conditions() {
+fn cluster_wait_timeout_error_names_the_unmet_conditions() {
     let node = FakeNode::with(&[cluster(false, VALID), moves(&[("a", "b", 12)])]);
     let error = node.run("host cluster wait --timeout 0s").0.unwrap_err();
     assert_eq!(exit_of(&error), Exit::WaitRanOut);
     assert_eq!(
         render(&error),
-        "error: not settled within 0s: 12 of 64 partitions still move: a -> b 12\n  \
-         next: `host transfers` shows what delays the transfers; `host cluster wait` waits again"
+        "error: not settled within 0s: 12 of 64 partitions are still moving: a -> b 12\n  next: \
+         run `host transfers` to see why transfers are delayed, or `host cluster wait` to keep \
+         waiting"
     );
     let node = FakeNode::with(&[cluster(false, VALID), moves(&[])]);
     let error = node.run("host cluster wait --timeout 0s").0.unwrap_err();
@@ -166,7 +168,7 @@ fn timeout_error_names_the_unmet_conditions() {
 }
 
 #[test]
-fn wait_for_ready_polls_readyz() {
+fn cluster_wait_for_ready_polls_the_readyz_endpoint() {
     let unready = (503, "[-]storage failed\nnot ready\n".to_owned());
     let node = FakeNode::answering(vec![unready.clone(), (200, "ready\n".into())]);
     let (exit, output, requests) = node.run("host cluster wait --for ready");
@@ -181,7 +183,7 @@ fn wait_for_ready_polls_readyz() {
 }
 
 #[test]
-fn wait_retries_transient_errors_only() {
+fn cluster_wait_retries_only_transient_errors() {
     let busy = json!({"detail": "no claimant"}).to_string();
     let settled = [cluster(true, VALID), moves(&[])].map(|body| (200, body.to_string()));
     let node = FakeNode::answering([vec![(503, busy)], settled.to_vec()].concat());
