@@ -1,5 +1,6 @@
-//! A node's part in backups: it reads the rows of the whole cluster, pauses the delivery of guest
-//! messages, and stores restored rows. It keeps no state, since the CLI drives every step.
+//! Implements a node's side of backup and restore: reads the rows of the whole cluster, pauses the
+//! delivery of guest messages, and stores restored rows. The node keeps no state for this, since
+//! the CLI drives every step.
 //!
 //! [`read`] iterates over the rows of a service, and `merge` combines the rows of causal replicas.
 
@@ -24,9 +25,9 @@ use crate::{Runtime, join_all};
 /// Target size of one commit of a restore or an import, in bytes.
 const COMMIT_BYTES: usize = 256 * 1024;
 
-/// Sends one step of the pause `id` to every range of a service. The pause stops the delivery of
-/// guest messages during a backup. Returns false if some range has lost the pause, or cannot accept
-/// another pause.
+/// Begins, renews or ends (`step`) a backup's pause of guest message delivery, in every range of a
+/// service. `id` identifies the pause. Returns false if some range no longer knows this pause, or
+/// cannot accept another pause.
 pub async fn hold(
     runtime: &Runtime,
     service: &Service,

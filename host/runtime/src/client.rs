@@ -51,7 +51,7 @@ use crate::scheduler::inbox::Inbox;
 
 /// Maximum size of one socket read.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
-/// Maximum number of requests, and of arguments, for which an idle connection keeps memory.
+/// Maximum capacity, in requests or arguments, that the parse buffers of an idle connection keep.
 const RETAINED_CAPACITY_MAX: usize = 1024;
 /// How long input is still read and discarded after the node has stopped serving a connection.
 const LINGER: Duration = Duration::from_secs(1);

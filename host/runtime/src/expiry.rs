@@ -90,8 +90,8 @@ fn step(runtime: &Runtime, cell: usize, now_ms: u64) -> (Option<Page>, Duration)
     let page = cells.with_unreserved(cell, |vnode| {
         let page = vnode.sweep_expired(now_ms, &mut replies);
         if !replies.is_empty() {
-            // Deliver the messages before the vnode is released, so that its later messages cannot
-            // overtake them.
+            // Deliver the sweep's replication messages before the vnode is released, so that the
+            // vnode's later messages cannot overtake them.
             strong::deliver(runtime, cell, replies);
         }
         page

@@ -1,4 +1,4 @@
-//! The fuzz target `peer`: what other nodes send on data links and control links.
+//! The fuzz target `peer`, which decodes the messages that nodes send on data and control links.
 
 #![allow(
     clippy::unwrap_used,
@@ -137,7 +137,8 @@ fn check_strong(bytes: &[u8]) {
     }
 }
 
-/// Only a vnode can encode replica responses, so this checks only that decoding does not panic.
+/// Checks that decoding a replica response does not panic. There is no round-trip check, since only
+/// a vnode can encode such a response.
 fn check_replica_answer(bytes: &[u8]) {
     let (_, answer) = trace::signed(bytes);
     for keys in 0..4 {
@@ -158,6 +159,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn fuzz_properties_hold_for_seeds_and_corrupted_seeds() {
+fn peer_message_fuzz_target_passes_on_valid_and_corrupted_seed_inputs() {
     seeds::exercise(&seeds(), check);
 }

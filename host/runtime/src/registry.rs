@@ -158,7 +158,8 @@ pub fn install(
         }
     }
     cells.add_service(index);
-    // Do this first, so that no read mistakes the new, empty replicas for complete ones.
+    // Register the replicas before the service becomes visible, so that no read mistakes the new,
+    // empty replicas for complete ones.
     runtime.replica_state.add_service(Arc::clone(service));
     slot.get_or_init(|| Arc::clone(service));
     follow(runtime, view.map());

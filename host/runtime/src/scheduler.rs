@@ -47,8 +47,8 @@ impl Topology {
         self.frozen.contains(&partition)
     }
 
-    /// Keeps a partition frozen only if `stays` returns true for it. Used when owners change, which
-    /// unfreezes the affected cells.
+    /// Removes from the frozen set each partition for which `stays` returns false. Called on an
+    /// ownership change, which unfreezes the cells of the affected partitions.
     pub fn retain_frozen(&mut self, stays: impl Fn(PartitionId) -> bool) {
         self.frozen.retain(|partition| stays(*partition));
     }
@@ -124,7 +124,8 @@ impl Scheduler {
             .map(move |service| self.cell(service, partition))
     }
 
-    /// The executor that starts and stops a cell's vnode, and gets its messages from other threads.
+    /// The executor that is responsible for a cell. It starts and stops the cell's vnode, and
+    /// receives the messages that other threads send to the cell.
     pub fn executor_of(&self, cell: usize) -> usize {
         cell % self.inboxes.len().max(1)
     }

@@ -140,8 +140,8 @@ pub fn follow(runtime: &Runtime, view: &View) {
         });
         service.coordination.set_restored(is_restored);
         if service.coordination.set_layout(layout, &controller.wake) {
-            // Notify only the current ring. During a resize, the new ring's ranges are notified
-            // when they begin to serve.
+            // Notify only the vnodes of the current ring. During a resize, the vnodes of the new
+            // ring are notified when they begin to serve.
             for range in runtime.ring_size().partitions() {
                 notify(runtime, service, range, &Event::Changed);
             }

@@ -80,8 +80,8 @@ pub async fn dispatch(runtime: Arc<Runtime>) {
     }
 }
 
-/// Records in the cluster map that a service may have tasks, since they can outlive the guest
-/// version that created them.
+/// Records in the cluster map that a service may have tasks. The record is needed because tasks can
+/// outlive the guest version that created them.
 async fn record_use((runtime, service): (Arc<Runtime>, Arc<Service>)) {
     let is_recorded = || {
         let view = runtime.view();

@@ -43,8 +43,8 @@ pub struct Position {
 struct OpenSpan {
     to_hash: u64,
     next_page: u64,
-    /// The vnodes to read from, chosen when the span's first page is read. Empty for a strong
-    /// range.
+    /// The vnodes from which all pages of this hash span are read. They are chosen when the first
+    /// page is read. Empty for a strong range.
     sources: Vec<Source>,
 }
 
@@ -107,7 +107,7 @@ pub struct Page {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The scan cannot continue, and has to start again.
-    #[error("a replica has changed while a large tag was read")]
+    #[error("a replica changed while the backup was reading a large tag from it")]
     Interrupted,
     /// A temporary failure; the same page can be requested again.
     #[error("{0}")]
@@ -197,8 +197,9 @@ impl Walk<'_> {
             return Ok(Some(Position::opening(hash, hash)));
         }
         for (row, object) in &rows {
-            // Tombstones are normally left out. They are kept while a tag is read over several
-            // pages, so that a lagging replica's later update cannot bring the row back.
+            // Tombstones are normally left out of a backup. They are included while a tag is read
+            // over several pages, so that a later page from a lagging replica cannot resurrect the
+            // row.
             let is_dead = |object| ObjectRef::parse(object).is_ok_and(|one| one.is_deleted());
             if at.open.is_some() || !object.as_deref().is_some_and(is_dead) {
                 append(&mut out.rows, *row, object.as_deref());
@@ -229,7 +230,7 @@ impl Walk<'_> {
         let survey = match (self.service.mode(), self.survey) {
             (Mode::Strong, _) => return Ok(Vec::new()),
             (Mode::Causal, Some(survey)) if view.map().resize().is_none() => survey,
-            _ => return Err(unavailable("a resize or a conversion is under way")),
+            _ => return Err(unavailable("a resize or service conversion is running")),
         };
         let mut sources = Vec::new();
         for nth in 0..self.service.n().min(view.ring().size().get()) {
@@ -278,7 +279,7 @@ impl Walk<'_> {
         }
         let now = self.runtime.view();
         if !sources.is_empty() && now.ring().owners() != view.ring().owners() {
-            return Err(unavailable("a partition has changed its owner"));
+            return Err(unavailable("partition ownership changed during the read"));
         }
         match is_enough {
             true => Ok(pages),

@@ -17,8 +17,8 @@ use crate::client::{Task, slots};
 use crate::registry::command_table::CommandTable;
 use crate::router::route;
 
-/// How long nodes may disagree about a slot's node after a route change. During this time,
-/// redirects could loop.
+/// How long after a routing change nodes may still disagree about which node serves a slot. No
+/// client is redirected during this time, since redirects could loop.
 const ROUTES_AGREE_WITHIN: Duration = Duration::from_secs(1);
 
 /// The client libraries that resend a whole pipeline, to all nodes, after one `CLUSTERDOWN` error.
@@ -71,8 +71,8 @@ impl Task {
             .get(usize::from(runner))
             .filter(|_| is_elsewhere)?;
         let slot = slot(route::keys(table, target, table.spec(target)?, words).next()?);
-        // Redirect only if the first key's slot decides the range. Other commands may run on any
-        // node.
+        // Redirect only if the command's range is determined by the slot of its first key. Any
+        // other command may run on any node.
         (slots::range_of(view, slot) == range || service.placement.hash == HashId::Single)
             .then_some(())?;
         let (host, port) = slots::client_address(&view.map().members().get(node)?.card.addresses);

@@ -213,8 +213,9 @@ impl Connections {
         self.tally.count(service, target.command, ended);
         self.runtime.observations.refusals.count_reply(reply);
         service.traffic.saw_value(reply.len());
-        // Disconnect a client whose buffered replies far exceed the limit. A single reply never
-        // triggers this; it takes many replies that are each larger than any stored value.
+        // Disconnect a client whose buffered replies far exceed the limit. The excess must be
+        // larger than the guest's maximum reply size, so a single large reply never causes a
+        // disconnect.
         let held = state.buffered();
         let held_max = self.runtime.limits.output_buffer_bytes_max;
         let excess = held.saturating_sub(held_max.saturating_mul(OVERSHOOT_MAX));

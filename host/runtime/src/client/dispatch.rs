@@ -396,10 +396,10 @@ impl Task {
         clients
     }
 
-    /// Whether a command could run before an earlier command on the same key.
+    /// Whether a command must wait, because it could overtake an earlier command on the same key.
     ///
-    /// If it cannot, the command is also recorded when later commands could overtake it. That is
-    /// possible if it reads other replicas first, or if a partition's old owner may forward it.
+    /// A command that need not wait is recorded if later commands could overtake it. They could if
+    /// the command starts with a quorum read, or if its partition is moving to another owner.
     fn overtakes(
         &self,
         command_table: &CommandTable,

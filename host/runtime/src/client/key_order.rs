@@ -25,7 +25,7 @@ pub(crate) struct KeyUse {
 pub(crate) struct KeyOrder {
     /// How the in-flight commands use each key, by the hash of the key.
     keys: BTreeMap<u64, KeyUse>,
-    /// The key hash of the latest command; `None` if an earlier tracked command has the same key.
+    /// The key hash of the latest tracked command, if no other tracked command uses that key.
     only_one: Option<u64>,
     /// Whether some tracked command has several keys.
     several: bool,
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_block_once_the_tracked_key_limit_is_reached() {
+    fn next_command_waits_once_a_connection_tracks_the_maximum_number_of_keys() {
         let mut key_order = KeyOrder::default();
         let sent = (0..).take_while(|key| {
             let goes = !key_order.blocks(*key, KeyUse::default());
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_on_one_key_run_concurrently_only_if_they_read_with_one_quorum_and_route() {
+    fn commands_on_one_key_run_concurrently_only_if_all_are_reads_with_the_same_quorum_and_route() {
         let using = |is_exclusive, read_quorum| KeyUse {
             is_exclusive,
             read_quorum,

@@ -129,7 +129,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn appended_bytes_are_written_once_and_in_order(steps in steps()) {
+        fn output_buffer_writes_appended_bytes_once_and_in_order(steps in steps()) {
             let mut outbox = Outbox::default();
             let (mut sent, mut received) = (Vec::new(), Vec::<u8>::new());
             let mut fill = 0_u8;
@@ -162,14 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn zero_length_write_is_an_error() {
+    fn output_buffer_returns_an_error_if_the_socket_accepts_zero_bytes() {
         let mut outbox = Outbox::default();
         outbox.tail().push(b'+');
         assert!(outbox.write(|_| Ok(0)).is_err());
     }
 
     #[test]
-    fn memory_is_released_after_a_long_backlog_is_written() {
+    fn output_buffer_releases_its_memory_after_writing_a_long_backlog() {
         let mut outbox = Outbox::default();
         for _ in 0..1000 {
             outbox.tail().extend([0; 1000]);

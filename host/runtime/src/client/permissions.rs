@@ -64,7 +64,8 @@ pub fn check_command(
     )
 }
 
-/// A command that names no key, or covers the ring, may reach every key of its service.
+/// Authorizes a guest command. A command without keys, or a coverage command, needs permission for
+/// the whole service, since it may access any key.
 #[inline]
 fn check_guest<'a>(
     runtime: &Runtime,

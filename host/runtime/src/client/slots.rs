@@ -56,8 +56,8 @@ pub(super) fn range_of(view: &View, slot: u16) -> PartitionId {
     size.range_of(u64::from(slot) << BITS_BELOW_SLOT)
 }
 
-/// The service that the slot map describes. Services may run a slot on different nodes, and Redis
-/// clients most likely use the service that has `GET`.
+/// The service whose placement the slot map describes. Different services may serve a slot on
+/// different nodes, so this picks the service that has `GET`, which Redis clients most likely use.
 pub(super) fn routed_service<'a>(runtime: &'a Runtime, view: &View) -> Option<&'a Service> {
     let (served, names) = (runtime.served(view), view.map().services().short_names());
     let with_get = served

@@ -74,7 +74,7 @@ impl Queue {
             .sum::<usize>();
         if self.commands.len() >= COMMANDS_MAX || self.bytes > BYTES_MAX {
             return Err(Failure::TooBig(format!(
-                "a transaction has {COMMANDS_MAX} commands and {BYTES_MAX} bytes at most; split it"
+                "the transaction exceeds {COMMANDS_MAX} commands or {BYTES_MAX} bytes; split it"
             )));
         }
         if !self.has_failed {
@@ -200,7 +200,7 @@ impl Task {
         keys.sort_unstable();
         keys.dedup();
         if watched + keys.len() > WATCHED_MAX {
-            let why = format!("a connection watches {WATCHED_MAX} keys at most; UNWATCH first");
+            let why = format!("cannot watch more than {WATCHED_MAX} keys; UNWATCH first");
             return Err(Failure::TooBig(why));
         }
         let stamped = Box::pin(transaction::watch(&self.runtime, &keys));
@@ -318,7 +318,11 @@ impl Task {
                 words,
             )),
             // A newly deployed guest has taken over the command's name.
-            Next::Guest(_) => write::error(out, "ERR", "not run: the command has changed"),
+            Next::Guest(_) => write::error(
+                out,
+                "ERR",
+                "not run: a newly deployed guest has replaced this built-in command",
+            ),
         }
     }
 }

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_no_longer_used_is_forgotten() {
+    fn hot_key_is_no_longer_reported_after_clients_stop_using_it() {
         let mut windows = Windows::default();
         for _ in 0..30 {
             windows.add(0, &[b'k'; 2 * KEY_BYTES_MAX], START);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_with_consecutive_ids_are_sampled_evenly() {
+    fn hot_key_sampling_picks_evenly_among_commands_with_consecutive_ids() {
         for first in [0, 1] {
             let ids = (first..128_000).step_by(2);
             let sampled = ids.filter(|id| mix(*id).is_multiple_of(SAMPLE_ONE_IN));

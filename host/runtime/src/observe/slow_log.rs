@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn long_commands_and_arguments_are_shortened_as_in_redis() {
+    fn slow_log_truncates_long_commands_and_arguments_as_redis_does() {
         assert_eq!(shortened(&["x"; 32]), ["x"; 32]);
         assert_eq!(shortened(&["x"; 33])[30..], ["x", "... (2 more arguments)"]);
         let fits = "v".repeat(128);

@@ -145,7 +145,7 @@ impl Frames {
             };
             Some(one(&mut reader).and_then(|frame| match reader.rest() {
                 [] => Ok(frame),
-                _ => Err(BadFrame("bytes follow the last field of a frame")),
+                _ => Err(BadFrame("frame has trailing bytes after its last field")),
             }))
         })
     }
@@ -336,7 +336,7 @@ impl<'a> Reader<'a> {
     fn str(&mut self) -> Result<&'a str, BadFrame> {
         let range = self.text()?;
         let bytes = self.bytes.get(range).unwrap_or_default();
-        std::str::from_utf8(bytes).map_err(|_| BadFrame("a name is not UTF-8"))
+        std::str::from_utf8(bytes).map_err(|_| BadFrame("a name in the frame is not valid UTF-8"))
     }
 
     fn u64s<const N: usize>(&mut self) -> Result<[u64; N], BadFrame> {
@@ -414,8 +414,9 @@ pub(crate) const PLACES: usize = 1 << 16;
 /// Flag in a command id: the answer may be delayed briefly, to be batched with others.
 const PATIENT: u64 = 1 << 63;
 
-/// Builds a command's id on its link from the sender's slot, a sequence number that guards against
-/// slot reuse, the number of pending commands, and whether the answer may be delayed.
+/// Packs four fields into the id of a forwarded command: its slot in the sender's table, a sequence
+/// number that detects slot reuse, the number of pending commands, and a flag that allows a delayed
+/// reply.
 pub(crate) fn id(place: usize, nth: u32, waiting: usize, patient: bool) -> u64 {
     let waiting = (waiting as u64).min(0x7fff);
     let patient = if patient { PATIENT } else { 0 };
@@ -425,7 +426,7 @@ pub(crate) fn id(place: usize, nth: u32, waiting: usize, patient: bool) -> u64 {
 /// The slot and the sequence number in a command id.
 #[allow(
     clippy::cast_possible_truncation,
-    reason = "the higher bits belong to other fields"
+    reason = "the truncated bits hold other fields of the command id"
 )]
 pub(crate) fn place(id: u64) -> (usize, u32) {
     ((id & 0xffff) as usize, (id >> 16) as u32)
@@ -580,7 +581,7 @@ mod tests {
     }
 
     #[test]
-    fn command_id_encodes_slot_sequence_and_pending_count() {
+    fn command_id_round_trips_its_slot_sequence_number_and_pending_command_count() {
         for (at, nth, count) in [(0, 0, 1), (PLACES - 1, u32::MAX, 5), (7, 9, 32_767)] {
             for patient in [false, true] {
                 let name = id(at, nth, count, patient);
@@ -653,7 +654,7 @@ mod tests {
     }
 
     #[test]
-    fn frame_sent_in_the_wrong_direction_is_rejected() {
+    fn request_and_response_frame_decoders_reject_each_others_frames() {
         let (mut requests, mut answered) = (Vec::new(), Vec::new());
         put_services(&mut requests, LinkEnd::default(), &[]);
         put_stale(&mut answered, 1, 2);

@@ -25,7 +25,7 @@ pub struct PeerReport {
     pub problems: Vec<(String, String)>,
 }
 
-/// Owns the members' reports, and knows which nodes can store writes.
+/// Stores the members' health reports, which show which nodes can accept writes.
 pub struct PeerHealth {
     engine: Arc<Engine>,
     reports: Mutex<BTreeMap<NodeName, (Instant, PeerReport)>>,

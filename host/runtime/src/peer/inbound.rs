@@ -497,8 +497,11 @@ impl Task {
         if !is_installed && (is_deployed || epoch > view.map().epoch()) {
             return Some(request);
         }
-        let what = if is_installed { "that command of " } else { "" };
-        let failure = Failure::Usage(format!("{} does not serve {what}{service}", view.me()));
+        let what = match is_installed {
+            true => "the requested command of service",
+            false => "service",
+        };
+        let failure = Failure::Usage(format!("{} does not serve {what} {service}", view.me()));
         executor.replies.fail(request.reply_to, &failure);
         None
     }
@@ -541,8 +544,8 @@ fn refuse_early(executor: &mut Executor, request: Box<Request>) {
     executor.replies.fail(request.reply_to, &failure);
 }
 
-/// Reads all available input, and returns whether the peer has closed the link. A peer that closes
-/// the link has abandoned the commands that it sent, and keeps the rows that it sent as hints.
+/// Reads all available input, and returns whether the peer has closed the link. If so, the input
+/// can be discarded: the peer has abandoned its commands, and keeps the rows that it sent as hints.
 async fn has_ended(reader: &mut PeerStream<OwnedReadHalf>, buffer: &mut BytesMut) -> bool {
     loop {
         buffer.reserve(READ_BYTES);
@@ -572,7 +575,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn full_link_resumes_reading_after_a_reply_is_sent() {
+    async fn peer_link_at_its_backlog_limit_resumes_reading_after_a_reply_is_sent() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         link.in_flight.set(COMMANDS_MAX);
@@ -584,7 +587,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn full_link_resumes_reading_after_a_reply_is_skipped() {
+    async fn peer_link_at_its_backlog_limit_resumes_reading_after_a_command_ends_without_a_reply() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         link.in_flight.set(COMMANDS_MAX);
@@ -595,7 +598,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn delayable_reply_is_buffered_until_an_urgent_reply_or_a_timeout() {
+    async fn non_urgent_reply_to_a_peer_is_buffered_until_an_urgent_reply_or_a_timeout() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         link.writer.socket().writable().await.unwrap();
@@ -613,7 +616,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_output_is_written_without_waiting_for_a_flush() {
+    async fn large_reply_to_a_peer_is_written_without_waiting_for_a_flush() {
         let mut links = InboundLinks::default();
         let (link, mut there) = link(&mut links).await;
         link.writer.socket().writable().await.unwrap();

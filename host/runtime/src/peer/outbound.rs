@@ -223,8 +223,8 @@ impl OutboundLinks {
         link.is_some_and(|link| link.stopping_until.get().is_some())
     }
 
-    /// Stops treating nodes as shutting down if they have not stopped in time, so that they get
-    /// commands again.
+    /// Clears the "shutting down" mark of each peer that has not stopped by its deadline, so that
+    /// the peer gets commands again.
     pub(crate) fn expire_stopping(&self, now: Instant) {
         for link in self.links.values() {
             link.stopping_until
@@ -260,7 +260,8 @@ impl OutboundLinks {
         link.writer.borrow().is_some() && link.broken_at.get().is_none()
     }
 
-    /// Reconnects broken links. Routing avoids their nodes, so no command would reconnect them.
+    /// Reconnects broken links. Commands are routed around a node with a broken link, so no command
+    /// would trigger the reconnect.
     pub(crate) fn reconnect(&mut self) {
         for link in self.links.values() {
             if link.broken_at.get().is_some()
@@ -584,7 +585,7 @@ mod tests {
     use crate::scheduler::cell::tests::request;
 
     #[test]
-    fn pending_commands_are_drained_in_send_order() {
+    fn outgoing_link_returns_its_unanswered_commands_in_the_order_they_were_sent() {
         let link = Outbound::new(NodeName::new("node2@test").unwrap());
         link.sent.set(u32::MAX - 2);
         for id in 0..4 {

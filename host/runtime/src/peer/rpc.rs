@@ -42,7 +42,8 @@ pub enum Rpc {
     Component(ComponentRpc),
     /// Requests the statistics of two guest versions of a service, given by their digests.
     Samples(String, [String; 2]),
-    /// Requests the claimant's verdict on the rollout of a service.
+    /// Requests the Raft leader's verdict on whether a service's rollout meets its health
+    /// thresholds.
     Gate(String),
     /// Requests the results of comparing the old and new guest versions during a rollout. The
     /// fields are the service name and the rollout id.
@@ -66,7 +67,8 @@ pub enum Rpc {
     Verify(Verify),
     /// Makes the node fetch and compile a component that is about to be deployed.
     Prepare(Release),
-    /// Checks whether the node runs a service as the cluster map of this epoch specifies.
+    /// Checks whether the node has applied a service's configuration from the cluster map of the
+    /// given epoch.
     Applied(String, u64),
     /// Requests what a rollout's guard found when it ran commands in both guest versions. The
     /// fields are the service name and the rollout id.

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 /// Maximum bytes queued for one subscriber or peer.
 const BYTES_MAX: usize = 8 * 1024 * 1024;
-/// A batch ends with the first item that takes it past this size.
+/// Items are added to a batch until its size in bytes exceeds this limit.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 pub(super) struct Queue<T> {

@@ -66,12 +66,12 @@ impl Subscription {
         let mut topics = self.topics.lock();
         if topic.name().len() > NAME_BYTES_MAX {
             return Err(format!(
-                "a channel or pattern has at most {NAME_BYTES_MAX} bytes"
+                "a channel name or pattern must not exceed {NAME_BYTES_MAX} bytes"
             ));
         }
         if topics.len() >= TOPICS_MAX && !topics.contains(topic) {
             return Err(format!(
-                "a client has at most {TOPICS_MAX} subscriptions; use a pattern"
+                "a client cannot have more than {TOPICS_MAX} subscriptions; use a pattern"
             ));
         }
         topics.insert(topic.clone());

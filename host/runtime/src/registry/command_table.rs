@@ -79,9 +79,9 @@ impl CommandTable {
             let is_unadopted = map.services().get(service).is_none();
             match owners.get(name) {
                 Some(owner) => *owner == service,
-                // The guest lets other services take this unprefixed name. Its service gets the
-                // name only if no other guest claims it, and only if the service already has other
-                // unprefixed names. A second service of the same guest has none.
+                // The guest has declared a low-priority claim to this unprefixed command name. The
+                // service gets the name only if no other guest claims it, and only if the service
+                // owns other unprefixed names. That excludes a second service with the same guest.
                 None if yielded.contains(&(service, name)) => {
                     !claimed.contains(name) && (is_unadopted || owning.contains(service))
                 }
@@ -125,8 +125,8 @@ impl CommandTable {
         guest_version.command(number(target))
     }
 
-    /// Extra details of a command: which arguments are keys given with a count, and how its replies
-    /// convert to RESP2.
+    /// Extra details of a command: the positions of keys whose number is given by a count argument,
+    /// and how the command's replies convert to RESP2.
     #[inline]
     pub fn details(&self, target: GuestCommand) -> Details {
         let mut versions = self
@@ -180,8 +180,8 @@ impl CommandTable {
         match serves {
             true => Ok(()),
             false => Err(Failure::NotActive(format!(
-                "the command comes with version {}, which not all replicas run yet; `host guest \
-                 show` shows the rollout's progress",
+                "the command is new in guest version {}, which not all replicas run yet; see \
+                 `host guest show` for the rollout's progress",
                 next.guest_version.guest.descriptor().version
             ))),
         }

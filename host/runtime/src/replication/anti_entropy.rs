@@ -44,8 +44,8 @@ const PAGE_FAILURES_MAX: u32 = 3;
 /// differs.
 const RECHECK_PAGES: u32 = 8;
 
-/// Compares the ranges of this node with their other replicas, some at a time, for as long as the
-/// node runs.
+/// Runs anti-entropy for as long as the node runs: compares this node's ranges with their other
+/// replicas, a few ranges at a time.
 pub async fn exchange(runtime: Arc<Runtime>) {
     // The last range compared. It is not stored as a list index, since the list changes with
     // ownership.
@@ -228,7 +228,7 @@ impl Pair<'_> {
             }
         }
         Err(Failure::Unanswered(
-            "a hash tree is still being built".into(),
+            "a replica's hash tree is still being built".into(),
         ))
     }
 
@@ -254,7 +254,8 @@ impl Pair<'_> {
                 Err(failure) => return Err(failure),
             }
             pages += 1;
-            // The difference may be repaired already, or may have been a write in flight.
+            // Stop early if the leaf no longer differs. The difference may be repaired already, or
+            // may have been caused by a write in flight.
             let is_equal = |differing: Vec<u16>| !differing.contains(&leaf);
             if pages % RECHECK_PAGES == 0 && self.differing().await.is_ok_and(is_equal) {
                 return Ok(learned);

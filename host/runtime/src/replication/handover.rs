@@ -38,7 +38,7 @@ const LINKS_WITHIN: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
     /// The sender has restarted. The peer responds with true once it has links to the sender, and
-    /// all commands that it routed around the sender are answered.
+    /// has no unanswered commands that it sent to the sender's substitutes.
     Returned,
     /// The sender is about to stop, so the peer must delay new commands for it. The peer responds
     /// with true once its earlier commands are answered.
@@ -111,8 +111,8 @@ pub(crate) fn is_returning(view: &View) -> bool {
     view.nodes().len() > 1 && view.ring().owners().contains(view.me())
 }
 
-/// How long a handover may delay commands. It is a third of the request timeout, so that they still
-/// have time to run.
+/// How long a handover may delay commands. The limit is a third of the request timeout, so that the
+/// delayed commands still have time to run.
 fn hold_for(runtime: &Runtime) -> Duration {
     runtime.limits.request_timeout / 3
 }
@@ -130,8 +130,8 @@ pub async fn resume(runtime: Arc<Runtime>) {
             continue;
         }
         set_duty(&runtime, Duty::Resuming).await;
-        // The wait needs a timeout, since two nodes that resume at the same time may each delay the
-        // commands that the other forwarded.
+        // Limit the wait for forwarded commands. Two nodes that resume at the same time could
+        // otherwise deadlock, each delaying the commands that the other has forwarded.
         let drained = timeout(hold_for, await_forwarded(&runtime)).await.is_ok();
         // Check the peers again, since the last forwarded commands may have left hints for this
         // node.
@@ -175,7 +175,7 @@ pub async fn check_links(runtime: Arc<Runtime>) {
         } else if !runtime.handover.is_linked() {
             let both = async { tokio::join!(await_links(&runtime), await_own_links(&runtime)) };
             if timeout(LINKS_WITHIN, both).await.is_err() {
-                tracing::warn!("a data link to or from a peer does not open; serving without it");
+                tracing::warn!("timed out opening the data links with a peer; serving anyway");
             }
             is_linked.store(state.is_ready(), Ordering::Release);
         }
@@ -204,7 +204,7 @@ async fn await_own_links(runtime: &Runtime) {
     }
 }
 
-/// Whether every peer that is up routes through this node and has no hints for it.
+/// Whether every peer that is up sends commands to this node again, and has no hints for this node.
 async fn peers_let_resume(runtime: &Runtime) -> bool {
     let view = runtime.view();
     let lets_resume = async |peer| {
@@ -237,8 +237,8 @@ async fn set_duty(runtime: &Runtime, duty: Duty) {
     done.await;
 }
 
-/// Hands this node's ranges to the substitute replicas. `drained` completes once its own clients
-/// have their replies. Stops waiting for a slow command or peer after a short timeout.
+/// Hands this node's ranges to the substitute replicas. `drained` must complete once this node's
+/// clients have their replies. A slow command or peer is awaited only for a short timeout.
 pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let view = runtime.view();
     let pause = async |peer| {
@@ -250,8 +250,8 @@ pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let finished = async { tokio::join!(paused, drained) };
     if timeout(hold_for(runtime), finished).await.is_err() {
         tracing::warn!(
-            "handing ranges over while commands are still running; in causal services, they may \
-             conflict with later ones"
+            "handing ranges over to other replicas while commands are still running; in causal \
+             services, their writes may conflict with later writes"
         );
     }
     runtime.handover.has_stopped.store(true, Ordering::Release);

@@ -133,7 +133,7 @@ async fn broadcast(runtime: &Runtime, view: &View, action: Action) -> Result<(),
             .knows(theirs.member, &theirs.lineage);
         if !known_here || !theirs.lineage.knows(own.member, &own.lineage) {
             return Err(format!(
-                "the checkpoints of {} and this node differ",
+                "{} and this node have not recorded each other's latest store checkpoint",
                 theirs.node
             ));
         }
@@ -228,7 +228,7 @@ fn summary(runtime: &Runtime, peer: &NodeName) -> Result<Summary, String> {
 fn require_current_member(view: &View, theirs: &Summary) -> Result<(), String> {
     match view.map().members().get(&theirs.node) {
         Some(member) if member.card.number != theirs.member => Err(format!(
-            "the data directory of {} is not the one that the cluster map lists",
+            "the data directory of {} belongs to a member that has since been replaced",
             theirs.node
         )),
         _ => Ok(()),

@@ -145,8 +145,8 @@ impl Replicator {
         }
     }
 
-    /// Called when a request was routed to `holder`. If the request was meant for a replica of a
-    /// quorum request, `holder` takes that replica's place in the quorum.
+    /// Called when a request was routed to the vnode `holder`. If the request is part of a quorum
+    /// read or write, `holder` replaces the originally chosen replica in that quorum.
     pub(crate) fn on_routed(&mut self, reply_to: &ReplyTo, holder: Holder, view: &View) {
         if let Some((request, replica)) = self.waiting_at(reply_to) {
             request.replace_replica(replica, holder, view);

@@ -85,8 +85,8 @@ struct State {
     obstacle: Option<String>,
     /// Whether the store already had rows when this process started.
     reopened: bool,
-    /// Whether aliases are allowed. They are allowed once no release without alias support can open
-    /// the store any more.
+    /// Whether replicas may become aliases. True once the store can no longer be opened by an older
+    /// release that lacks alias support.
     may_alias: bool,
 }
 
@@ -271,7 +271,8 @@ impl ReplicaState {
         self.lock().era
     }
 
-    /// This node's report, without the fields that describe its stored rows.
+    /// This node's report about its replicas. The caller fills in the fields that describe stored
+    /// rows.
     pub fn report(&self) -> Report {
         let state = self.lock();
         let up = state
@@ -319,9 +320,9 @@ impl ReplicaState {
         state.readiness.awaited(&state.view).cloned().collect()
     }
 
-    /// Merges the lineage of the peer with member number `number`, and checks whether it shows that
-    /// this node's store has lost data. Rows written since `started_ms` are never suspected of
-    /// being deleted keys.
+    /// Merges the lineage of the peer with member number `number`, and checks whether that lineage
+    /// shows that this node's store has lost data. If so, only rows written before `started_ms` can
+    /// be suspected of belonging to deleted keys.
     pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
         self.change(|state| {
             let Some(me) = member_number(&state.view) else {

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rate_tracks_a_steady_flow_and_decays_after_it_stops() {
+    fn transfer_rate_estimate_tracks_a_steady_flow_and_decays_after_the_flow_stops() {
         let mut rate = Rate::default();
         assert!(rate.at(0).abs() < f64::EPSILON);
         for tick in 0..100 {
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_are_coalesced_and_add_up_to_the_time_worked() {
+    fn background_work_pauses_are_coalesced_and_add_up_to_the_time_spent_working() {
         let mut turns = Turns::default();
         let steps = [Duration::from_millis(1); 100];
         let pauses: Vec<_> = steps.iter().filter_map(|step| turns.due(*step)).collect();

@@ -117,7 +117,7 @@ impl<'a> Aggregation<'a> {
         {
             return Err(Failure::TooBig(format!(
                 "the reply exceeds {} items or {} bytes (coverage_items_max, coverage_bytes_max); \
-                 ask for fewer keys, or use SCAN, or HTTP with \"stream\": true",
+                 request fewer keys, use SCAN, or use HTTP with \"stream\": true",
                 self.limits.coverage_items_max, self.limits.coverage_bytes_max
             )));
         }
@@ -158,5 +158,5 @@ impl<'a> Aggregation<'a> {
 
 fn parse(reply: &[u8]) -> Result<Value, Failure> {
     Value::parse(reply, &ReplyLimits::default())
-        .map_err(|error| Failure::Usage(format!("a reply cannot be read: {error}")))
+        .map_err(|error| Failure::Usage(format!("cannot parse a vnode's reply: {error}")))
 }

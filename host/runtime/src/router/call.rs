@@ -306,7 +306,8 @@ impl Running<'_> {
         {
             let part = CommandArgs::copy(positions.map(|at| words.get(at)));
             let key = self.spec.key_positions(part.len()).next();
-            // Two writes to one key that are in flight together may run in either order.
+            // End the group at a repeated key, since two concurrent writes to one key could run in
+            // either order.
             if self.spec.writes() && key.is_some_and(|at| !keys.insert(part.get(at).to_vec())) {
                 break;
             }
@@ -325,7 +326,7 @@ impl Running<'_> {
             Ok(Route::One { partition, hash }) => {
                 self.on_vnode((partition, hash), nth, words).await
             }
-            Ok(_) => reply::encode(&Failure::Usage("the command needs its keys".into())),
+            Ok(_) => reply::encode(&Failure::Usage("the command needs at least one key".into())),
             Err(failure) => reply::encode(&failure),
         }
     }

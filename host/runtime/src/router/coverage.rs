@@ -313,8 +313,8 @@ impl Extent {
     }
 }
 
-/// Picks the vnode that answers for each range, in ring order: the one that runs the range's
-/// commands, since it has seen every acknowledged write.
+/// Picks the vnode to read each range from, in ring order. It picks the vnode that runs the range's
+/// commands, since that vnode has seen every acknowledged write.
 fn plan(
     runtime: &Arc<Runtime>,
     target: GuestCommand,

@@ -145,7 +145,8 @@ impl Executor {
         }
     }
 
-    /// Sends a request to the given node's vnode of its partition, whichever node owns that.
+    /// Sends a request to the vnode of its partition on `node`, even if `node` does not own that
+    /// partition.
     pub(crate) fn send_to_node(&mut self, node: &NodeName, request: Box<Request>) {
         let (partition, role) = (request.partition, request.role);
         let position = self.view.nodes().binary_search(node).ok();
@@ -293,7 +294,8 @@ impl Executor {
     pub(crate) fn stale(&mut self, request: Box<Request>, epoch: u64) {
         self.adopt_newest();
         if self.needs_primary(&request) {
-            // One failover may take several epochs, so the retries are limited only by the timeout.
+            // A strong range's failover may span several epochs, so its commands are retried until
+            // they time out, with no limit on the number of tries.
             return self.take_back(request, epoch);
         }
         match self.count_try(request) {
@@ -334,7 +336,8 @@ impl Executor {
         let now_at = self.holder_of(&request).map(|holder| holder.node);
         let node_at = now_at.and_then(|at| self.view.nodes().get(usize::from(at)));
         let elsewhere = node_at != Some(node);
-        // A command that cannot have run, or is safe to repeat, is retried by the current view.
+        // If the command cannot have run, or is safe to repeat, route it again using the current
+        // view.
         if (happened == Happened::No || again) && elsewhere && request.tries <= TRIES_MAX {
             return self.submit(request);
         }

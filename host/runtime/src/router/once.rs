@@ -29,7 +29,7 @@ impl Token {
         match text.len() {
             1..=TOKEN_BYTES_MAX => Ok(Token(digest(b"token", text))),
             bytes => Err(Failure::Usage(format!(
-                "an idempotency token has 1 to {TOKEN_BYTES_MAX} bytes, and this one has {bytes}"
+                "an idempotency token must have 1 to {TOKEN_BYTES_MAX} bytes, but has {bytes}"
             ))),
         }
     }
@@ -38,14 +38,14 @@ impl Token {
     pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
         if service.mode() == vnode_ring::service::Mode::Causal {
             return Err(Failure::Usage(format!(
-                "an idempotency token needs a strong service, and {0} is causal; see `host service \
+                "an idempotency token needs a strong service, but {0} is causal; see `host service \
                  set {0} --consistency strong`",
                 service.name()
             )));
         }
         match spec.covers() && spec.writes() {
             true => Err(Failure::Usage(
-                "a coverage command takes no idempotency token".into(),
+                "a coverage command does not accept an idempotency token".into(),
             )),
             false => Ok(()),
         }

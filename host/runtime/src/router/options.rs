@@ -40,7 +40,7 @@ impl RequestOptions {
         let n = self.n.unwrap_or(of.n);
         if n == 0 || n > of.n {
             return Err(Failure::Usage(format!(
-                "n={n}: the service keeps {} replicas of each key",
+                "n={n}: must be between 1 and {}, the service's number of replicas",
                 of.n
             )));
         }
@@ -65,7 +65,7 @@ impl RequestOptions {
         for (name, number, least) in numbers {
             if number < least || number > n {
                 return Err(Failure::Usage(format!(
-                    "{name}={number}: it has to be from {least} to n={n}"
+                    "{name}={number}: must be between {least} and n={n}"
                 )));
             }
         }
@@ -218,15 +218,15 @@ fn parse_options(
                 b"--" if options.set(name, b"1").is_some() => {
                     format!("VNODE.WITH: '{shown}' needs a number")
                 }
-                b"--" => format!("VNODE.WITH does not know '{shown}'"),
+                b"--" => format!("VNODE.WITH: unknown option '{shown}'"),
                 value => {
                     let value = String::from_utf8_lossy(value);
-                    format!("VNODE.WITH does not know '{shown} {value}'")
+                    format!("VNODE.WITH: invalid option '{shown} {value}'")
                 }
             };
             return Err(Failure::Usage(format!(
-                "{wrong}; it takes N R W PR PW DW NODE_CONFIRMS TIMEOUT, each with a number, and \
-                 PARTIAL, and ID with a token"
+                "{wrong}; the options are PARTIAL, ID with a token, and N, R, W, PR, PW, DW, \
+                 NODE_CONFIRMS and TIMEOUT, each with a number"
             )));
         }
         at += 2;

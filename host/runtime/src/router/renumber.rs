@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_merge_is_split_only_if_its_checksum_matches() {
+    fn replicated_rows_are_split_by_range_after_a_resize_only_if_their_checksum_matches() {
         let mut batch = Batch::default();
         for hash in [0, u64::MAX] {
             batch.pass_on(RowKey { hash, key: b"k" }, b"object");

@@ -59,7 +59,8 @@ pub(crate) fn check_membership(runtime: &Runtime) -> Result<(), Failure> {
     if runtime.cluster.is_restored_and_alone() {
         return Err(Failure::Refused {
             code: "LOADING".into(),
-            message: "this node's data directory is an older copy; see `host status`".into(),
+            message: "this node was restored from an older copy of its data; see `host status`"
+                .into(),
         });
     }
     Ok(())

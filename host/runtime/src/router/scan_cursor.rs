@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cursor_round_trips_its_hash_unless_it_cannot_be_encoded() {
+    fn scan_cursor_decodes_to_the_original_hash_for_every_encodable_hash() {
         for (hash, short, long) in [
             (0, Some(0), Some(0)),
             (7, None, None),

@@ -46,7 +46,7 @@ pub(crate) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure
     let name = service.name();
     if service.mode() == Mode::Causal {
         return Err(Failure::Usage(format!(
-            "not run: transactions need a strong service, and {name} is causal; send the pipeline \
+            "not run: transactions need a strong service, but {name} is causal; send the pipeline \
              without MULTI (redis-py: transaction=False), or see `host service set {name} \
              --consistency strong`"
         )));
@@ -69,8 +69,8 @@ pub(super) fn plan(
     watches: &[Watch],
 ) -> Result<Plan, Failure> {
     let unknown = || Failure::Usage("no such command".into());
-    // One command represents the transaction and decides how a lost reply is reported. Pick a write
-    // if there is one.
+    // One command represents the whole transaction, and determines how a lost reply is reported.
+    // Prefer a write command.
     let rank = |(target, _): &&Command| {
         table
             .spec(*target)
@@ -162,7 +162,8 @@ pub(crate) async fn execute(
     for (target, words) in commands {
         hot_keys::offer_call(runtime, &table, (*target, words));
     }
-    // If the service was deployed after a key was watched, that key has no watch version in it.
+    // A key has no watch version in a service that was deployed after the `WATCH`. Such a key
+    // counts as changed.
     let is_stamped = |watch: &Watch| {
         watches
             .iter()
@@ -236,7 +237,7 @@ pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<
     let (mut services, mut watches) = (runtime.served(&runtime.view()), Vec::new());
     services.retain(|service| service.mode() != Mode::Causal);
     let Some(any) = services.first() else {
-        let why = "WATCH needs a strong service, and there is none; see `host service list`";
+        let why = "WATCH needs a strong service, but none is deployed; see `host service list`";
         return Err(Failure::Usage(why.into()));
     };
     for key in keys {

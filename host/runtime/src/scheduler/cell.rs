@@ -32,7 +32,7 @@ const LOAN_COMMANDS_MAX: usize = 64;
 /// The slot that holds one vnode and its mailbox.
 #[derive(Default)]
 pub struct VnodeCell {
-    /// The vnode, unless a thread has taken it.
+    /// The vnode; `None` while a thread holds it, or if the cell has no vnode.
     vnode: Option<Box<Vnode>>,
     /// Whether the cell has a vnode at all, even if a thread has currently taken it out.
     placed: bool,
@@ -285,7 +285,7 @@ impl VnodeCell {
         self.held || self.filling || self.closed
     }
 
-    /// Takes the vnode, bypassing the mailbox.
+    /// Removes the vnode from the cell, without taking any commands from the mailbox.
     pub(crate) fn take_away(&mut self) -> Option<Box<Vnode>> {
         self.vnode.take()
     }
@@ -340,7 +340,8 @@ impl VnodeCell {
         late
     }
 
-    /// Takes the vnode and its next job, if the vnode is here and has work.
+    /// Removes the vnode from the cell, together with its next job. Returns `None` if the vnode is
+    /// absent or has no work.
     pub(crate) fn take(&mut self) -> Option<(Box<Vnode>, CellJob)> {
         if self.is_reserved() {
             return None;
@@ -376,7 +377,8 @@ impl VnodeCell {
         Some((vnode, CellJob::Run { commands, checked }))
     }
 
-    /// Takes the vnode, if it is here, with the requests that are exempt from the pause.
+    /// Removes the vnode from the cell, together with the requests that may run although commands
+    /// are paused. Returns `None` if the vnode is absent or there are no such requests.
     fn take_exempt(&mut self, exempt: fn(RequestWork) -> bool) -> Option<(Box<Vnode>, CellJob)> {
         if !self.mailbox.iter().any(|request| exempt(request.work)) {
             return None;
@@ -526,7 +528,7 @@ pub(crate) mod tests {
     proptest! {
         /// Order is preserved under any interleaving of enqueueing, running and requeueing.
         #[test]
-        fn commands_run_in_arrival_order(
+        fn vnode_mailbox_yields_commands_in_arrival_order(
             steps in prop::collection::vec((0_usize..5, 0_usize..8), 1..60),
         ) {
             let mut cell = cell();
@@ -567,7 +569,7 @@ pub(crate) mod tests {
         cell.set_held(true);
         cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
         cell.enqueue_commands(&mut VecDeque::from([request(2)]), 10);
-        assert!(!cell.has_work(), "a reserved cell must not be scheduled");
+        assert!(!cell.has_work(), "a cell reserved for a guest swap must not be scheduled");
         assert!(cell.take().is_none());
         cell.set_held(false);
         assert!(cell.has_work());
@@ -588,7 +590,7 @@ pub(crate) mod tests {
             let later = now + Duration::from_secs(5);
             assert!(
                 cell.take_late(later).is_empty(),
-                "a running cell must not time requests out"
+                "a cell that is serving must not time out its queued requests"
             );
             wait(&mut cell);
             assert!(cell.take_late(now).is_empty());
@@ -598,7 +600,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn abandoned_page_request_is_dropped_while_the_vnode_is_still_receiving_its_rows() {
+    fn cancelled_coverage_request_is_dropped_while_the_vnode_is_still_receiving_its_rows() {
         let mut cell = cell();
         let page = || {
             let (reply, answer) = tokio::sync::oneshot::channel();
@@ -630,7 +632,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn absent_vnode_cannot_be_taken_and_its_commands_stay_queued() {
+    fn commands_stay_in_the_mailbox_while_the_vnode_is_absent_from_its_cell() {
         let mut cell = cell();
         cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
         assert!(cell.take().is_none());
@@ -638,7 +640,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn disowned_cell_rejects_owner_commands_but_accepts_fallback_commands() {
+    fn vnode_cell_accepts_only_fallback_commands_after_the_node_loses_ownership() {
         let mut cell = cell();
         cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
         let fallback = |id| {
@@ -655,7 +657,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn closed_cell_returns_all_queued_and_new_commands() {
+    fn vnode_cell_closed_by_a_resize_rejects_all_queued_and_new_commands() {
         let mut cell = cell();
         let fallback = |id| {
             Box::new(Request {
@@ -701,7 +703,7 @@ pub(crate) mod tests {
         assert_eq!(
             cell.kept_until(),
             None,
-            "a queued merge must prevent retention"
+            "rows must not count as handed off while a merge is queued"
         );
     }
 }

@@ -470,8 +470,8 @@ impl Executor {
             _ => delivery.deliver(reply.to, bytes),
         });
         self.postponed.append(&mut replies.postponed);
-        // Send fetches before writes, in the order in which the vnode ran them. A write that
-        // arrived first would change the replicas' digests.
+        // Send fetches before writes, which is the order in which the vnode ran them. A write that
+        // reached the replicas first would change the digests that the fetch compares.
         if !replies.looked.is_empty() {
             Replicator::on_keys_looked_up(self, replies.take_looked());
         }

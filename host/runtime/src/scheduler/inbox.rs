@@ -155,8 +155,8 @@ impl Inbox {
 
     /// Makes the executor run a pass, which sees everything submitted so far.
     pub(crate) fn wake(&self) {
-        // Reading a stale `CALLED` is harmless: any message was queued before the executor next
-        // checks its queue.
+        // A relaxed load suffices. If it reads a stale `CALLED`, the executor still has to check
+        // its queue, and will find the message there.
         if self.state.load(Ordering::Relaxed) != CALLED
             && self.state.swap(CALLED, Ordering::AcqRel) == ASLEEP
         {

@@ -25,8 +25,9 @@ use tokio::time::Instant;
 
 use crate::scheduler::inbox::Inbox;
 
-/// How often a busy executor samples its load. The kernel counts idle time in 10 ms ticks, and the
-/// [`IDLE`] share of this interval is two ticks; a shorter interval would be mostly noise.
+/// How often a busy executor samples its load. A shorter interval would measure mostly noise: the
+/// kernel counts idle time in 10 ms ticks, and the [`IDLE`] threshold is only two ticks per
+/// interval.
 const SAMPLE_EVERY: Duration = Duration::from_millis(60);
 /// Load samples older than this are ignored.
 const FRESH: Duration = Duration::from_millis(300);
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn saturated_executor_sheds_links_before_clients_but_waits_longer_if_it_has_only_links() {
+    fn saturated_executor_moves_peer_links_before_clients_but_waits_longer_if_it_has_no_clients() {
         let gives = |saturated_samples, clients, links| {
             let rebalance = Rebalance::of(saturated_samples, clients, links);
             (rebalance.clients, rebalance.links)
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn stale_load_sample_is_ignored() {
+    fn stale_executor_load_sample_is_ignored() {
         let load = Load::default();
         load.set(990, true, Duration::from_secs(10));
         let (soon, late) = (Duration::from_millis(10_200), Duration::from_millis(10_400));
@@ -329,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn meter_measures_the_load_of_a_busy_thread() {
+    fn load_meter_reports_the_share_of_time_that_a_thread_was_busy() {
         let inbox = Inbox::default();
         let mut meter = Meter::start();
         let began = meter.sampled_at;
@@ -347,14 +348,14 @@ mod tests {
     }
 
     #[test]
-    fn time_waiting_for_a_core_counts_as_busy() {
+    fn thread_busy_time_includes_time_spent_waiting_for_a_core() {
         assert_eq!(busy_nanos("700 200 9\n"), Some(900));
         assert_eq!(busy_nanos("700"), None);
         assert_eq!(busy_nanos(""), None);
     }
 
     #[test]
-    fn idle_time_is_the_second_field_of_proc_uptime() {
+    fn cpu_idle_time_is_parsed_from_the_second_field_of_proc_uptime() {
         assert_eq!(idle_of("100.50 4.25\n"), Some(Duration::from_millis(4_250)));
         assert_eq!(idle_of("100.50"), None);
         assert_eq!(idle_of("1 -2"), None);

@@ -58,8 +58,9 @@ impl Executor {
         }
     }
 
-    /// Moves a vnode's staged commands to its mailbox. Takes the vnode with all its queued
-    /// commands, unless another thread has it.
+    /// Moves a vnode's staged commands to its mailbox, and then acquires the vnode together with
+    /// its queued commands. Returns `None` if the vnode cannot run here now, for example because
+    /// another thread holds it.
     fn take(&mut self, runtime: &Arc<Runtime>, number: usize, now: Instant) -> Option<BatchMember> {
         let mailbox_max = runtime.limits.mailbox_commands_max;
         let staged = self.staged.of(number, runtime.scheduler.cells())?;

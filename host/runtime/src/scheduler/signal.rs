@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn signals_given_before_a_wait_complete_only_one_wait() {
+    async fn several_wake_up_signals_sent_before_a_wait_complete_only_one_wait() {
         let signal = Signal::default();
         signal.give();
         signal.give();

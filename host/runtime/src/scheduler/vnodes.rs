@@ -18,7 +18,7 @@ use crate::scheduler::BACK_POLL;
 /// The error message for a guest version whose component is not on this node yet.
 pub fn not_here(release: &Release) -> String {
     format!(
-        "version {} is assigned, and its component is not on this node yet; it is being fetched",
+        "the assigned guest version {} is not on this node yet; its component is being fetched",
         release.version
     )
 }
@@ -138,11 +138,12 @@ pub fn came_with_other_versions(
     })
 }
 
-/// Why this node could not serve the partition now: it lacks a service or a guest version.
+/// Why this node cannot receive the partition in a handoff yet: the node lacks a service or a guest
+/// version. `None` if the node is ready.
 pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String> {
     let view = runtime.view();
     if let Some(name) = runtime.registry.pending(view.map()).first() {
-        return Some(format!("it does not run {name} yet"));
+        return Some(format!("the receiver does not run {name} yet"));
     }
     let lacking = runtime.services().find(|service| {
         let versions = view.map().versions().get(service.name());
@@ -157,7 +158,7 @@ pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String
     })?;
     let name = lacking.name();
     Some(format!(
-        "it does not run the cluster's version of {name} yet"
+        "the receiver does not run the cluster's version of {name} yet"
     ))
 }
 

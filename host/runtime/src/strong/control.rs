@@ -145,8 +145,8 @@ fn check_caught_up(runtime: &Runtime, view: &View) {
     }
 }
 
-/// If the node was restored from an older data directory, records that its rows are current again
-/// once it is in sync in all its in-sync sets.
+/// Clears the "restored from an older data directory" mark, once the node has caught up in every
+/// in-sync set that it belongs to.
 fn check_restored_rows(runtime: &Runtime) {
     let is_current = |service: &Arc<Service>| {
         service.coordination.layout().is_some_and(|layout| {
@@ -179,8 +179,8 @@ impl DiskWatch {
         self.awaited.is_some() || self.unhealthy_until.is_some() || self.excluded_since.is_some()
     }
 
-    /// Whether a node with an exhausted store should pause its attempts to catch up. It must retry
-    /// periodically, because only catching up removes the rows that were deleted in its absence.
+    /// Whether a node with a full store should pause its attempts to catch up. The node must retry
+    /// periodically, because catching up frees the rows that were deleted while it was out of sync.
     fn pauses_catch_up(&mut self, runtime: &Runtime, now: Instant) -> bool {
         let is_missing = |service: &Arc<Service>| {
             service.coordination.layout().is_some_and(|layout| {
@@ -317,8 +317,8 @@ fn warn_of_lost_sets(view: &View, proposals: &[Proposal]) {
         if let count @ 1.. = lost.count() {
             tracing::error!(
                 service,
-                "{count} ranges have lost their whole in-sync set; they continue from the furthest \
-                 remaining copy, and acknowledged writes may be lost"
+                "{count} ranges have lost their whole in-sync set; they continue from the most \
+                 up-to-date remaining copy, and acknowledged writes may be lost"
             );
         }
     }

@@ -64,7 +64,8 @@ fn position_of(view: &View, id: MemberId) -> Option<usize> {
 }
 
 impl Executor {
-    /// Whether a request is a command of a service that is not causal.
+    /// Whether a request must run on a primary, that is, whether it is a command of a non-causal
+    /// service.
     #[inline]
     pub(crate) fn needs_primary(&self, request: &Request) -> bool {
         let service = self.runtime.service_at(request.service.into());

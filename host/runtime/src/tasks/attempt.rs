@@ -137,7 +137,7 @@ async fn attempt(
                 }
                 None if (200..300).contains(&status) => Ok(Some(Settlement::Succeeded)),
                 _ => Err(Failed::Postponed(
-                    format!("the endpoint answered {status}"),
+                    format!("the endpoint returned HTTP {status}"),
                     response.retry_after_ms,
                 )),
             }
@@ -152,7 +152,7 @@ fn args_of(run: &Invocation) -> impl Iterator<Item = &[u8]> {
 /// The cluster-wide id of a task's queue. A service that is purged and redeployed gets new ids.
 fn stream_of(runtime: &Runtime, service: &Service, id: TaskId) -> u64 {
     let view = runtime.view();
-    // Look up by storage name: another generation is a later service with the same name.
+    // Look the service up by storage name, since a later deployment may reuse its plain name.
     let entry = view.map().services().stored_as(service.storage_name());
     let cluster = view.map().cluster();
     let generation = match entry {
@@ -174,7 +174,7 @@ fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed>
         return Err(Failed::Rejected(format!("there is no service {name}")));
     }
     let service = runtime.registry.service(name).map(|service| &**service);
-    service.ok_or_else(|| Failure::NotActive(format!("{name} is not loaded here yet")).into())
+    service.ok_or_else(|| Failure::NotActive(format!("this node has not loaded {name} yet")).into())
 }
 
 /// Runs a command, which must be a write to the tag with this hash.
@@ -192,7 +192,7 @@ async fn invoke(
     };
     let spec = commands.spec(target);
     if !spec.is_some_and(|spec| spec.kind == CommandKind::Write && spec.takes(words.len())) {
-        return Err(reject("is not a write with that number of arguments"));
+        return Err(reject("is not a write command, or has the wrong number of arguments"));
     }
     let range = match route::locate(runtime, &commands, target, &words) {
         Ok(Route::One {
@@ -202,7 +202,7 @@ async fn invoke(
         Err(failure) if !matches!(failure, Failure::Usage(_) | Failure::TooBig(_)) => {
             return Err(failure.into());
         }
-        _ => return Err(reject("has keys of another tag")),
+        _ => return Err(reject("has keys outside the task's tag")),
     };
     let submission = Submission {
         service: target.service,

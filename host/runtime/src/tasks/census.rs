@@ -83,7 +83,7 @@ pub fn stranded(runtime: &Runtime, owner: &Service, census: &Census) -> Vec<Stra
         let service = runtime.registry.service(name);
         let Some(service) = service.filter(|one| !view.map().services().is_removed(one.name()))
         else {
-            return Some("belongs to no service that is deployed");
+            return Some("does not belong to any deployed service");
         };
         let versions = view.map().versions().get(service.name())?;
         let rollout = versions.under_way();
@@ -127,9 +127,9 @@ fn judge(
 
 fn obstacle(guest: &Descriptor, call: &Call) -> Option<&'static str> {
     match guest.command(&call.command).map(|(_, spec)| spec) {
-        None => Some("the guest does not have"),
-        Some(spec) if spec.kind != CommandKind::Write => Some("is not a write"),
-        Some(spec) if !spec.takes(call.words) => Some("takes another number of arguments"),
+        None => Some("is not a command of the guest"),
+        Some(spec) if spec.kind != CommandKind::Write => Some("is not a write command"),
+        Some(spec) if !spec.takes(call.words) => Some("takes a different number of arguments"),
         Some(_) => None,
     }
 }

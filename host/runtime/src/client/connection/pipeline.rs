@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn first_error_of_a_long_pipeline_is_delayed_until_input_has_stopped() {
+    fn first_error_of_a_long_pipeline_is_delayed_until_the_client_stops_sending() {
         let (mut pipeline, now) = (Pipeline::default(), Instant::now());
         for at in [now, now + SILENCE] {
             pipeline.received(4096);

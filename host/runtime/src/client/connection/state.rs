@@ -1,4 +1,4 @@
-//! The replies of one connection in the order of its requests, and the memory they take. No I/O.
+//! Buffers the replies of one connection in request order, and tracks their memory use. No I/O.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -156,7 +156,7 @@ impl State {
         self.pipeline.received(bytes);
     }
 
-    /// Whether the output may be written now; see [`Pipeline`].
+    /// Whether the buffered replies may be written now. [`Pipeline`] may delay a retryable error.
     pub(crate) fn release(&mut self, dispatching: bool) -> bool {
         let more_input = self.partial_since.is_some() && !self.closing;
         let settled = self.slots.is_empty() && !dispatching && !more_input;
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_are_delayed_briefly_until_their_batch_is_complete() {
+    fn client_replies_are_delayed_briefly_until_the_rest_of_their_batch_is_answered() {
         let now = Instant::now();
         let mut state = with_batches(&[3, 2]);
         assert!(!state.holds(now), "there is nothing to hold back");
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn large_output_is_sent_without_waiting_for_its_batch() {
+    fn large_client_replies_are_sent_without_waiting_for_the_rest_of_their_batch() {
         let now = Instant::now();
         let mut state = with_batches(&[2]);
         state.fulfil(0, &[b'+'; HELD_BYTES_MAX]);

@@ -108,8 +108,8 @@ impl Timings {
                 slow(now - batch.arrived, shorten(words, count));
             }
             if batch.unanswered == 0 {
-                // Release the read buffer now, since an earlier unanswered batch may keep this
-                // batch in the queue.
+                // Release this batch's read buffer now. The batch itself may stay in the queue for
+                // long, behind an earlier batch that is still unanswered.
                 batch.words = CommandArgs::default();
             }
         }

@@ -53,7 +53,7 @@ mod tests {
     use crate::peer::rpc::Rpc;
 
     #[test]
-    fn extension_encoding_is_stable_and_does_not_decode_as_an_rpc_variant() {
+    fn extension_rpc_has_a_stable_encoding_that_does_not_decode_as_a_regular_rpc() {
         let request = Extension::Clocks.encode();
         assert_eq!(request, [250, 0]);
         assert_eq!(Extension::decode(&request), Some(Extension::Clocks));

@@ -23,8 +23,8 @@ pub(super) fn keeper(
 ) -> Option<PartitionId> {
     let alias = port.alias(request.service, partition, request.range)?;
     let is_taken = match request.work {
-        // Do not redirect. Only background tasks address an owner in the fallback role, and they do
-        // so to reach the alias's own rows.
+        // Do not redirect a request that addresses the alias in the fallback role. Only background
+        // tasks do that, in order to reach the rows that the alias itself still stores.
         _ if role == Role::Fallback => false,
         Work::Merge => alias.state == AliasState::Idle,
         Work::Each => alias.state != AliasState::Retiring,

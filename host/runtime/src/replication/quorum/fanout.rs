@@ -32,8 +32,8 @@ const THOROUGH_FOR: Duration = Duration::from_secs(5);
 pub(super) struct Fanout {
     last_read: Option<Instant>,
     since_sample: u32,
-    /// Whether the next fetch must go to all replicas, because a command was sampled before its
-    /// fetch was sent.
+    /// Whether the next fetch must go to all replicas. Set when a command is picked for a read from
+    /// all replicas before its fetch is sent.
     owes_sample: bool,
     thorough_until: Option<Instant>,
     /// The nodes that responded only after a quorum was met. The value is a sequence number that is
@@ -119,7 +119,7 @@ fn is_unsettled(port: &impl Port, request: &Request) -> bool {
         || incomplete::is_incomplete(port, request)
 }
 
-/// Whether a command must read from the other replicas even if the digest that came with it matches
+/// Whether a command needs a quorum read even if the forwarding node's digest of the key matches
 /// the local digest.
 pub(super) fn needs_fetch(port: &mut impl Port, command: &Request) -> bool {
     is_unsettled(port, command) || {

@@ -93,9 +93,9 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
     Replicator::decide(port, id);
 }
 
-/// The quorum settings for a command's read. Just after this node has stalled, the read also
-/// requires responses from distinct nodes. The local replicas may then be stale, and the stall may
-/// have broken the links to other nodes.
+/// The quorum settings for a command's read. If this node has just stalled, its replicas may be
+/// stale and its links broken. The read then requires responses from distinct nodes, so that the
+/// local replicas cannot form a quorum alone.
 fn quorum_of(port: &impl Port, command: &Request) -> Consistency {
     let mut wanted = command.consistency;
     if port.replicator().has_stalled && wanted.node_confirms == 0 {
@@ -143,7 +143,7 @@ pub(super) fn run_commands(port: &mut impl Port, id: RequestId) {
     CatchUp { steps, commands }.advance(port);
 }
 
-/// Work that several commands share gets the deadline of the one that arrived last.
+/// The latest arrival time among `commands`. The timeout of their shared quorum read starts then.
 pub(super) fn last_arrival(commands: &[Looked]) -> Instant {
     let arrivals = commands.iter().map(|looked| looked.request.arrived);
     arrivals.max().unwrap_or_else(Instant::now)
@@ -221,7 +221,8 @@ impl Read {
         rows.batch
     }
 
-    /// Whether a replica that has answered has no object for some key, or may lack rows of a tag.
+    /// Whether a replica's response shows that the replica lacks one of the requested keys, or may
+    /// lack rows of a requested tag.
     pub(super) fn lacks_a_key(&self, replica: usize) -> bool {
         let is_missing = |(answer, local): (&Fetched<'_>, &Held)| match answer {
             Fetched::Same => local.digest == 0,

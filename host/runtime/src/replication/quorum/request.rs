@@ -430,17 +430,17 @@ impl QuorumRequest {
         )
     }
 
-    /// Describes how many replicas store a write that missed its quorum, for example
-    /// `1 replica keeps the write, 2 more may`.
+    /// Describes how many replicas store a write that missed its quorum, for example `the write is
+    /// stored on 1 replica, and possibly on 2 more`.
     pub(super) fn describe_copies(&self) -> String {
         let certain = match self.successes() {
-            1 => "1 replica keeps the write".to_owned(),
-            count => format!("{count} replicas keep the write"),
+            1 => "the write is stored on 1 replica".to_owned(),
+            count => format!("the write is stored on {count} replicas"),
         };
         let silent = self.replicas.iter().filter(|one| one.answered.is_none());
         match silent.count() {
             0 => certain,
-            silent => format!("{certain}, {silent} more may"),
+            silent => format!("{certain}, and possibly on {silent} more"),
         }
     }
 }

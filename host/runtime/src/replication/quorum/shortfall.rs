@@ -21,7 +21,7 @@ pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failu
         let up = holders.iter().map(|holder| describe_replica(view, holder));
         let up: Vec<String> = up.collect();
         Failure::NoReplicas(format!(
-            "wanted {}, and there are only {}; nothing was written",
+            "wanted {}, but the only available replicas are {}; nothing was written",
             wanted.write_words(),
             up.join(", ")
         ))
@@ -45,7 +45,7 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
         return;
     }
     let elapsed_ms = request.elapsed().as_millis();
-    let no_answer = || format!("no answer in {elapsed_ms}ms");
+    let no_answer = || format!("no replica responded in {elapsed_ms}ms");
     // Each client is paired with whether it requested a trace.
     let (clients, reason) = match &mut request.purpose {
         Purpose::Write(written) => {

@@ -163,8 +163,8 @@ impl Replicator {
         purpose: Purpose,
     ) -> (RequestId, Option<ReplyTo>) {
         let fits_ring = port.fits_ring(request);
-        // The replicas to send to, each with the partition id that its request must carry. The id
-        // belongs to the same ring as the original request.
+        // The replicas to send to, each with the partition id to put in its request. After a
+        // resize, these ids still refer to the ring on which the original request was created.
         let targets: SmallVec<[(Holder, PartitionId); REPLICAS]> = if fits_ring {
             let n = request.consistency.n.into();
             let holders = port.view().holders(request.range, n).iter();

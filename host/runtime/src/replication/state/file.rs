@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn format_1_reads_and_writes_unchanged() {
+    fn replica_record_file_in_format_1_round_trips_byte_for_byte() {
         let golden = concat!(
             r#"{"format":1,"record":{"complete":{"cluster":"c1","ring":[8,0],"#,
             r#""services":{"kv":[7,0,0,1,0,0,7,0]}},"lineage":{"history":[{"run":9,"step":2}],"#,

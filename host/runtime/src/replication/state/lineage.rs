@@ -58,7 +58,8 @@ impl Lineage {
         self.history.push_back(Checkpoint { run, step: 0 });
     }
 
-    /// Takes a checkpoint that no existing copy of the store has.
+    /// Adds a new checkpoint to the store's history, so that every existing copy of the store can
+    /// be recognised as older.
     pub(crate) fn checkpoint(&mut self) {
         if let Some(current) = self.history.back_mut() {
             current.step += 1;

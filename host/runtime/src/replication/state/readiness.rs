@@ -16,7 +16,8 @@ pub(super) struct Readiness {
     /// The peers that this node has compared lineages with since its start, and whether each has
     /// hints for this node.
     has_hints: BTreeMap<NodeName, bool>,
-    /// Whether the node has caught up, while owning partitions, since it last may have lost rows.
+    /// Whether the node owns partitions and has caught up on missed writes. Reset whenever the node
+    /// may have lost rows.
     caught_up: bool,
     /// The peers that have not responded since this node became ready while no peer was reachable.
     unasked: BTreeSet<NodeName>,

@@ -66,10 +66,10 @@ impl Survey {
         let own = self.report(me).map(|report| &report.services);
         for (node, report) in self.reporting() {
             if report.epoch != self.view.map().epoch() {
-                return Err(format!("{node} has another version of the cluster map"));
+                return Err(format!("{node} has a different version of the cluster map"));
             }
             if !report.up.contains(me) {
-                return Err(format!("{node} does not see this node yet"));
+                return Err(format!("{node} does not see this node as up yet"));
             }
             if let Some(unseen) = report.up.iter().find(|other| !self.view.is_up(other)) {
                 return Err(format!("{node} can reach {unseen}, but this node cannot"));
@@ -149,16 +149,16 @@ impl Survey {
         for &((node, partition), state) in &primaries {
             let why = match self.reports.get(node) {
                 // Even a member that is marked down may return, and would accept the deleted keys.
-                None => "is not up; start it, or force-remove it",
+                None => "that node is down; start it, or force-remove it",
                 _ if state != Primary::Complete || node == self.view.me() => continue,
-                Some(None) => "runs an older release; upgrade it",
+                Some(None) => "that node runs an older release; upgrade it",
                 Some(Some(report)) if report.reaped_before_ms < before_ms => {
-                    "has not heard of the latest removal of tombstones yet"
+                    "that node does not know of the latest tombstone GC yet"
                 }
                 Some(Some(_)) => return Ok(Some((node, partition))),
             };
             obstacle = Some(format!(
-                "{node} is needed to find out which keys were deleted, but it {why}"
+                "{node} is needed to find out which keys were deleted, but {why}"
             ));
         }
         match obstacle {
@@ -201,12 +201,12 @@ impl Survey {
         {
             None => Ok(()),
             Some(((node, _), _)) if self.view.is_up(node) => Err(format!(
-                "{node} may have the only copy and does not run {service}; restart it with that \
-                 guest"
+                "{node} may have the only copy of some rows of {service}, but does not run that \
+                 service; restart the node with the service's guest"
             )),
             Some(((node, _), _)) => Err(format!(
-                "{node} may have the only copy and is not up; start it, or run `host cluster down \
-                 {node}`"
+                "{node} may have the only copy of some rows, but is not up; start it, or run `host \
+                 cluster down {node}`"
             )),
         }
     }

@@ -69,7 +69,7 @@ fn all_complete(view: &View, n: u16) -> Completeness {
 }
 
 #[test]
-fn a_replica_that_missed_writes_is_incomplete_when_it_returns() {
+fn replica_that_a_node_stopped_hosting_is_incomplete_when_the_node_hosts_it_again() {
     let of = |id, size, nodes: &[&str]| view(&cluster(id, size, nodes), &name("a"));
     let alone = of(1, eight(), &["a"]);
     for (what, between, services, gaps) in [
@@ -132,7 +132,7 @@ fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
 }
 
 #[test]
-fn replica_becomes_an_alias_only_with_a_complete_backing_replica_and_a_saved_record() {
+fn replica_becomes_an_alias_only_if_its_backing_replica_is_complete_and_the_change_is_saved() {
     let alone = cluster(1, eight(), &["a"]);
     for (record, saved, expected) in [
         ("xxx", "xxx", "Redundant(0) Redundant(0)"),
@@ -231,7 +231,7 @@ fn sources(service: &str, peers: [Peer; 2]) -> Option<usize> {
 }
 
 #[test]
-fn old_release_is_not_a_refill_source_for_a_service_it_does_not_run() {
+fn replica_is_not_refilled_from_an_old_release_node_that_does_not_run_the_service() {
     assert_eq!(sources("added", [Peer::OldRelease; 2]), Some(0));
 }
 
@@ -257,7 +257,7 @@ fn restored_store_waits_for_any_member_that_could_verify_its_rows() {
 fn restored_store_waits_if_the_only_complete_replica_is_too_outdated_to_verify_its_rows() {
     for (peer, advice) in [
         (Peer::OldRelease, "upgrade it"),
-        (Peer::Complete, "has not heard"),
+        (Peer::Complete, "does not know of the latest tombstone GC"),
     ] {
         let survey = survey([peer, Peer::Empty]);
         let why = survey.witness(("kv", 3), eight().at(0), 1).unwrap_err();
@@ -266,7 +266,7 @@ fn restored_store_waits_if_the_only_complete_replica_is_too_outdated_to_verify_i
 }
 
 #[test]
-fn node_that_became_ready_without_peers_waits_once_for_each_returning_peers_hints() {
+fn node_that_became_ready_alone_waits_for_a_peers_hints_when_that_peer_first_comes_up() {
     let map = Arc::new(cluster(1, eight(), &["a", "b", "c"]));
     let seeing = |up: &[&str]| {
         let up = up.iter().copied().map(name).collect();
@@ -293,7 +293,7 @@ fn node_that_became_ready_without_peers_waits_once_for_each_returning_peers_hint
 }
 
 #[test]
-fn refill_needs_one_complete_replica_or_all_owners_available() {
+fn replica_is_refilled_only_if_one_source_is_complete_or_all_owners_are_available() {
     use Peer::*;
     for (peers, expected) in [
         ([Complete, Complete], Some(2)),

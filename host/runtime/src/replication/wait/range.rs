@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn write_whose_coordinator_is_down_can_be_copied_only_if_a_live_owner_must_have_it() {
+    fn wait_can_replicate_a_write_of_a_down_coordinator_only_if_a_live_owner_surely_has_it() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn replica_count_counts_each_node_once_and_resets_on_a_write() {
+    fn wait_command_counts_each_node_once_and_resets_its_replica_count_on_a_new_write() {
         let all = owners([0, 1, 0]);
         let mut writes = RangeWrites::default();
         all.iter().for_each(|owner| writes.confirm(owner));

@@ -283,7 +283,7 @@ impl VnodeTable {
     /// Notifies a guest once of the [new owner](VnodeCell::set_new_owner) of its partition, and
     /// stops the guest. A later command would start it again. Returns false if the vnode is in use,
     /// in which case the caller has to try again.
-    #[must_use = "the guest may not have been notified"]
+    #[must_use = "false means that the guest was not notified; retry the call"]
     pub fn finish_handoff(&self, number: usize, budget: Duration) -> bool {
         let cell = self.lock(number);
         let Some(mut cell) = cell.filter(|cell| cell.has_unannounced_owner()) else {
@@ -359,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finish_handoff_fails_while_the_vnode_is_in_use_unless_the_node_is_owner_again() {
+    fn finishing_a_handoff_fails_while_the_vnode_is_in_use_unless_the_node_regained_ownership() {
         let size = RingSize::new(16).unwrap();
         let cells = VnodeTable::new(1, size);
         let number = cells.number(0, size.at(3));
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn cell_numbers_are_unique_across_rings() {
+    fn vnode_cell_numbers_stay_unique_across_ring_resizes() {
         let first = RingSize::new(16).unwrap();
         let second = first.next_generation(32).unwrap();
         let third = second.next_generation(16).unwrap();
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn number_of_rings_with_cells_is_bounded() {
+    fn cell_table_refuses_a_new_ring_after_too_many_resizes() {
         let mut size = RingSize::new(8).unwrap();
         let cells = VnodeTable::new(1, size);
         cells.retire(size);

@@ -359,7 +359,7 @@ fn write_timestamp_exceeds_merged_timestamps_even_if_the_clock_is_behind() {
 }
 
 #[test]
-fn merge_for_a_lost_node_is_retried_with_a_fresh_timeout() {
+fn replica_write_to_an_unreachable_node_is_retried_with_a_fresh_timeout() {
     let node = TestNode::in_memory();
     let (request, answer) = node.incr("k");
     let rows = Box::new(Request {
@@ -377,7 +377,7 @@ fn merge_for_a_lost_node_is_retried_with_a_fresh_timeout() {
 }
 
 #[test]
-fn command_that_times_out_while_queued_is_not_counted_against_the_guest() {
+fn command_that_times_out_while_queued_is_excluded_from_the_guests_command_and_trap_counts() {
     let node = TestNode::in_memory();
     let (request, answer) = node.incr("k");
     let (number, arrived) = (request.command, request.arrived - 2 * WITHIN);

@@ -21,7 +21,7 @@ fn port(nodes: u64, aliases: AliasState) -> TestPort {
 }
 
 #[test]
-fn replica_with_only_idle_aliases_meets_the_quorum_alone() {
+fn replica_meets_the_quorum_alone_if_all_other_replicas_are_its_aliases() {
     let mut port = port(1, AliasState::Idle);
     let get = port.command(GET);
     Replicator::on_command(&mut port, get);
@@ -32,7 +32,7 @@ fn replica_with_only_idle_aliases_meets_the_quorum_alone() {
 }
 
 #[test]
-fn replica_with_only_idle_aliases_replies_once_its_write_is_durable() {
+fn replica_that_backs_all_other_replicas_replies_once_its_write_is_durable() {
     let mut port = port(1, AliasState::Idle);
     port.durability = Verdict::Wait;
     set(&mut port, |command| command.consistency.w = 3);
@@ -43,7 +43,7 @@ fn replica_with_only_idle_aliases_replies_once_its_write_is_durable() {
 }
 
 #[test]
-fn alias_counts_towards_w_but_the_write_still_waits_for_a_second_node() {
+fn alias_replica_counts_towards_the_write_quorum_but_a_second_node_must_still_respond() {
     for w in [2, 3] {
         let mut port = port(2, AliasState::Idle);
         set(&mut port, |command| command.consistency.w = w);
@@ -55,7 +55,7 @@ fn alias_counts_towards_w_but_the_write_still_waits_for_a_second_node() {
 }
 
 #[test]
-fn an_alias_that_is_being_filled_stores_writes() {
+fn alias_replica_stores_new_writes_while_it_is_being_refilled_with_its_own_rows() {
     let mut port = port(1, AliasState::Filling);
     set(&mut port, |_| {});
     let merges = port.queued.iter().map(|one| (one.work, one.partition));
@@ -93,7 +93,7 @@ fn alias_redirects_requests_to_its_backing_replica_unless_they_target_its_own_ro
 }
 
 #[test]
-fn per_replica_command_uses_the_backing_replicas_result_for_a_remote_alias() {
+fn command_run_on_every_replica_counts_the_backing_replicas_result_for_a_remote_alias() {
     for (result, reply) in [(":1\r\n", ":1\r\n"), ("-ERR no\r\n", "-NOREPLICAS")] {
         let mut port = TestPort::of(2, 1);
         port.commands[usize::from(SET)].kind = CommandKind::Each;
@@ -110,7 +110,7 @@ fn per_replica_command_uses_the_backing_replicas_result_for_a_remote_alias() {
 }
 
 #[test]
-fn two_replicas_on_one_node_do_not_form_a_read_quorum() {
+fn read_waits_for_a_second_node_even_if_two_local_replicas_have_responded() {
     let mut port = port(2, AliasState::Idle);
     get(&mut port, Some(1));
     assert!(port.queued.is_empty());
@@ -119,7 +119,7 @@ fn two_replicas_on_one_node_do_not_form_a_read_quorum() {
 }
 
 #[test]
-fn read_tolerates_a_failed_node_unless_the_local_node_has_stalled() {
+fn two_local_replicas_form_a_read_quorum_after_a_peer_fails_unless_this_node_just_stalled() {
     for has_stalled in [false, true] {
         let mut port = port(2, AliasState::Idle);
         port.replicator.set_stalled(has_stalled);

@@ -12,7 +12,7 @@ fn set(port: &mut TestPort, duty: Duty) {
 }
 
 #[test]
-fn command_forwarded_to_a_substitute_is_tracked_until_it_is_answered() {
+fn restarted_node_tracks_a_command_forwarded_to_a_substitute_replica_until_it_is_answered() {
     let mut port = TestPort::new();
     set(&mut port, Duty::Deferring);
     set(&mut port, Duty::Resuming);
@@ -24,7 +24,7 @@ fn command_forwarded_to_a_substitute_is_tracked_until_it_is_answered() {
 }
 
 #[test]
-fn returning_node_coordinates_at_once_if_no_substitute_is_reachable() {
+fn restarted_node_coordinates_commands_at_once_if_no_substitute_replica_is_reachable() {
     for duty in [Duty::Deferring, Duty::Resuming] {
         let mut port = TestPort::new();
         port.broken_links = port.holders[1..].to_vec();
@@ -34,7 +34,7 @@ fn returning_node_coordinates_at_once_if_no_substitute_is_reachable() {
 }
 
 #[test]
-fn idempotency_token_is_rejected_on_the_causal_path() {
+fn causal_service_rejects_a_command_with_an_idempotency_token() {
     let mut port = TestPort::new();
     let mut command = port.command(SET);
     command.work = Work::Once;
@@ -44,7 +44,7 @@ fn idempotency_token_is_rejected_on_the_causal_path() {
 }
 
 #[test]
-fn command_waits_for_fallbacks_only_if_too_few_replicas_are_running_for_a_quorum() {
+fn command_waits_for_fallbacks_only_if_stopped_nodes_leave_too_few_replicas_for_a_quorum() {
     let mut port = TestPort::new();
     for stopped in [1, 2] {
         port.stopping.push(port.holders[stopped]);
@@ -55,7 +55,7 @@ fn command_waits_for_fallbacks_only_if_too_few_replicas_are_running_for_a_quorum
 }
 
 #[test]
-fn command_waits_for_the_local_replica_if_the_substitute_replica_is_stopping() {
+fn restarted_node_delays_a_command_instead_of_forwarding_it_to_a_stopping_replica() {
     let mut port = TestPort::new();
     port.stopping.push(port.holders[1]);
     set(&mut port, Duty::Deferring);

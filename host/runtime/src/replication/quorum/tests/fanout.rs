@@ -31,7 +31,7 @@ fn queried(port: &TestPort) -> Vec<usize> {
 }
 
 #[test]
-fn read_queries_only_the_replica_that_was_faster() {
+fn quorum_read_queries_only_the_replica_that_responded_first_to_an_earlier_read() {
     for fastest in [1, 2] {
         let mut port = after_sample(fastest);
         get(&mut port, Some(1));
@@ -44,7 +44,7 @@ fn read_queries_only_the_replica_that_was_faster() {
 }
 
 #[test]
-fn failed_or_incomplete_answer_queries_the_other_replicas_at_once() {
+fn read_queries_the_remaining_replicas_at_once_if_one_fails_or_is_incomplete() {
     for useless in [b"-BUSY\r\n".to_vec(), answer(INCOMPLETE, Fetched::Same)] {
         let mut port = after_sample(1);
         get(&mut port, None);
@@ -79,7 +79,7 @@ fn read_queries_as_many_replicas_as_its_quorum_needs() {
 }
 
 #[test]
-fn sampled_reads_query_all_replicas() {
+fn a_periodic_sample_of_quorum_reads_queries_all_replicas() {
     let mut port = after_sample(1);
     for _ in 0..2 * SAMPLE_EVERY {
         get(&mut port, Some(1));
@@ -89,7 +89,7 @@ fn sampled_reads_query_all_replicas() {
 }
 
 #[test]
-fn all_replicas_are_queried_after_a_node_rejoins() {
+fn read_queries_all_replicas_after_a_node_rejoins() {
     let mut port = after_sample(1);
     let without = port.view_without(2);
     port.replicator.on_view_changed(&without, &port.view);
@@ -104,7 +104,7 @@ fn witnessed(port: &mut TestPort, witness: u64) -> Box<Request> {
 }
 
 #[test]
-fn forwarded_digest_replaces_the_quorum_read_only_if_it_matches() {
+fn quorum_read_is_skipped_only_if_the_forwarding_nodes_digest_matches_the_local_digest() {
     let mut port = after_sample(1);
     for (local, work) in [
         (Some(7), Work::Command),
@@ -117,7 +117,7 @@ fn forwarded_digest_replaces_the_quorum_read_only_if_it_matches() {
 }
 
 #[test]
-fn incomplete_replica_ignores_a_forwarded_digest() {
+fn incomplete_replica_does_a_quorum_read_even_if_the_forwarding_nodes_digest_matches() {
     let mut port = TestPort::at(2);
     (port.has_gap, port.digest) = (true, Some(0));
     for _ in 0..2 {
@@ -126,7 +126,7 @@ fn incomplete_replica_ignores_a_forwarded_digest() {
 }
 
 #[test]
-fn sampled_commands_query_all_replicas_despite_a_forwarded_digest() {
+fn a_sample_of_reads_queries_all_replicas_even_if_the_forwarding_nodes_digest_matches() {
     let mut port = after_sample(1);
     port.digest = Some(7);
     let commands = (0..SAMPLE_EVERY).map(|_| witnessed(&mut port, 7));

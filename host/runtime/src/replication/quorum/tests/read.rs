@@ -79,7 +79,7 @@ fn assert_merges(request: &Request, version: u64) {
 }
 
 #[test]
-fn a_read_runs_when_r_replicas_agree() {
+fn read_command_runs_once_a_read_quorum_of_replicas_agrees() {
     let mut port = TestPort::new();
     get(&mut port, Some(1));
     assert!(port.queued.is_empty());
@@ -93,7 +93,7 @@ fn a_read_runs_when_r_replicas_agree() {
 }
 
 #[test]
-fn a_read_merges_newer_data_before_it_runs() {
+fn newer_data_from_another_replica_is_merged_before_a_read_command_runs() {
     let mut port = TestPort::new();
     get(&mut port, Some(1));
     port.answer(1, &has(2));
@@ -106,7 +106,7 @@ fn a_read_merges_newer_data_before_it_runs() {
 }
 
 #[test]
-fn read_returns_a_merge_error_without_failover_if_the_store_is_healthy() {
+fn read_fails_without_failover_if_merging_replica_data_fails_on_a_healthy_store() {
     let mut port = TestPort::new();
     get(&mut port, Some(1));
     port.answer(1, &has(2));
@@ -128,7 +128,7 @@ fn read_fails_when_the_read_quorum_becomes_impossible() {
 }
 
 #[test]
-fn a_read_that_predates_a_resize_is_routed_again() {
+fn read_started_before_a_ring_resize_is_routed_again() {
     let mut port = TestPort::new();
     let mut request = port.command(GET);
     request.range = PartitionId::from_id(100);
@@ -139,7 +139,7 @@ fn a_read_that_predates_a_resize_is_routed_again() {
 }
 
 #[test]
-fn newer_data_in_a_late_answer_is_still_merged() {
+fn newer_data_from_a_replica_is_merged_even_if_it_arrives_after_the_read_quorum_is_met() {
     let mut port = TestPort::new();
     get(&mut port, Some(1));
     port.answer(1, &same());
@@ -212,7 +212,7 @@ fn incomplete_replica_forwards_commands_to_the_next_owner() {
 }
 
 #[test]
-fn response_of_an_incomplete_replica_does_not_count_while_a_complete_one_may_respond() {
+fn read_quorum_ignores_an_incomplete_replica_while_a_complete_replica_may_still_respond() {
     let mut port = TestPort::new();
     get(&mut port, None);
     port.answer(1, &answer(INCOMPLETE, Fetched::Same));
@@ -289,7 +289,7 @@ fn page(hashes: &[u64]) -> Vec<u8> {
 }
 
 #[test]
-fn tag_rows_are_not_fetched_if_the_replicas_tag_digest_is_equal_empty_or_missing() {
+fn rows_of_a_tag_are_not_fetched_from_a_replica_whose_digest_is_equal_empty_or_missing() {
     for theirs in [&[TAG.digest][..], &[0], &[]] {
         let mut port = TestPort::new();
         get_with_tag(&mut port, theirs);
@@ -299,7 +299,7 @@ fn tag_rows_are_not_fetched_if_the_replicas_tag_digest_is_equal_empty_or_missing
 }
 
 #[test]
-fn rows_of_a_differing_tag_are_fetched_once_and_merged_before_the_command_runs() {
+fn rows_of_a_tag_that_differs_between_replicas_are_fetched_once_before_the_command_runs() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     for hashes in [&[TAG.hash][..], &[TAG.hash, TAG.hash + 1]] {
@@ -316,7 +316,7 @@ fn rows_of_a_differing_tag_are_fetched_once_and_merged_before_the_command_runs()
 }
 
 #[test]
-fn command_is_retried_if_pulling_its_tag_fails() {
+fn command_is_retried_if_fetching_the_rows_of_its_tag_from_a_replica_fails() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     port.answer(1, b"-BUSY\r\n");

@@ -91,7 +91,7 @@ fn command_fails_if_a_replicas_object_cannot_be_merged() {
 }
 
 #[test]
-fn command_fails_over_if_the_local_store_refuses_the_merge() {
+fn command_fails_over_if_the_local_store_refuses_rows_fetched_from_other_replicas() {
     let (mut first, second) = (TestPort::new(), TestNode::in_memory());
     let mut commands = (0..).map(|n| second.incr(&format!("k{n}")));
     let command = commands.find(|(request, _)| request.range == first.range);

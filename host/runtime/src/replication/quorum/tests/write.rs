@@ -81,7 +81,7 @@ fn a_write_is_answered_when_w_replicas_have_it() {
 }
 
 #[test]
-fn the_local_replica_counts_only_once_its_commit_is_durable() {
+fn local_replica_counts_towards_the_write_quorum_only_once_its_commit_is_durable() {
     let mut port = TestPort::new();
     port.durability = Verdict::Wait;
     set(&mut port, |_| {});
@@ -102,7 +102,7 @@ fn write_fails_as_soon_as_the_write_quorum_becomes_impossible() {
     for part in [
         "wanted w=3, got 1",
         "@test ERR, ",
-        "@test waiting; 1 replica keeps the write, 1 more may",
+        "@test waiting; the write is stored on 1 replica, and possibly on 1 more",
     ] {
         assert!(error.contains(part), "{error}");
     }
@@ -134,7 +134,7 @@ fn a_write_times_out_at_its_deadline() {
 }
 
 #[test]
-fn a_late_answer_does_not_count_for_the_next_write() {
+fn late_replica_response_to_one_write_does_not_count_towards_the_next_writes_quorum() {
     let mut port = TestPort::new();
     set(&mut port, |_| {});
     Replicator::expire_requests(&mut port, Instant::now() + TIMEOUT);
@@ -149,7 +149,7 @@ fn a_late_answer_does_not_count_for_the_next_write() {
 }
 
 #[test]
-fn fallback_that_replaces_an_owner_does_not_count_for_pw() {
+fn fallback_that_replaces_an_owner_does_not_count_towards_the_pw_quorum() {
     let mut port = TestPort::new();
     set(&mut port, |command| command.consistency.pw = 2);
     let copy = port.take_sent(1).request;
@@ -211,7 +211,7 @@ fn read_only_node_forwards_commands_to_the_next_reachable_owner() {
 }
 
 #[test]
-fn last_replica_returns_the_store_error_instead_of_failing_over() {
+fn last_replica_in_the_preference_list_returns_its_store_error_instead_of_failing_over() {
     let mut port = TestPort::at(2);
     let command = port.command(SET);
     Replicator::on_store_refused(&mut port, command, FULL);
@@ -220,7 +220,7 @@ fn last_replica_returns_the_store_error_instead_of_failing_over() {
 }
 
 #[test]
-fn per_replica_command_returns_the_first_success_once_w_is_met() {
+fn command_run_on_every_replica_returns_the_first_success_once_the_write_quorum_is_met() {
     let mut port = TestPort::new();
     port.commands[usize::from(SET)].kind = CommandKind::Each;
     let command = port.command(SET);
@@ -235,7 +235,7 @@ fn per_replica_command_returns_the_first_success_once_w_is_met() {
 }
 
 #[test]
-fn merge_split_among_several_vnodes_is_answered_only_after_all_parts_finish() {
+fn replica_write_split_among_several_vnodes_is_answered_only_after_all_parts_finish() {
     let mut port = TestPort::new();
     let to = port.command(SET).reply_to;
     for part in wait_for_parts(&mut port, to, 2, Instant::now() + TIMEOUT) {
@@ -246,7 +246,7 @@ fn merge_split_among_several_vnodes_is_answered_only_after_all_parts_finish() {
 }
 
 #[test]
-fn a_reply_is_delegated_to_the_replica_that_forwarded_the_write() {
+fn coordinator_delegates_the_client_reply_to_the_replica_that_forwarded_the_write() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     let (delegate, other) = (port.take_sent(1), port.take_sent(2));
