@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn user_name_is_taken_from_the_token() {
+    fn credentials_without_a_user_name_take_the_name_from_the_token() {
         let (token, _) = secret::new_token("ada_1").unwrap();
         let header = format!("bEARER  {token}");
         let credentials = Credentials::from_header(header.as_bytes()).unwrap();
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_and_unsupported_headers_yield_no_credentials() {
+    fn malformed_or_unsupported_authorization_headers_yield_no_credentials() {
         for header in ["", "Basic", "Basic !", "Basic YWRh", "Digest YTpi"] {
             assert_eq!(
                 Credentials::from_header(header.as_bytes()),

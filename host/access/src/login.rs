@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn throttling_refuses_a_correct_password_but_accepts_a_token() {
+    async fn throttled_client_cannot_log_in_with_a_correct_password_but_can_with_a_token() {
         let access = with_ada();
         let (token, hash) = secret::new_token("ada").unwrap();
         change(&access, &UserEvent::TokenIssued(hash));

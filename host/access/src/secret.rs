@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_that_could_never_log_in_are_refused() {
+    fn empty_overlong_and_token_shaped_passwords_are_rejected() {
         let (token, _) = new_token("ada").unwrap();
         for password in [&b""[..], &[b'x'; PASSWORD_BYTES_MAX + 1], token.as_bytes()] {
             assert!(hash_password(password).is_err());

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_temporarily_throttle_one_user_at_one_address() {
+    fn failed_logins_temporarily_throttle_one_user_at_one_address() {
         let (mut throttle, now) = (Throttle::default(), Instant::now());
         for _ in 0..10 {
             assert_eq!(throttle.wait(ip("fd00::1"), "ada", now), None);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn trying_many_users_throttles_the_address() {
+    fn failed_logins_for_many_users_throttle_the_client_address() {
         let (mut throttle, now) = (Throttle::default(), Instant::now());
         for user in 0..100 {
             throttle.fail(ip("10.0.0.1"), &user.to_string(), now);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn many_addresses_neither_exhaust_memory_nor_evict_a_throttled_client() {
+    fn failed_logins_from_many_addresses_neither_exhaust_memory_nor_evict_a_throttled_client() {
         let (mut throttle, now) = (Throttle::default(), Instant::now());
         for _ in 0..10 {
             throttle.fail(ip("10.0.0.1"), "ada", now);

@@ -105,13 +105,13 @@ fn check(catalog: &Catalog, options: CreateOptions) -> Result<BTreeSet<String>, 
         let name = &entry.definition.name;
         if let Some(obstacle) = &entry.obstacle {
             let why = format!("{name} cannot be backed up now: {obstacle}");
-            let next = "start the backup again once that has finished";
+            let next = "start the backup again once the blocking operation has finished";
             return Err(Error::Refused { why, next });
         }
         if let Some(shortfall) = &entry.shortfall {
             let why = format!("the backup of {name} may lack acknowledged writes: {shortfall}");
             if !options.allow_incomplete {
-                let next = "start those nodes, or add --allow-incomplete";
+                let next = "start the nodes that are down, or add --allow-incomplete";
                 return Err(Error::Refused { why, next });
             }
             shortfalls.insert(why);

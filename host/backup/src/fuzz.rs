@@ -67,7 +67,7 @@ fn check_page(bytes: &[u8]) {
     }
 }
 
-/// Importing and exporting an exported line must reproduce it.
+/// Checks that an export line is unchanged after being imported and exported again.
 fn check_line(line: &[u8]) {
     let export = |line: &[u8]| match lines::decode_line(line) {
         Ok(Line::Row(key, object)) => {

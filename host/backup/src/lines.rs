@@ -114,7 +114,7 @@ pub fn decode_line(line: &[u8]) -> Result<Line, String> {
     }
     let error = match value.get("vnode_export") {
         Some(version) if *version != VERSION => {
-            return Err(format!("this host reads only format {VERSION} of exports"));
+            return Err(format!("this host reads only export format {VERSION}"));
         }
         Some(_) => match Header::deserialize(&value) {
             Ok(header) => return Ok(Line::Header(header)),
@@ -186,7 +186,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn export_omits_an_expired_value_and_keeps_older_siblings_only_if_values_are_merged() {
+    fn export_falls_back_from_an_expired_value_to_an_older_sibling_only_if_siblings_are_merged() {
         let line = r#"{"key":"k","value":"b","expires_at_ms":9,"siblings":[{"value":"a"}]}"#;
         assert_eq!(again(line, 9, false), None);
         assert_eq!(again(line, 9, true).unwrap(), r#"{"key":"k","value":"a"}"#);
@@ -201,7 +201,7 @@ pub(crate) mod tests {
             (r#"{"key":"k","value_base64":"*"}"#, "value_base64"),
             (r#"{"key":"k","valeu":""}"#, "unknown field `valeu`"),
             (r#"{"key":"k","value":"#, "EOF"),
-            (r#"{"vnode_export":2}"#, "only format 1"),
+            (r#"{"vnode_export":2}"#, "only export format 1"),
         ] {
             let error = decode_line(line.as_bytes()).unwrap_err();
             assert!(error.contains(why), "{line}: {error}");

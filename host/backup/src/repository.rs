@@ -235,7 +235,7 @@ fn file_of(Chunk { digest, .. }: &Chunk) -> String {
 fn unusable(why: impl ToString) -> Error {
     Error::Destination {
         why: why.to_string(),
-        next: "name a directory, or write s3://BUCKET/PREFIX",
+        next: "give a directory or s3://BUCKET/PREFIX as the destination",
     }
 }
 
@@ -285,10 +285,10 @@ mod tests {
     }
 
     #[test]
-    fn s3_needs_explicit_and_valid_settings() {
+    fn s3_repository_fails_to_open_with_missing_keys_or_invalid_settings() {
         let keys = [("AWS_ACCESS_KEY_ID", "k"), ("AWS_SECRET_ACCESS_KEY", "s")];
-        assert!(refusal("s3://bucket", &[]).contains("needs keys"));
-        assert!(refusal("s3://bucket", &keys[..1]).contains("needs keys"));
+        assert!(refusal("s3://bucket", &[]).contains("needs AWS access keys"));
+        assert!(refusal("s3://bucket", &keys[..1]).contains("needs AWS access keys"));
         assert!(refusal("s3://", &keys).contains("invalid"));
         assert!(refusal("s3://bucket/../up", &keys).contains("invalid"));
         assert!(!refusal("s3://key:secret@bucket", &keys).contains("secret"));

@@ -104,7 +104,7 @@ fn check_unused(catalog: &Catalog, manifest: &Manifest) -> Result<(), Error> {
         true => Ok(()),
         false => Err(Error::Refused {
             why: format!(
-                "restoring {} deletes these services with their rows: {}",
+                "restoring {} would delete these services and their rows: {}",
                 manifest.id,
                 existing.join(", ")
             ),

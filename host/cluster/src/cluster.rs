@@ -58,16 +58,16 @@ pub enum ClusterError {
         source: std::io::Error,
     },
     /// The node was joining a cluster, and none of its members responds.
-    #[error("this node was joining a cluster, and none of its members answers: {}\n  next: start one of them, or cancel the join with `host recover --force`", contacts.join(", "))]
+    #[error("no member of the cluster that this node was joining answers: {}\n  next: start one of those members, or cancel the join with `host recover --force`", contacts.join(", "))]
     NobodyAnswers {
         /// The addresses that were tried.
         contacts: Vec<String>,
     },
     /// The data directory is a copy of the directory of a member that is still running.
     #[error(
-        "{node} is running at {address}, and this data directory is a copy of that node's\n  \
-         next: to add a node, use another --name and an empty directory; to move that node, stop \
-         it and copy again"
+        "this data directory was copied from {node}, which is still running at {address}\n  \
+         next: to add a node, use another --name and an empty directory; to move {node}, \
+         stop it and copy its directory again"
     )]
     Copy {
         /// The member.
@@ -79,7 +79,7 @@ pub enum ClusterError {
     #[error(transparent)]
     OtherReplicas(#[from] OtherReplicas),
     /// The event that founds the cluster was not committed.
-    #[error("cannot found the cluster: {0}")]
+    #[error("cannot create the cluster: {0}")]
     Found(#[from] ProposeError),
 }
 
@@ -446,7 +446,8 @@ impl Cluster {
             .collect()
     }
 
-    /// The time since the claimant's last Raft request. On the claimant itself it keeps growing.
+    /// The time since this node last received a Raft request from the leader. On the leader itself,
+    /// the value keeps growing.
     pub(crate) fn silence(&self) -> Duration {
         let heard = self.heard.lock();
         heard.elapsed()
@@ -502,7 +503,10 @@ impl Cluster {
             // Reject Raft requests addressed to an earlier member number of this node. The node has
             // since started with an empty log, so it no longer has that member's votes and entries.
             ControlRequest::Raft { to, .. } if to != consensus.number() => {
-                Answer::Failed(format!("{} now has a different member number", self.name))
+                Answer::Failed(format!(
+                    "the Raft request is addressed to an earlier member number of {}",
+                    self.name
+                ))
             }
             ControlRequest::Raft { era, .. } if era.epoch != consensus.fence().own.epoch => {
                 consensus.fence().hear_of(era);

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn failure_during_the_damping_delay_keeps_the_original_down_time() {
+    fn node_that_fails_again_during_the_flap_damping_delay_keeps_its_original_down_time() {
         let mut damping = Damping::default();
         let start = Instant::now();
         for verdict in [

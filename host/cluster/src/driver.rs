@@ -136,7 +136,7 @@ fn log_changes(
     }
     for node in new.members().keys() {
         let text = match (old.is_dead(node), new.is_dead(node)) {
-            (false, true) => format!("{node} counts as dead; other nodes take its place"),
+            (false, true) => format!("{node} counts as dead; other nodes take over its replicas"),
             (true, false) => format!("{node} has returned and no longer counts as dead"),
             _ => continue,
         };
@@ -186,7 +186,7 @@ fn log_resize(cluster: &Cluster, old: &ClusterMap, new: &ClusterMap) {
             resize.from, resize.to
         ),
         (_, None) => "every node has cleaned up after the resize".into(),
-        _ if from != to => format!("the ring has {to} partitions now, and had {from}"),
+        _ if from != to => format!("the ring was resized from {from} to {to} partitions"),
         _ => format!("the resize was cancelled; the ring keeps its {to} partitions"),
     };
     cluster.feed().add("plan", None, new.epoch(), text);
@@ -287,7 +287,7 @@ impl Cluster {
         vnodes: &impl Vnodes,
     ) -> Membership {
         if self.gives_up.load(Ordering::Relaxed) && self.is_joining() {
-            return self.depart("its join was cancelled").await;
+            return self.depart("the node's join was cancelled").await;
         }
         let consensus = self.consensus();
         consensus.note_committed(map);
@@ -298,14 +298,14 @@ impl Cluster {
             return self.follow_recovery(map, about).await;
         }
         if !consensus.leads() && self.silence() > SILENCE_MAX && self.was_removed(map).await {
-            return self.depart("it was removed from the cluster").await;
+            return self.depart("the node was removed from the cluster").await;
         }
         let Some(member) = map.members().get(&self.name) else {
             // This node is no longer in the map. It keeps running while it is a Raft voter, because
             // the other voters may need its vote to remove it.
             return match consensus.votes() {
                 true => Membership::Member,
-                false => self.depart("it was removed from the cluster").await,
+                false => self.depart("the node was removed from the cluster").await,
             };
         };
         if member.card.number != consensus.number() {
@@ -329,7 +329,7 @@ impl Cluster {
         if goes {
             let node = self.name.clone();
             if self.propose(MapEvent::Left(node)).await.is_ok() {
-                return self.depart("it has left the cluster").await;
+                return self.depart("the node has left the cluster").await;
             }
         }
         self.hand_over(map, vnodes).await;
@@ -341,14 +341,15 @@ impl Cluster {
     async fn follow_recovery(self: &Arc<Self>, map: &ClusterMap, about: About) -> Membership {
         let (number, epoch) = (self.consensus().number(), about.map.epoch());
         if !about.lists(&self.name, number) {
-            return self.depart("its cluster was recovered without it").await;
+            return self.depart("the cluster was force-recovered without this node").await;
         }
         if map.cluster() == about.map.cluster()
             && let Some(undone) = map.undone_by(&about.map)
         {
             tracing::error!(
-                "this node is stopping and leaves its data directory unchanged: its cluster was recovered from a node that had missed {undone}; \
-                 run `host recover` on this node to continue from its state, or `host cluster force-replace` it in the cluster"
+                "the cluster was recovered from a node that had missed {undone}, so this node is \
+                 stopping; its data directory is unchanged. Run `host recover` here to continue \
+                 from this node's state, or replace this node with `host cluster force-replace`"
             );
             return Membership::Gone;
         }
@@ -405,7 +406,8 @@ impl Cluster {
         let consensus = self.consensus();
         let metrics = consensus.metrics();
         let membership = metrics.membership_config.membership();
-        // A leader that is about to step down cannot make membership changes in openraft.
+        // Make no change if this leader is no longer in the Raft membership: openraft does not
+        // allow changes by a leader that is about to step down.
         membership.get_node(&consensus.number())?;
         if let [_, .., last] = membership.get_joint_config().as_slice() {
             // Finish the pending joint configuration first. A different change could remove this

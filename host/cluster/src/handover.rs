@@ -20,9 +20,9 @@ use crate::failpoint::failpoint;
 /// Time limit for freezing further partitions to hand over in one proposal. It is short because
 /// commands wait on the partitions that are already frozen.
 const FROZEN_MAX: Duration = Duration::from_millis(10);
-/// Time limit for the vnodes' view to reflect the outcome of a proposed handover. A limit is needed
-/// because the view does not advance while Raft has failed on this node, and the waiting task is
-/// the one that restarts Raft.
+/// Time limit for the vnodes' view to show the outcome of a proposed handover. Without a limit the
+/// wait could deadlock: the view does not advance while Raft has failed on this node, and only the
+/// waiting task can restart Raft.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between checks whether the vnodes' view reflects the outcome of a proposed handover.
 const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);

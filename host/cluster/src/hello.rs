@@ -143,14 +143,15 @@ pub enum DialError {
     },
     /// The peer did not answer in time.
     #[error(
-        "{address} did not answer a hello within {DIAL_TIMEOUT:?}; it may be stopped or cut off"
+        "{address} did not answer the handshake within {DIAL_TIMEOUT:?}; the node may be stopped \
+         or cut off"
     )]
     Timeout {
         /// The dialled address.
         address: String,
     },
     /// The peer closed the connection, or does not speak the protocol.
-    #[error("{address} gave no answer to a hello: {why}")]
+    #[error("{address} gave no valid answer to the handshake: {why}")]
     Garbled {
         /// The dialled address.
         address: String,
@@ -158,7 +159,7 @@ pub enum DialError {
         why: WireError,
     },
     /// The address belongs to a server of another protocol.
-    #[error("{address} {what}; give the address that a member's banner calls peer or http")]
+    #[error("{address} {what}; use the peer or http address that a member prints at startup")]
     Stranger {
         /// The dialled address.
         address: String,
@@ -175,15 +176,15 @@ pub enum DialError {
     },
     /// This node uses TLS and the peer does not.
     #[error(
-        "{address} does not speak TLS, and this node does; start every node of the cluster with \
-         --tls-dir, or none"
+        "{address} does not speak TLS, but this node does; use --tls-dir on all nodes of the \
+         cluster or on none"
     )]
     NoTls {
         /// The dialled address.
         address: String,
     },
     /// One of the two nodes does not trust the other's certificate.
-    #[error("no TLS with {address}: {why}")]
+    #[error("the TLS handshake with {address} failed: {why}")]
     Untrusted {
         /// The dialled address.
         address: String,
@@ -192,8 +193,8 @@ pub enum DialError {
     },
     /// The peer's certificate names another node.
     #[error(
-        "{address} claims to be {node} but presents a certificate for {names}; give it one for \
-         {node}"
+        "{address} claims to be {node} but presents a certificate for {names}; give that \
+         node a certificate for {node}"
     )]
     OtherCertificate {
         /// The dialled address.
@@ -422,12 +423,12 @@ fn no_answer(address: &str, why: WireError) -> DialError {
     DialError::Stranger { address, what }
 }
 
-/// The bytes that were read as the length of a frame.
+/// Converts a decoded frame length back to the four bytes that were received.
 fn head(length: usize) -> [u8; HEAD_BYTES] {
     u32::try_from(length).unwrap_or_default().to_le_bytes()
 }
 
-const SPEAKS_HTTP: &str = "speaks HTTP, and did not say where its node is reached by others";
+const SPEAKS_HTTP: &str = "speaks HTTP, but did not report a node's peer address";
 const FOR_CLIENTS: &str = "is for Redis clients";
 
 /// Improves the error for an unanswered hello by checking whether the address is a Redis (RESP)
@@ -457,13 +458,13 @@ async fn answers_ping(address: &str) -> io::Result<bool> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GreetError {
     /// The hello did not arrive in time.
-    #[error("no hello within {HELLO_TIMEOUT:?}; the caller is stalled, cut off or not a node")]
+    #[error("no handshake message within {HELLO_TIMEOUT:?}; the caller is stalled, cut off or not a node")]
     Timeout,
     /// The peer sent no valid hello.
-    #[error("no hello: {0}")]
+    #[error("invalid handshake message: {0}")]
     Garbled(#[from] WireError),
     /// One side does not trust the other's certificate.
-    #[error("no TLS: {0}")]
+    #[error("the TLS handshake failed: {0}")]
     Untrusted(String),
     /// This node refused the hello and sent this reason.
     #[error("refused: {0}")]
@@ -527,8 +528,8 @@ async fn greet_without_timeout(
         }
         Err(WireError::FrameTooLong { found, .. }) if stream::is_tls(head(found)) => {
             let reason = format!(
-                "{} does not speak TLS, and you do; start every node of the cluster with \
-                 --tls-dir, or none",
+                "{} does not speak TLS, but the connecting node does; use --tls-dir on all nodes \
+                 of the cluster or on none",
                 me.name
             );
             return Err(refuse(&mut stream.into_socket(), reason).await);
@@ -578,8 +579,8 @@ async fn admit(socket: &mut TcpStream, me: &Me, tls: &Tls) -> Result<Session, Gr
         .into()),
         Err(HandshakeError::Plain(_)) => {
             let reason = format!(
-                "{} takes nodes over TLS only; start every node of the cluster with --tls-dir, or \
-                 none",
+                "{} accepts peer connections over TLS only; use --tls-dir on all nodes of the \
+                 cluster or on none",
                 me.name
             );
             Err(refuse(socket, reason).await)
@@ -620,7 +621,7 @@ fn validate_hello(
     {
         let you = &hello.node;
         return Ok(Err(format!(
-            "you claim to be {you} but your certificate is for {names}; use one for {you}"
+            "you claim to be {you} but your certificate is for {names}; use a certificate for {you}"
         )));
     }
     if let Some(to) = hello.to.as_ref().filter(|to| *to != name) {

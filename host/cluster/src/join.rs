@@ -76,7 +76,7 @@ pub enum JoinError {
     #[error("{0}")]
     Refused(MapError),
     /// The member could not commit the join.
-    #[error("{address} cannot let this node in: {why}")]
+    #[error("{address} cannot admit this node to its cluster: {why}")]
     Failed {
         /// The member's address.
         address: String,
@@ -85,8 +85,8 @@ pub enum JoinError {
     },
     /// This node is already in a cluster with other members.
     #[error(
-        "this node is in a cluster with {others} other members; let it leave first: `host cluster \
-         leave`"
+        "this node is in a cluster with {others} other members; leave that cluster first with \
+         `host cluster leave`"
     )]
     HasMembers {
         /// The number of other members.
@@ -99,13 +99,13 @@ pub enum JoinError {
     /// keys that were deleted since.
     #[error(
         "this node was removed from that cluster and still has rows, which could bring back \
-         deleted keys; start it with an empty data directory to let it join"
+         deleted keys; to rejoin, start the node with an empty data directory"
     )]
     Removed,
     /// This node is already joining a cluster.
     #[error(
-        "this node is joining a cluster already; wait until `host cluster status` shows it, or \
-         cancel the join with `host cluster leave`"
+        "this node is joining a cluster already; wait until `host cluster status` lists the \
+         node, or cancel the join with `host cluster leave`"
     )]
     Joining,
     /// The address is this node's own.
@@ -122,8 +122,8 @@ pub enum JoinError {
     /// This node's rows of a service cannot be merged with the cluster's, because one side has
     /// purged the service.
     #[error(
-        "this node has rows, and its service {service} cannot be merged with the cluster's because \
-         one of them was purged; run `host service remove {service} --purge --yes` on this node, or \
+        "this node's rows of {service} cannot be merged into the cluster, because the service was \
+         purged on one side; run `host service remove {service} --purge --yes` on this node, or \
          join with an empty data directory"
     )]
     Purged {
@@ -132,8 +132,9 @@ pub enum JoinError {
     },
     /// Rows of a strong service cannot be merged with another cluster's.
     #[error(
-        "this node has rows, and {service} is strong here or in that cluster, so the rows cannot \
-         be merged; let the others join this node, or join with an empty data directory"
+        "this node's rows cannot be merged into the cluster, because {service} is a strong service \
+         on this node or in the cluster; join the other nodes to this node instead, or join with \
+         an empty data directory"
     )]
     Strong {
         /// The service.
@@ -149,7 +150,7 @@ pub enum JoinError {
         why: String,
     },
     /// This node has users and the cluster has none, so its rows would lose their access control.
-    #[error("this node has users and that cluster has none; add an admin there first")]
+    #[error("this node has users but the target cluster has none; add an admin to that cluster first")]
     Unprotected,
     /// This node's disk or Raft instance failed.
     #[error(transparent)]
@@ -173,9 +174,9 @@ impl JoinError {
 /// other.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "{service} has n={theirs} in the cluster and n={ours} on this node; start it with --n \
-     {theirs}, or with n = {theirs} in [service.{service}]; to change it, run `host service set \
-     {service} --n {ours}`"
+    "{service} has n={theirs} in the cluster and n={ours} on this node; start this node with \
+     --n {theirs} (or n = {theirs} in [service.{service}]), or change the cluster's value with \
+     `host service set {service} --n {ours}`"
 )]
 pub struct OtherReplicas {
     service: String,
@@ -299,7 +300,7 @@ impl Cluster {
         let about = remote.about().await?;
         // The member may have joined another cluster meanwhile, and admitted this node there.
         if about.map.cluster() != cluster {
-            return Err(remote.failed("that node has joined another cluster; try again".into()));
+            return Err(remote.failed("the contacted node has joined another cluster; try again".into()));
         }
         self.begin_log(&about, number, since).await?;
         let text = format!("{} asks to join cluster {cluster}", self.name);
@@ -339,7 +340,8 @@ impl Cluster {
         })
     }
 
-    /// A service of this node that is not causal in one of the two clusters.
+    /// Finds a service of this node that is not in causal mode, either in this node's cluster or in
+    /// the cluster of `theirs`.
     fn strong_on_either_side(&self, theirs: &ClusterMap) -> Option<String> {
         let ours = self.map()?;
         self.replicas_under(&ours).into_keys().find(|service| {
@@ -484,7 +486,7 @@ impl Cluster {
             Answer::Failed(why) => Err(remote.failed(why)),
             _ => Err(remote.failed(format!(
                 "the join was not confirmed within {PROPOSE_WITHIN:?} and may still be staged; \
-                 check `host cluster plan` on that node before trying again"
+                 check `host cluster plan` on the contacted node before trying again"
             ))),
         }
     }
@@ -645,9 +647,9 @@ impl Cluster {
         (Some(about.map.cluster()) == self.me.cluster()).then_some(about)
     }
 
-    /// Clears the contact addresses and removes older Raft logs, once the current log has reached
-    /// this node's join. Does nothing if the node has a newer member number by now, so that the
-    /// newer log is not removed.
+    /// Clears the contact addresses and removes older Raft logs, once the current log has applied
+    /// this node's join. Does nothing if the node's member number has changed meanwhile, because
+    /// the log of the new membership must not be removed.
     pub(crate) fn note_arrival(&self, consensus: &Consensus) -> Result<(), ClusterError> {
         let (number, epoch) = (consensus.number(), consensus.epoch());
         let mut standing = self.standing();
@@ -660,7 +662,8 @@ impl Cluster {
         }
         if !standing.now().contacts.is_empty() {
             standing.change(|standing| standing.contacts.clear())?;
-            // Keep the lock, so that no other membership can begin meanwhile.
+            // Hold the lock while removing the old Raft logs, so that no new join can create a log
+            // meanwhile.
             self.forget_others(standing.now());
         }
         Ok(())

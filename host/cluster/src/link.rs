@@ -258,7 +258,7 @@ async fn read_replies(from: PeerStream<OwnedReadHalf>, shared: &Shared) -> Ended
             Ok(Message::Busy { id }) => shared.answer(id, Err(CallError::Busy)),
             Ok(Message::Pong) => shared.round_trip().pong(Instant::now()),
             Ok(Message::Request { .. } | Message::Tell { .. } | Message::Ping) => {
-                return Ended::Wire(wrong_direction("message to the node that dialled"));
+                return Ended::Wire(wrong_direction("message from the listening node"));
             }
         }
     }
@@ -312,7 +312,7 @@ async fn read_requests(
             Message::Tell { body } => message(Arc::clone(hello), body.to_vec()),
             Message::Ping => drop(outbox.put(&Message::Pong)),
             Message::Reply { .. } | Message::Busy { .. } | Message::Pong => {
-                return Ended::Wire(wrong_direction("message from the node that dialled"));
+                return Ended::Wire(wrong_direction("message from the dialling node"));
             }
             Message::Request { id, body } => {
                 while served.try_join_next().is_some() {}
@@ -337,7 +337,7 @@ async fn send_reply(reply: BoxFuture<Vec<u8>>, id: u64, outbox: Arc<Outbox>) {
                 tracing::error!(
                     bytes = body.len(),
                     max = BODY_BYTES_MAX,
-                    "a reply is too long and was dropped; its caller times out"
+                    "dropped a reply that is too long; the caller will time out"
                 );
                 return;
             }

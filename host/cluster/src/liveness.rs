@@ -291,7 +291,8 @@ impl foca::Runtime<Identity> for &mut FocaRuntime {
         self.peers.tell(&to.node, data);
     }
 
-    /// The configured timeouts suit a LAN. Each is extended by the round trips that it waits for.
+    /// Schedules a SWIM timer. The configured timeouts suit a LAN, so each timeout is extended by
+    /// the measured time of the network round trips that it covers.
     fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {
         let round_trips = match timer {
             Timer::SendIndirectProbe { .. } | Timer::ChangeSuspectToDown { .. } => 1,

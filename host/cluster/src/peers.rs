@@ -71,14 +71,14 @@ pub enum PeerError {
         bytes: usize,
     },
     /// Sent, and possibly executed: no reply came before the deadline.
-    #[error("node {node} did not reply in time; it may have executed the request")]
+    #[error("node {node} did not reply in time; the request may have been executed")]
     Timeout {
         /// The target node.
         node: NodeName,
     },
     /// Sent, and possibly executed: the link broke before a reply came.
     #[error(
-        "link to node {node} was lost before its reply: {why}; it may have executed the request"
+        "link to node {node} was lost before its reply: {why}; the request may have been executed"
     )]
     Lost {
         /// The target node.
@@ -182,7 +182,7 @@ impl Peers {
     pub fn remove(&self, node: &NodeName) {
         let removed = self.known().remove(node);
         if let Some(removed) = removed {
-            removed.peer.close("it is no longer a member");
+            removed.peer.close("the node is no longer a member");
         }
     }
 

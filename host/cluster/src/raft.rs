@@ -57,8 +57,8 @@ pub const ELECTION_MIN_MS: u64 = 400;
 /// The maximum election timeout, in milliseconds. The spread keeps two followers from campaigning
 /// at once.
 pub const ELECTION_MAX_MS: u64 = 600;
-/// The minimum RPC timeout. Openraft 0.9 allows `AppendEntries` one heartbeat interval and has no
-/// setting for it; a longer interval would slow down failover on every network.
+/// The minimum timeout of a Raft RPC. Openraft 0.9 always uses the heartbeat interval as the
+/// `AppendEntries` timeout, and lengthening that interval would slow down failover.
 const RPC_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// A leader that has had no acknowledgement from a quorum for this many milliseconds no longer
 /// counts as the leader.

@@ -23,7 +23,7 @@ pub enum RecoveryError {
     #[error(transparent)]
     Standing(#[from] StandingError),
     /// The directory holds no cluster state.
-    #[error("{directory} holds no cluster state; is it the directory of a node that has run?")]
+    #[error("{directory} holds no cluster state; has a node ever run with this data directory?")]
     Nothing {
         /// The directory that was searched.
         directory: String,

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn state_without_the_newer_fields_is_readable() {
+    fn membership_file_written_without_the_newer_fields_is_readable() {
         let directory = tempfile::tempdir().unwrap();
         let mut standing = first();
         standing.rows_from.clear();
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_survive_reopening_and_corruption_is_detected() {
+    fn membership_file_keeps_changes_after_reopening_and_detects_corruption() {
         let directory = tempfile::tempdir().unwrap();
         let mut file = StandingFile::open(directory.path(), first).unwrap();
         file.change(|standing| standing.since = 5).unwrap();

@@ -318,8 +318,9 @@ impl From<rustls::Error> for HandshakeError {
     }
 }
 
-/// Whether these first bytes start a TLS handshake or alert record with a known version. A hello
-/// never matches: it is short, so the third byte of its length is 0.
+/// Whether these first bytes start a TLS handshake or alert record with a known version. A
+/// plaintext hello frame never matches, because it is so short that the third byte of its length
+/// prefix is 0.
 pub(crate) fn is_tls(head: [u8; HEAD_BYTES]) -> bool {
     matches!(head, [0x15 | 0x16, 3, 1..=4, _])
 }

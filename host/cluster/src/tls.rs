@@ -141,11 +141,11 @@ impl Tls {
         let file = |name| files.path(name).display().to_string();
         match error {
             Error::InvalidCertificate(error) if is_foreign(error) => format!(
-                "its certificate is signed by no CA of {}; give all nodes of the cluster \
-                 certificates of one CA",
+                "the peer's certificate is not signed by any CA in {}; issue all node certificates \
+                 from the same CA",
                 file(files.ca)
             ),
-            Error::InvalidCertificate(error) => format!("its certificate is refused: {error}"),
+            Error::InvalidCertificate(error) => format!("the peer's certificate was rejected: {error}"),
             Error::NoCertificatesPresented => {
                 "the peer presented no certificate; start it with --tls-dir".to_owned()
             }
@@ -161,7 +161,7 @@ impl Tls {
                 | AlertDescription::BadCertificate
                 | AlertDescription::CertificateUnknown,
             ) => format!(
-                "it does not trust {}; give all nodes of the cluster certificates of one CA",
+                "the peer does not trust {}; issue all node certificates from the same CA",
                 file(files.certificate)
             ),
             other => other.to_string(),
@@ -277,7 +277,7 @@ impl Files {
         if let Err(error) = dialled.and_then(|()| dials().map(drop)) {
             let why = match error {
                 Error::InvalidCertificate(error) if is_foreign(&error) => {
-                    format!("it is signed by no CA of {} beside it", self.ca)
+                    format!("the certificate is not signed by any CA in {}", self.ca)
                 }
                 Error::InvalidCertificate(error) => error.to_string(),
                 error => error.to_string(),
@@ -285,7 +285,7 @@ impl Files {
             return Err(self.unusable(self.certificate, why, CERTIFICATE_NEXT));
         }
         is_for(own, node).map_err(|names| {
-            let why = format!("it is for {names}, and this node is {node}");
+            let why = format!("the certificate is for {names}, but this node is {node}");
             let next = format!(
                 "make a certificate with the URI {URI_SCHEME}{node} as a subject alternative name, \
                  or rename the node with --name"

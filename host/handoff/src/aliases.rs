@@ -31,7 +31,7 @@ use crate::{HandoffManager, ownership, partition_sizes};
 
 /// The reason shown to operators while a handoff or a resize waits for aliases to be filled.
 pub(crate) const FILLING: &str =
-    "waiting to copy the rows that several replicas on this node share";
+    "waiting until each replica on this node has its own copy of the rows";
 
 /// Delay after a round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -67,10 +67,11 @@ impl HandoffManager {
     }
 }
 
-/// The partitions of a service whose rows are about to be spread or trimmed.
+/// The partitions of a service whose rows are about to be copied to other replicas after a join, or
+/// removed as redundant.
 pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
-    // The states are read here in the same order in which a replica goes through them. A replica
-    // that changes state concurrently is therefore never missed.
+    // Read the replica states in the order in which a replica goes through them, so that a replica
+    // that changes state concurrently is never missed.
     let spreads = runtime.replica_state.has_rows_to_spread();
     let spread = runtime.ring_size().partitions().filter(|_| spreads);
     let mut replicas = runtime.replica_state.redundant(service);
@@ -107,7 +108,8 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     }
 }
 
-/// The partitions whose vnodes have a stale list of their idle aliases.
+/// The partitions whose vnodes have a stale list of their idle aliases, the replicas that store no
+/// rows of their own.
 fn outdated(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
     let view = runtime.view();
     let is_outdated = |partition: &PartitionId| {
@@ -168,7 +170,7 @@ async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
             }
         }
     } else {
-        tracing::warn!("no room to copy local rows to other replicas; anti-entropy will do it");
+        tracing::warn!("no room to copy local rows to other replicas; anti-entropy will copy them later");
     }
     state.finish_join(era);
     handoff.transfers().hurry();
@@ -207,8 +209,8 @@ fn has_each_command(service: &Service) -> bool {
     })
 }
 
-/// Copies to the aliases the rows that `Each` commands wrote while the aliases were being filled.
-/// Those commands ran only on the backing replica.
+/// Copies to the alias replicas any rows that `Each` commands wrote while the aliases were being
+/// filled. Those commands ran only on the backing replica.
 async fn catch_up(
     runtime: &Runtime,
     service: &Arc<Service>,

@@ -82,7 +82,7 @@ async fn convert(
     for node in view.nodes().iter().filter(|node| *node != view.me()) {
         let applied: Option<Result<(), String>> =
             rpc::call_optional(runtime, node, &request).await?;
-        applied.ok_or("a member has not been upgraded")??;
+        applied.ok_or("a member's host version does not support conversion to strong mode")??;
     }
     let before = survey(handoff).await?;
     trim::check_caught_up(&before)?;
@@ -129,7 +129,7 @@ async fn regather(runtime: &Runtime, view: &View, service: &Arc<Service>) -> Res
         let primary = wanted.first().copied();
         let (primary, name) = primary
             .and_then(|id| Some((id, map.name_of(id)?)))
-            .ok_or("no node can hold the range")?;
+            .ok_or("no node is available to be the range's primary")?;
         let sources = view.nodes().iter().flat_map(|node| {
             replica_partitions(view, service, range)
                 .map(move |partition| To::Vnode(node, partition, Role::Fallback))

@@ -98,9 +98,8 @@ async fn hand_back_one(
         return Err(Stop::Held(aliases::FILLING.into()));
     }
     let mut sending = handoff.begin_sending(hint.which(), owner, 0, total).await?;
-    // Do not remove rows of a partition that is being handed to this node. New incoming transfers
-    // are refused while this transfer runs, so only one that has already started must be checked
-    // for.
+    // Do not remove rows of a partition that is being handed to this node. One check is enough,
+    // because new incoming transfers are refused while this transfer runs.
     if hints::is_incoming(&handoff.runtime, hint.partition)
         || !handoff
             .runtime

@@ -119,8 +119,8 @@ impl HandoffManager {
     /// Whether a partition's rows have been copied to `to`, except for recent writes, and `to` is
     /// known to be able to serve them.
     pub fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // Check the view that `replica_state` uses, which may lag behind the caller's view. It
-        // determines which aliases must be filled first.
+        // Use the view of `replica_state`, even though it may lag behind the caller's view, because
+        // that view determines which alias replicas must be filled before the handoff.
         let followed = self.runtime.replica_state.view();
         let is_known = followed.map().transfers().contains_key(&partition);
         if !is_known || self.awaits_aliases() || !self.unserved().services().is_empty() {
@@ -286,7 +286,7 @@ impl HandoffManager {
             .transfers()
             .enter(which, Phase::Flip, self.runtime.clock.steady_ms())
         {
-            self.log_event(which, "entered the flip phase");
+            self.log_event(which, "entered the flip phase, in which the partition changes owner");
         }
         let next = To::Vnode(to, partition, Role::Fallback);
         let occupied = self.runtime.causal_services().filter(|service| {

@@ -21,8 +21,8 @@ use crate::{HandoffManager, restore};
 
 /// Delay after a round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Time limit for a refill round. Once it has passed, a round that has refilled some replicas
-/// starts no more partitions.
+/// Time limit for a refill round. After this time the round starts no further partitions, provided
+/// that it has refilled at least one replica.
 const ROUND_MAX: Duration = Duration::from_millis(500);
 
 type Replicas<'a> = Vec<(&'a Arc<Service>, ReplicaId)>;
@@ -80,7 +80,7 @@ async fn round(handoff: &HandoffManager) -> Result<(), String> {
     }
     if !filled.is_empty() {
         if !before.still_holds(&survey(handoff).await?) {
-            return Err("a member stopped while its rows were copied".into());
+            return Err("a member stopped while rows were being copied from it".into());
         }
         handoff.runtime.replica_state.mark_complete(era, &filled);
     }

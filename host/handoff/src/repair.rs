@@ -104,8 +104,7 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
     let sources = sources(handoff, partition);
     let Some(first) = sources.first() else {
         return Err(format!(
-            "partition {partition} has no other replica that is up: there is nothing to repair it \
-             from"
+            "cannot repair partition {partition}: no other replica is up"
         ));
     };
     // Register the transfer even if a limit refuses it now: the task below retries.
@@ -187,7 +186,7 @@ pub(crate) async fn pull(
     }
     handoff.log_event(
         which,
-        "finished: the partition has the data of its other replicas",
+        "finished: the rows of the other replicas were merged into the partition",
     );
     handoff.transfers().finish(which);
     Ok(())

@@ -51,8 +51,8 @@ pub struct Resizing {
     copied: BTreeSet<usize>,
     /// Whether all local rows of the discarded ring have been removed.
     cleaned: bool,
-    /// The ring size by which all local rows were known to be partitioned, as of the last check
-    /// made outside a resize.
+    /// The ring size at the last check that found no local rows left over from another ring. The
+    /// check runs only while no resize is in progress.
     settled: Option<RingSize>,
     /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
@@ -275,8 +275,8 @@ impl Resizer {
         if self.runtime.replica_state.has_filling_aliases() {
             resizing.reason = Some(match self.handoff.awaits_aliases() {
                 true => aliases::FILLING.into(),
-                false => "the store has no room for a copy of each row in each of its replicas; \
-                          add space or nodes, or cancel the resize"
+                false => "the store has no room to give each local replica its own copy of the \
+                          rows; add space or nodes, or cancel the resize"
                     .into(),
             });
         }

@@ -28,7 +28,7 @@ pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
     };
     if let Some(service) = handoff.unserved().services().first() {
         return Err(format!(
-            "this node stores rows of {service}, which it does not run yet"
+            "this node stores rows of service {service} but does not run that service yet"
         ));
     }
     let survey = survey(handoff).await?;

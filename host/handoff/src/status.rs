@@ -201,7 +201,7 @@ impl<'a> TransferReport<'a> {
                 let (which, ends) = (TransferKey::ownership(*partition), (from, &pending.to));
                 let one = TransferStatus::waiting(pending.attempt, which, ends);
                 let reason = match view.is_seen(from) {
-                    true => format!("{from}, the owner, does not answer"),
+                    true => format!("the partition's owner {from} does not answer"),
                     false => format!("{from}, the owner, is unreachable"),
                 };
                 found.all.push(one.with_reason(Some(reason)));
@@ -292,8 +292,8 @@ impl<'a> TransferReport<'a> {
                     service: Some(service.name().to_owned()),
                     phase: Phase::Cleanup,
                     reason: Some(format!(
-                        "trimming duplicate copies on this node; copies beyond n={n} are trimmed \
-                         once all members are up"
+                        "removing redundant rows from this node; if a range has more than {n} \
+                         replicas, the extra replicas are removed once all members are up"
                     )),
                     ..TransferStatus::waiting(id, which, (view.me(), view.me()))
                 }
@@ -348,7 +348,7 @@ fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
         ResizeStage::Cleaning { left } => {
             let other = left.first();
             let why =
-                other.map(|node| format!("{node} still has rows numbered for the old ring size"));
+                other.map(|node| format!("{node} has not yet removed its rows of the unused ring"));
             (Phase::Waiting, why)
         }
         ResizeStage::Filling { .. } if !view.map().transfers().is_empty() => {

@@ -123,7 +123,9 @@ async fn copy(
     };
     let pulled = tokio::select! {
         biased;
-        _ = views.wait_for(is_over) => Err(Stop::Held("the partition has an owner again".into())),
+        _ = views.wait_for(is_over) => {
+            Err(Stop::Held("the partition's owner is up again, so no substitute is needed".into()))
+        }
         pulled = repair::pull(handoff, which, &all) => pulled,
     };
     pulled.map_err(|(Stop::Held(why) | Stop::Failed(why))| {

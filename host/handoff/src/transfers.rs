@@ -123,7 +123,7 @@ impl Transfer {
     }
 
     /// Estimated seconds until all rows are delivered, at the recent rate.
-    #[allow(clippy::cast_precision_loss, reason = "an ETA is an estimate")]
+    #[allow(clippy::cast_precision_loss, reason = "the ETA need not be exact")]
     pub fn eta(&self, now: u64) -> Option<f64> {
         let left = self.total.bytes.saturating_sub(self.moved.bytes);
         let rate = self.rate(now);
@@ -426,9 +426,10 @@ impl Transfers {
         Some(over)
     }
 
-    /// Returns the obsolete transfers of one kind, which are those for which `goes` returns false.
-    /// Transfers that still have an outgoing slot are omitted. If one were removed, its running
-    /// task could update a later transfer with the same key.
+    /// Returns the obsolete transfers of one kind: those for which `goes` returns false.
+    ///
+    /// Transfers that still hold an outgoing slot are omitted, because their tasks are still
+    /// running. After a removal, such a task could update a later transfer with the same key.
     pub fn moot(
         &self,
         kind: Kind,
@@ -471,7 +472,7 @@ impl Transfers {
         }
         let mut going = self.all.iter().filter(|(_, one)| one.sending);
         if going.any(|(other, _)| other.partition == which.partition) {
-            return Err("the receiver is itself sending this partition".into());
+            return Err("the receiver cannot accept this partition while it is sending it".into());
         }
         let max = usize::from(self.limits().in_max);
         let name = (from.clone(), which);

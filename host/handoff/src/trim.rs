@@ -111,8 +111,8 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     agreed.map(drop).map_err(Stop::Held)
 }
 
-/// Returns the view if all members are up and agree on it and on `n`. This keeps a single node with
-/// a mistyped `--n` from dropping rows.
+/// Returns the cluster view if all members are up and agree on both the view and the replica count
+/// `n`. The check keeps a node with a mistyped `--n` from dropping rows.
 async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     let survey = survey(handoff).await?;
     survey.check_agreement()?;
@@ -122,7 +122,8 @@ async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     }
 }
 
-/// Trims the rows of idle aliases and, if `is_agreed`, the rows of replicas beyond `n`.
+/// Removes a partition's rows of ranges for which it is only an idle alias. If `is_agreed`, also
+/// removes the rows of ranges for which it is not among the first `n` replicas.
 async fn trim(
     handoff: &HandoffManager,
     (view, is_agreed): (&View, bool),

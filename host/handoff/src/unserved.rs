@@ -69,8 +69,8 @@ impl Unserved {
     pub(crate) fn obstacle(&self, node: &NodeName) -> Option<String> {
         let service = self.0.first()?;
         Some(format!(
-            "{node} stores rows of {service} but does not run it, so they would be left behind; \
-             deploy the guest of {service}, or see `host status` if the cluster has it"
+            "{node} cannot move its rows of {service} because it does not run that service; \
+             deploy {service}, or check `host status` if the service is already deployed"
         ))
     }
 }

@@ -12,7 +12,7 @@ fn golden() -> Repository {
 }
 
 #[test]
-fn a_backup_of_version_1_is_read() {
+fn backup_in_format_version_1_is_readable() {
     let (repository, mut lines) = (golden(), Vec::new());
     let manifest = repository.find(None).unwrap();
     crate::verify(&repository, &manifest, &mut |_, _| {
@@ -38,7 +38,7 @@ fn a_backup_of_version_1_is_read() {
 }
 
 #[test]
-fn any_damage_to_a_manifest_is_noticed() {
+fn any_corruption_of_a_backup_manifest_is_detected() {
     let manifest = golden().find(None).unwrap();
     let file = encode_manifest(&manifest).unwrap();
     assert_eq!(decode_manifest(&file).unwrap(), manifest);
@@ -62,7 +62,7 @@ fn manifest_with_a_file_path_in_place_of_a_digest_is_rejected() {
 }
 
 #[test]
-fn damaged_chunk_never_decodes_to_wrong_rows() {
+fn corrupt_backup_chunk_never_decodes_to_wrong_rows() {
     let mut rows = Batch::new();
     for hash in 0..20 {
         rows.pass_on(RowKey { hash, key: b"key" }, &object(b"value"));

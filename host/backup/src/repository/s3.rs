@@ -82,7 +82,7 @@ fn configure(
     // instance metadata service.
     let (Some(key), Some(secret)) = (key, env("AWS_SECRET_ACCESS_KEY")) else {
         return Err(Error::Destination {
-            why: "an s3:// destination needs keys".into(),
+            why: "an s3:// destination needs AWS access keys".into(),
             next: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
         });
     };
@@ -121,7 +121,7 @@ fn sends_checksums(env: &impl Fn(&str) -> Option<String>) -> Result<bool, Error>
     match env(name).map(|value| value.to_lowercase()).as_deref() {
         None | Some("when_supported") => Ok(true),
         Some("when_required") => Ok(false),
-        Some(_) => Err(invalid(name, "set it to when_supported or when_required")),
+        Some(_) => Err(invalid(name, "set the variable to when_supported or when_required")),
     }
 }
 
@@ -137,7 +137,7 @@ fn timeout(env: &impl Fn(&str) -> Option<String>) -> Result<Duration, Error> {
 fn certificates(file: &str) -> Result<Vec<Certificate>, Error> {
     let unusable = |why: &dyn std::fmt::Display| Error::Destination {
         why: format!("cannot use AWS_CA_BUNDLE {file:?}: {why}"),
-        next: "name a PEM file with the certificates to trust",
+        next: "set AWS_CA_BUNDLE to a PEM file with the certificates to trust",
     };
     let pem = std::fs::read(file).map_err(|error| unusable(&error))?;
     let found = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(&error))?;

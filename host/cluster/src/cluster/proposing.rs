@@ -31,8 +31,8 @@ pub enum ProposeError {
     Refused(#[from] MapError),
     /// There is no leader. The change was not made.
     #[error(
-        "no claimant within {PROPOSE_WITHIN:?}: a majority of the voters has to be up for changes; \
-         commands are still served"
+        "no claimant (Raft leader) was found within {PROPOSE_WITHIN:?}: cluster changes need a \
+         majority of the voters to be up; commands are still served"
     )]
     NoClaimant,
     /// No confirmation arrived in time. The change may still be committed.
@@ -151,7 +151,7 @@ impl Cluster {
             return too_long(from);
         }
         let Ok(_no_join_in_progress) = self.joining.try_read() else {
-            return Answer::Failed("this node is joining a cluster itself".into());
+            return Answer::Failed("the contacted node is still joining a cluster itself".into());
         };
         match self.commit_proposal(proposal).await {
             Ok(epoch) => Answer::Proposed(Ok(epoch)),
@@ -240,7 +240,7 @@ impl Cluster {
 
 pub(super) fn too_long(node: &NodeName) -> Answer {
     Answer::Failed(format!(
-        "the join request of {node} exceeds {JOIN_BYTES_MAX} bytes; start it with fewer guests"
+        "the join request of {node} exceeds {JOIN_BYTES_MAX} bytes; start {node} with fewer guests"
     ))
 }
 

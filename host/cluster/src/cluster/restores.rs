@@ -75,9 +75,9 @@ impl Cluster {
     /// Whether this node may answer Raft requests from `peer`. The two nodes must first exchange
     /// progress counters, which reveal a restored data directory.
     ///
-    /// A peer that is missing from this node's map cannot be dialled, so it sends its counters
-    /// after being refused. Old hosts never send counters, so such a peer is answered at once while
-    /// the cluster may contain old hosts.
+    /// This node cannot dial a peer that is missing from its map. It refuses that peer's request,
+    /// and the peer then sends its counters. Below feature level 3 such a peer is answered at once,
+    /// because it may be an old host that never sends counters.
     pub(super) async fn may_answer_raft(&self, peer: &NodeName) -> bool {
         let has_compared = || self.memory.lock().has_compared_with(peer);
         let may_be_old = || self.feature_level() < FeatureLevel::V3;
@@ -129,7 +129,7 @@ impl Cluster {
     /// make the node seem dead.
     #[allow(
         clippy::disallowed_methods,
-        reason = "the simulator never spawns a thread here"
+        reason = "the blocking pool is not used in the simulator"
     )]
     async fn store_marks(&self, record: Record) {
         let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
@@ -158,7 +158,10 @@ impl Cluster {
     fn hear_marks(&self, peer: &NodeName, report: Report) {
         let own = self.consensus().state();
         if self.update_memory(|memory| memory.hear(peer, report, &own)) {
-            tracing::warn!(%peer, "this node was restored: a peer has seen a later state of it");
+            tracing::warn!(
+                %peer,
+                "this node was restored from an older copy: a peer has seen newer state from it"
+            );
         }
     }
 

@@ -82,7 +82,7 @@ async fn nodes_agree_on_the_lowest_protocol_that_both_allow() {
 }
 
 #[tokio::test]
-async fn old_host_cannot_join_once_a_level_is_prepared_nor_connect_once_it_is_active() {
+async fn old_host_cannot_join_at_a_prepared_feature_level_nor_connect_at_an_active_one() {
     assert_eq!(refusal_of_old_host(&node("b", V1, V1), None).await, None);
     let prepared = node("b", V2, V1);
     assert!(refusal_of_old_host(&prepared, None).await.is_some());

@@ -31,8 +31,8 @@ pub(super) async fn require_level(
     }
     let (name, node) = (me.name(), &hello.node);
     let reason = format!(
-        "the cluster of {name} requires feature level {level}, and the host of {node} is too old \
-         for it; upgrade {node} to host {VERSION}"
+        "the cluster of {name} requires feature level {level}, but {node} runs a host version \
+         that is too old; upgrade {node} to host {VERSION}"
     );
     if offer(stream, &reason, level.protocol()).await != Some(level.protocol()) {
         return Err(reason);

@@ -202,8 +202,9 @@ impl Discovery {
         };
         let is_relevant = match &caller.role {
             Role::Starting { .. } => true,
-            // A probe from a member matters only if that member is missing a node with this name.
-            // Otherwise it is looking for a node that used this address earlier.
+            // A probe from a cluster member matters only if that member has no link to a node with
+            // this node's name. Otherwise the member is looking for another node that once used
+            // this address.
             Role::Member { missing, .. } => missing.contains(self.me.name()),
         };
         if is_relevant {

@@ -179,8 +179,8 @@ impl MemberFile {
         tokio::task::spawn_blocking(store).await.ok().flatten()
     }
 
-    /// Returns the file's contents if the data directory has no record of that membership. Sets or
-    /// clears `lost_membership` accordingly.
+    /// Returns the member file's contents if they describe a membership of which the data directory
+    /// has no record. Sets or clears `lost_membership` accordingly.
     fn check(&self) -> Option<Content> {
         let cluster = &self.cluster;
         let is_lost = |content: &Content| {

@@ -78,7 +78,7 @@ impl RemoteNode {
         match self.rpc(&ControlRequest::About, ABOUT_TIMEOUT).await? {
             Answer::About(about) => Ok(about),
             Answer::Failed(why) => Err(self.failed(why)),
-            _ => Err(self.failed("it sent an unexpected response type".into())),
+            _ => Err(self.failed("the contacted node sent an unexpected response type".into())),
         }
     }
 

@@ -66,8 +66,8 @@ impl Cluster {
         }
         if self.feature_level() < FeatureLevel::V2 {
             return Answer::Failed(format!(
-                "{node} cannot take its old place before every member has been upgraded; \
-                 remove it with `host cluster force-remove {node}`, so that it can join as a new member"
+                "{node} cannot rejoin as the same member until every member has been upgraded; \
+                 run `host cluster force-remove {node}`, then join it as a new member"
             ));
         }
         if self.is_only_survivor(old.card.number) {
@@ -81,7 +81,7 @@ impl Cluster {
         if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {
             return Answer::Failed(format!(
                 "with n={n}, the old data directory of {node} has the only copy of some keys; \
-                 restart the node on that directory, or give the keys up with \
+                 restart the node on that directory, or accept the loss of those keys with \
                  `host cluster down {node}`"
             ));
         }
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_holds_the_only_copy_if_it_owns_n_consecutive_partitions() {
+    fn node_holds_the_only_copy_of_a_range_if_it_owns_n_consecutive_partitions() {
         let name = |letter: char| NodeName::new(&letter.to_string()).unwrap();
         for (ring, n, expected) in [
             ("abababab", 1, true),

@@ -14,8 +14,8 @@ use super::SUSPECT_FOR;
 /// The minimum interval between refutations.
 pub(super) const REFUTE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If this node is declared down again within this time of a refutation, peers must remember a
-/// higher incarnation. They cannot have timed out the new incarnation so soon.
+/// If this node is declared down again within this time after a refutation, it concludes that peers
+/// remember a higher incarnation. A new suspicion could not have timed out so soon.
 const REMEMBERED_WITHIN: Duration = SUSPECT_FOR;
 
 /// The factor by which the incarnation increment grows with each consecutive refutation. A node
@@ -86,14 +86,14 @@ mod tests {
     }
 
     #[test]
-    fn incarnation_increments_grow_only_while_peers_remember_a_higher_incarnation() {
+    fn swim_incarnation_increment_grows_only_while_peers_remember_a_higher_incarnation() {
         assert_eq!(leaps(REMEMBERED_WITHIN, 5), [1; 5]);
         assert_eq!(leaps(REMEMBERED_WITHIN / 2, 5), [1, 16, 256, 4096, 65536]);
         assert_eq!(leaps(Duration::ZERO, 100).last(), Some(&LEAP_MAX));
     }
 
     #[test]
-    fn first_refutation_is_immediate_and_later_ones_are_rate_limited() {
+    fn first_swim_refutation_is_immediate_and_later_refutations_are_rate_limited() {
         let (mut refutations, start) = (Refutations::default(), Instant::now());
         let mut waits = Vec::new();
         for at in [0, 30, 130, 500] {

@@ -82,7 +82,7 @@ fn packets() -> Vec<Vec<u8>> {
 
 proptest! {
     #[test]
-    fn corrupted_packets_do_not_panic(
+    fn corrupted_swim_packets_do_not_panic_the_failure_detector(
         which in any::<prop::sample::Index>(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         length in any::<prop::sample::Index>(),
@@ -101,7 +101,7 @@ proptest! {
 }
 
 #[test]
-fn a_full_packet_holds_64_members_with_the_longest_names() {
+fn swim_packet_has_room_for_64_members_with_maximum_length_names() {
     let mut packet = Vec::new();
     for number in 0..64 {
         let node = name(&format!("{number:0>width$}", width = NodeName::CHARS_MAX));
@@ -147,7 +147,7 @@ fn refutes_down_verdict(a: &mut Detector) -> bool {
 }
 
 #[test]
-fn refutations_are_rate_limited_under_constant_down_verdicts() {
+fn swim_refutations_are_rate_limited_when_a_node_is_repeatedly_declared_down() {
     let (mut a, start) = (detector("a"), Instant::now());
     let mut refutations = 0;
     while start.elapsed() < REFUTE_INTERVAL * 4 {
@@ -159,7 +159,7 @@ fn refutations_are_rate_limited_under_constant_down_verdicts() {
 }
 
 #[test]
-fn packets_are_ignored_while_a_refutation_is_pending() {
+fn swim_packets_are_ignored_while_the_node_waits_to_refute_being_declared_down() {
     let mut a = detector("a");
     assert!(
         refutes_down_verdict(&mut a),

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_input_and_trailing_bytes_are_rejected() {
+    fn decoder_rejects_truncated_input_and_trailing_bytes() {
         let bytes = encode("pair", &(7_u64, String::from("x"))).unwrap();
         assert_eq!(
             decode::<(u64, String)>("pair", &bytes).unwrap(),
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_huge_length_is_refused_before_it_is_allocated() {
+    fn decoder_rejects_a_huge_length_prefix_without_allocating() {
         let mut bytes = vec![253];
         bytes.extend(u64::MAX.to_le_bytes());
         assert!(decode::<Vec<u8>>("bytes", &bytes).is_err());

@@ -320,7 +320,8 @@ fn frame(path: &Path, at: usize, payload: &[u8]) -> Result<Vec<u8>, FrameError> 
     Ok(frame)
 }
 
-/// The checksum covers the offset, so that a frame is valid only where it was written.
+/// Computes a frame's checksum. It includes the file offset, so that a frame is valid only at the
+/// position where it was written.
 fn checksum(at: usize, len: u32, payload: &[u8]) -> u64 {
     xxh3_64_with_seed(payload, (at as u64) << 32 | u64::from(len))
 }

@@ -40,8 +40,8 @@ pub enum OpenError {
     /// Snapshots exist but the log is missing. The vote was lost with it, and voting twice could
     /// elect two leaders.
     #[error(
-        "{} has snapshots but no log; restore it from a backup, or empty it and let the node join \
-         again",
+        "{} has snapshots but no log; restore the directory from a backup, or empty it and let \
+         the node join again",
         path.display()
     )]
     LogMissing {

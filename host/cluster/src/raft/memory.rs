@@ -227,8 +227,8 @@ impl Memory {
                 states.extend(report.as_ref().map(|report| &report.raft));
             }
         }
-        // Use the voter sets of the longest log. They are current, because after a later change of
-        // voters one of the reporting nodes would have an even longer log.
+        // Take the voter sets from the longest reported log. Those sets are current: if the voters
+        // had changed later, one of the reporting nodes would have an even longer log.
         let furthest = states.iter().max_by_key(|state| state.progress.last)?;
         let is_covered = |set: &BTreeSet<u64>| {
             set.is_subset(&answered) || set.difference(&intact).count() <= set.len() / 2
@@ -261,9 +261,9 @@ impl Memory {
         self.is_dirty |= std::mem::take(&mut self.record.rows_are_restored);
     }
 
-    /// Returns the record if it needs to be written to disk. With `advance`, its progress counter
-    /// is incremented, unless the log is a restored copy that has not caught up: the increment
-    /// would hide that from the peers.
+    /// Returns the restore detection record if it needs to be written to disk. With `advance`, also
+    /// increments its progress counter. The counter is not incremented while a restored log is
+    /// catching up, because that would hide the restore from peers.
     pub(crate) fn take_due(&mut self, advance: bool, members: &BTreeSet<u64>) -> Option<Record> {
         self.record
             .seen

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeding_a_thread_makes_its_random_numbers_reproducible() {
+    fn seeding_the_thread_local_generator_makes_raft_random_numbers_reproducible() {
         let draw = || -> Vec<u64> { (0..8).map(|_| Runtime::thread_rng().next_u64()).collect() };
         seed_this_thread(Some(1));
         let first = draw();

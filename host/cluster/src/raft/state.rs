@@ -84,7 +84,7 @@ mod tests {
     use crate::raft::tests::proposal;
 
     #[test]
-    fn duplicate_proposal_returns_its_first_outcome() {
+    fn duplicate_raft_proposal_returns_the_outcome_of_the_original_proposal() {
         let mut state = State::default();
         for index in 0..3 {
             assert_eq!(state.take(&proposal(index)), Ok(index + 1));

@@ -268,7 +268,7 @@ impl View<'_> {
         self.members.get(&id).map(|member| member.contact)
     }
 
-    /// The leader always counts as reachable, whatever its own `Contact`.
+    /// Whether the Raft node `id` responds. The leader always counts as reachable.
     fn is_reachable(&self, id: u64) -> bool {
         let answers = matches!(self.contact(id), Some(Contact::Current | Contact::Behind));
         answers || id == self.seats.leader || self.seats.strangers.contains(&id)

@@ -73,7 +73,7 @@ fn dead_voter_is_replaced_or_else_removed_if_at_least_three_voters_remain() {
 }
 
 #[test]
-fn sixth_member_stays_a_learner() {
+fn sixth_member_stays_a_raft_learner_when_there_are_five_voters() {
     let members = cluster((0..6).map(|_| valid("")));
     assert_eq!(next_change(&seats(&[1, 2, 3, 4, 5], &[6]), &members), None);
 }
@@ -147,7 +147,7 @@ fn last_voter_leaves_only_if_a_learner_replaces_it() {
 }
 
 #[test]
-fn long_unreachable_voter_is_replaced_but_never_just_removed() {
+fn long_unreachable_voter_is_removed_only_if_another_member_replaces_it() {
     let mut members = cluster((0..6).map(|_| valid("")));
     members.insert(3, member(MemberStatus::Valid, "", SHORT));
     let seats_now = seats(&[1, 2, 3, 4, 5], &[6]);
@@ -177,7 +177,7 @@ fn voters_spread_over_locations_without_demoting_the_leader() {
 }
 
 #[test]
-fn reachable_former_members_count_towards_the_majority() {
+fn reachable_voters_that_left_the_cluster_still_count_towards_the_raft_majority() {
     let members = cluster([valid("")]);
     let mut seats = seats(&[1, 8, 9], &[]);
     assert_eq!(next_change(&seats, &members), None);
@@ -255,7 +255,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn each_change_swaps_at_most_one_voter_and_keeps_a_reachable_majority((mut seats, members) in any_cluster()) {
+    fn raft_membership_change_swaps_at_most_one_voter_and_keeps_a_reachable_majority((mut seats, members) in any_cluster()) {
         for _ in 0..100 {
             let Some(change) = next_change(&seats, &members) else { break };
             let before = seats.clone();

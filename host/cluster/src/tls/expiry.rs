@@ -52,13 +52,13 @@ pub(super) fn of(
 /// Checks that a certificate is valid at `now`, in seconds since 1970.
 pub(super) fn check(certificate: &CertificateDer<'_>, now: i64) -> Result<(), String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-        .map_err(|error| format!("it is not an X.509 certificate: {error}"))?;
+        .map_err(|error| format!("the certificate is not valid X.509: {error}"))?;
     let validity = parsed.validity();
     if now > validity.not_after.timestamp() {
-        return Err(format!("it expired on {}", validity.not_after));
+        return Err(format!("the certificate expired on {}", validity.not_after));
     }
     if now < validity.not_before.timestamp() {
-        return Err(format!("it is not valid before {}", validity.not_before));
+        return Err(format!("the certificate is not valid before {}", validity.not_before));
     }
     Ok(())
 }

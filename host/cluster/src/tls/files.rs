@@ -19,9 +19,10 @@ const OWN_NAMES: Names = [CA_FILE, CERTIFICATE_FILE, KEY_FILE];
 const SECRET_NAMES: Names = ["ca.crt", CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE];
 
 pub(super) const CA_NEXT: &str =
-    "put the cluster's CA certificate there as PEM; `host tls dev DIR` makes one for testing";
-pub(super) const CERTIFICATE_NEXT: &str = "put a certificate for this node there that the CA has \
-     signed, as PEM; `host tls dev DIR` makes one for testing";
+    "put the cluster's CA certificate in that file as PEM; \
+    `host tls dev DIR` creates a test CA";
+pub(super) const CERTIFICATE_NEXT: &str = "put this node's CA-signed certificate in that file as \
+    PEM; `host tls dev DIR` creates a test certificate";
 
 /// The names of the three PEM files in a certificate directory.
 #[derive(Clone, Debug)]
@@ -104,7 +105,7 @@ impl Files {
         let mut roots = RootCertStore::empty();
         for certificate in authorities {
             roots.add(certificate.clone()).map_err(|error| {
-                let why = format!("it is not a CA certificate: {error}");
+                let why = format!("the file contains an invalid CA certificate: {error}");
                 self.unusable(self.ca, why, CA_NEXT)
             })?;
         }
@@ -125,7 +126,7 @@ impl Files {
             .and_then(|pem| CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>())
             .map_err(|error| self.unusable(name, describe(&error), next))?;
         match read.is_empty() {
-            true => Err(self.unusable(name, "there is no certificate in it", next)),
+            true => Err(self.unusable(name, "the file contains no certificate", next)),
             false => Ok(read),
         }
     }
@@ -135,10 +136,10 @@ impl Files {
             read_pem(&self.path(self.key)).and_then(|pem| PrivateKeyDer::from_pem_slice(&pem));
         key.map_err(|error| {
             self.bad_key(match error {
-                pem::Error::NoItemsFound => "there is no key in it".to_owned(),
+                pem::Error::NoItemsFound => "the file contains no private key".to_owned(),
                 pem::Error::Io(error) => error.to_string(),
                 // Omit the parser's error message, because it may quote a line of the private key.
-                _ => "it is not valid PEM".to_owned(),
+                _ => "the file is not valid PEM".to_owned(),
             })
         })
     }
@@ -147,7 +148,7 @@ impl Files {
     pub(super) fn refused_key(&self, error: &rustls::Error) -> TlsError {
         self.bad_key(match error {
             rustls::Error::InconsistentKeys(_) => {
-                format!("it is not the key of {} beside it", self.certificate)
+                format!("the private key does not match the certificate {}", self.certificate)
             }
             error => error.to_string(),
         })
@@ -155,7 +156,7 @@ impl Files {
 
     fn bad_key(&self, why: String) -> TlsError {
         let certificate = self.certificate;
-        let next = format!("put the key of {certificate} there, as unencrypted PEM (PKCS #8)");
+        let next = format!("put the private key of {certificate} in that file, as unencrypted PEM (PKCS #8)");
         self.unusable(self.key, why, next)
     }
 }
@@ -172,6 +173,6 @@ fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
 fn describe(error: &pem::Error) -> String {
     match error {
         pem::Error::Io(error) => error.to_string(),
-        error => format!("it is not valid PEM: {error}"),
+        error => format!("the file is not valid PEM: {error}"),
     }
 }

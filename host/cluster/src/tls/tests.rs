@@ -79,7 +79,8 @@ fn certificate_is_valid_only_for_the_nodes_it_names() {
     for name in ["b", "A", "aa", "example", "*"] {
         let error = refusal(&folder, name);
         let expected = format!(
-            "node.pem for TLS: it is for a, node@127.0.0.1:7381, c.example, and this node is \
+            "node.pem for TLS: the certificate is for a, node@127.0.0.1:7381, c.example, but this \
+             node is \
              {name}\n  next: make a certificate with the URI vnode:{name}"
         );
         assert!(error.contains(&expected), "{error}");
@@ -87,11 +88,11 @@ fn certificate_is_valid_only_for_the_nodes_it_names() {
     let any = ca.directory(&["vnode:*"], |_| {});
     assert!(Tls::load(any.path(), &node("b")).is_ok());
     let unnamed = ca.directory(&[], |_| {});
-    assert!(refusal(&unnamed, "a").contains("it is for no node, and this node is a"));
+    assert!(refusal(&unnamed, "a").contains("is for no node, but this node is a"));
 }
 
 #[test]
-fn unusable_directory_error_names_the_file_and_the_cause() {
+fn error_for_an_unusable_tls_directory_names_the_file_and_the_cause() {
     let ca = Ca::new("ca");
     let good = || ca.directory(&["vnode:a"], |_| {});
     type Spoil = fn(&Path);
@@ -110,15 +111,15 @@ fn unusable_directory_error_names_the_file_and_the_cause() {
         ),
         (
             |d| std::fs::write(d.join(CA_FILE), "").unwrap(),
-            "ca.pem for TLS: there is no certificate in it",
+            "ca.pem for TLS: the file contains no certificate",
         ),
         (
             |d| std::fs::write(d.join(KEY_FILE), "").unwrap(),
-            "node-key.pem for TLS: there is no key in it",
+            "node-key.pem for TLS: the file contains no private key",
         ),
         (
             |d| std::fs::write(d.join(CERTIFICATE_FILE), "-----BEGIN CERTIFICATE-----\n?").unwrap(),
-            "node.pem for TLS: it is not valid PEM: ",
+            "node.pem for TLS: the file is not valid PEM: ",
         ),
         (
             |d| {
@@ -128,7 +129,7 @@ fn unusable_directory_error_names_the_file_and_the_cause() {
                 )
                 .unwrap()
             },
-            "ca.pem for TLS: it is not a CA certificate: ",
+            "ca.pem for TLS: the file contains an invalid CA certificate: ",
         ),
         (
             |d| {
@@ -138,15 +139,15 @@ fn unusable_directory_error_names_the_file_and_the_cause() {
                 )
                 .unwrap()
             },
-            "node-key.pem for TLS: it is not the key of node.pem beside it",
+            "node-key.pem for TLS: the private key does not match the certificate node.pem",
         ),
         (
             |d| std::fs::write(d.join(CA_FILE), Ca::new("other").pem).unwrap(),
-            "node.pem for TLS: it is signed by no CA of ca.pem beside it",
+            "node.pem for TLS: the certificate is not signed by any CA in ca.pem",
         ),
         (
             |d| std::fs::write(d.join(CA_FILE), Ca::new("ca").pem).unwrap(),
-            "node.pem for TLS: it is signed by no CA of ca.pem beside it",
+            "node.pem for TLS: the certificate is not signed by any CA in ca.pem",
         ),
     ];
     for (spoil, expected) in write {
@@ -182,7 +183,7 @@ fn certificate_that_peers_would_reject_fails_to_load() {
 }
 
 #[test]
-fn bundle_with_two_cas_loads_during_a_rotation() {
+fn ca_file_with_both_the_old_and_the_new_ca_loads() {
     let (old, new) = (Ca::new("ca"), Ca::new("ca"));
     let folder = new.directory(&["vnode:a"], |_| {});
     let both = format!("{}{}", old.pem, new.pem);
@@ -211,7 +212,7 @@ async fn secured() -> (PeerStream, PeerStream) {
 }
 
 #[tokio::test]
-async fn each_side_sees_the_name_in_its_peers_certificate() {
+async fn each_side_of_a_tls_connection_sees_the_node_name_in_its_peers_certificate() {
     let (dialled, accepted) = secured().await;
     let name = |stream: &PeerStream| names(&stream.certificate().unwrap());
     assert_eq!(
@@ -221,7 +222,7 @@ async fn each_side_sees_the_name_in_its_peers_certificate() {
 }
 
 #[tokio::test]
-async fn data_arrives_intact_with_a_slow_reader() {
+async fn tls_stream_delivers_data_intact_to_a_slow_reader() {
     let (dialled, accepted) = secured().await;
     let (from, to) = dialled.split(TcpStream::into_split);
     let (mut back, mut forth) = accepted.split(TcpStream::into_split);
@@ -277,10 +278,10 @@ async fn certificate_from_another_ca_gives_a_clear_error_on_both_sides() {
         };
         let (here, there) = (a.explain(&here), b.explain(&there));
         assert!(
-            here.starts_with("its certificate is signed by no CA of "),
+            here.starts_with("the peer's certificate is not signed by any CA in "),
             "{here}"
         );
-        assert!(there.starts_with("it does not trust "), "{there}");
+        assert!(there.starts_with("the peer does not trust "), "{there}");
     }
 }
 
@@ -321,7 +322,7 @@ impl rustls::client::ResolvesClientCert for NoClientCertificate {
 }
 
 #[test]
-fn files_saved_on_windows_are_read() {
+fn pem_files_saved_on_windows_load() {
     let folder = Ca::new("ca").directory(&["vnode:a"], |_| {});
     for name in [CA_FILE, CERTIFICATE_FILE, KEY_FILE] {
         let path = folder.path().join(name);
@@ -347,7 +348,7 @@ fn until(year: i32) -> impl FnOnce(&mut CertificateParams) {
 const YEAR_2100: i64 = 4_102_444_800;
 
 #[test]
-fn file_names_of_a_kubernetes_secret_are_accepted() {
+fn tls_directory_with_the_file_names_of_a_kubernetes_secret_loads() {
     let folder = Ca::new("ca").directory(&["vnode:a"], |_| {});
     let path = |name| folder.path().join(name);
     for (old, new) in [
@@ -389,7 +390,7 @@ fn reload_keeps_the_old_certificate_if_the_new_one_is_unusable() {
 }
 
 #[test]
-fn only_the_issuing_ca_counts_for_expiry() {
+fn reported_ca_expiry_ignores_cas_that_did_not_issue_the_certificate() {
     let ca = Ca::new("ca");
     let mut retired = CertificateParams::new(Vec::new()).unwrap();
     retired.not_after = rcgen::date_time_ymd(2001, 1, 1);

@@ -51,7 +51,7 @@ fn built(kind: u8, id: u64, body: &[u8]) -> Message<'_> {
 
 proptest! {
     #[test]
-    fn every_message_round_trips((kind, id, body) in any_message()) {
+    fn every_control_message_round_trips_through_the_wire_format((kind, id, body) in any_message()) {
         let sent = built(kind, id, &body);
         let mut bytes = Vec::new();
         put_message(&sent, &mut bytes).unwrap();
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn decoding_arbitrary_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn wire_decoder_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = message(&bytes);
         let _ = hello(&bytes);
         let _ = answer(&bytes);
@@ -80,7 +80,7 @@ proptest! {
     }
 
     #[test]
-    fn decoding_a_corrupted_hello_never_panics(at in 0..40_usize, byte in any::<u8>()) {
+    fn decoding_a_corrupted_handshake_message_never_panics(at in 0..40_usize, byte in any::<u8>()) {
         let mut bytes = Vec::new();
         put_hello(&a_hello(), &mut bytes).unwrap();
         let mut frame = bytes.split_off(4);
@@ -91,7 +91,7 @@ proptest! {
 }
 
 #[test]
-fn hello_round_trips() {
+fn handshake_message_round_trips_through_the_wire_format() {
     for sent in [
         a_hello(),
         Hello {
@@ -109,7 +109,7 @@ fn hello_round_trips() {
 }
 
 #[test]
-fn the_longest_names_fit_into_a_hello() {
+fn maximum_length_node_names_fit_into_a_handshake_frame() {
     let long = name(&"n".repeat(NodeName::CHARS_MAX));
     let sent = Hello {
         node: long.clone(),
@@ -122,7 +122,7 @@ fn the_longest_names_fit_into_a_hello() {
 }
 
 #[test]
-fn unknown_variants_and_bad_names_are_refused() {
+fn wire_decoder_rejects_unknown_variants_and_invalid_node_names() {
     assert!(matches!(message(&[6]), Err(WireError::Malformed { .. })));
     assert!(matches!(message(&[250]), Err(WireError::Malformed { .. })));
     let mut bytes = Vec::new();
@@ -147,7 +147,7 @@ fn oversized_body_length_is_rejected_without_allocating() {
 }
 
 #[test]
-fn oversized_and_truncated_frames_report_their_lengths() {
+fn errors_for_oversized_and_truncated_frames_report_the_frame_lengths() {
     assert_eq!(
         frame_of(b"GET / HTTP/1.1\r\n", 1000),
         Err(WireError::FrameTooLong {
@@ -173,7 +173,7 @@ fn oversized_and_truncated_frames_report_their_lengths() {
 }
 
 #[test]
-fn oversized_message_leaves_the_output_buffer_unchanged() {
+fn encoding_an_oversized_message_leaves_the_output_buffer_unchanged() {
     let body = vec![0; CONTROL_BYTES_MAX];
     let mut bytes = vec![1, 2, 3];
     assert!(matches!(

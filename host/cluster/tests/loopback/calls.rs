@@ -11,7 +11,7 @@ use vnode_cluster::wire::BODY_BYTES_MAX;
 use super::nodes::{call, hold_all, name, pair, soon, until};
 
 #[tokio::test]
-async fn many_calls_at_once_each_get_their_own_reply() {
+async fn concurrent_rpcs_each_get_their_own_reply() {
     let (a, _desk, _served) = pair().await;
     let mut calls = JoinSet::new();
     for number in 0..500_u32 {
@@ -74,7 +74,7 @@ async fn calls_beyond_the_in_flight_limit_fail_as_busy_at_once() {
 }
 
 #[tokio::test]
-async fn cancelled_call_frees_its_in_flight_slot() {
+async fn cancelled_rpc_no_longer_counts_towards_the_in_flight_limit() {
     let (a, handler, _served) = pair().await;
     let mut calls = hold_all(&a, &handler).await;
     calls.shutdown().await;
@@ -114,7 +114,7 @@ async fn calls_to_a_node_marked_down_fail_as_unreachable() {
 }
 
 #[tokio::test]
-async fn nothing_is_left_running_when_nodes_are_dropped() {
+async fn no_peer_link_task_is_left_running_after_the_nodes_are_dropped() {
     let metrics = tokio::runtime::Handle::current().metrics();
     let before = metrics.num_alive_tasks();
     let (a, handler, served) = pair().await;

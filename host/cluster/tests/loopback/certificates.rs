@@ -52,7 +52,7 @@ fn peers(node: &str, tls: Option<Arc<Tls>>) -> Arc<Peers> {
 }
 
 #[tokio::test]
-async fn calls_go_over_tls() {
+async fn rpcs_between_nodes_succeed_over_tls() {
     let ca = Ca::new();
     let (a, b) = (peers("a", ca.tls("a")), peers("b", ca.tls("b")));
     let served = serve_at("127.0.0.1:0", &b, &MockHandler::new()).await;
@@ -63,14 +63,14 @@ async fn calls_go_over_tls() {
 }
 
 #[tokio::test]
-async fn name_that_differs_from_the_certificate_is_refused_in_both_directions() {
+async fn node_whose_name_differs_from_its_certificate_is_rejected_as_client_and_as_server() {
     let ca = Ca::new();
     let b = peers("b", ca.tls("b"));
     let served = serve_at("127.0.0.1:0", &b, &MockHandler::new()).await;
     let thief = peers("a", ca.tls("c"));
     let hello = thief.me().hello(Purpose::Control, Some(name("b")));
     let error = hello::dial(&served.address, &hello, thief.me().tls()).await;
-    let reason = "you claim to be a but your certificate is for c; use one for a".to_owned();
+    let reason = "you claim to be a but your certificate is for c; use a certificate for a".to_owned();
     let address = served.address.clone();
     assert_eq!(error.unwrap_err(), DialError::Refused { address, reason });
     // Now test the opposite direction, in which the listener's name differs from the name in its
@@ -88,7 +88,7 @@ async fn name_that_differs_from_the_certificate_is_refused_in_both_directions() 
 }
 
 #[tokio::test]
-async fn tls_dialler_identifies_servers_of_other_protocols() {
+async fn tls_dial_error_says_which_other_protocol_the_server_speaks() {
     let ca = Ca::new();
     let a = peers("a", ca.tls("a"));
     let mut refused = Vec::new();
@@ -97,15 +97,15 @@ async fn tls_dialler_identifies_servers_of_other_protocols() {
     for (response, expected) in [
         (
             &b"HTTP/1.1 400 Bad Request\r\n"[..],
-            "speaks HTTP, and did not say where",
+            "speaks HTTP, but did not report",
         ),
         (b"-ERR unknown command\r\n", "is for Redis clients"),
         (
             b"SSH-2.0-OpenSSH_9.2\r\n",
             "belongs to a program that is not a node",
         ),
-        (&refused, "does not speak TLS, and this node does"),
-        (b"", "gave no answer to a hello"),
+        (&refused, "does not speak TLS, but this node does"),
+        (b"", "gave no valid answer to the handshake"),
     ] {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

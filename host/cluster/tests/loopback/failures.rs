@@ -37,7 +37,7 @@ async fn restarted_peer_is_redialled_even_at_a_new_address() {
 }
 
 #[tokio::test]
-async fn peer_that_closes_a_stable_link_is_reported_as_gone() {
+async fn peer_that_closes_a_stable_link_is_reported_as_probably_exited() {
     let (a, mut gone) = peers_in(Some(CLUSTER), "a");
     let b = peers("b");
     let handler = MockHandler::new();
@@ -129,7 +129,7 @@ async fn link_ends_when_the_peer_closes_in_the_middle_of_a_frame() {
 }
 
 #[tokio::test]
-async fn invalid_message_closes_the_link() {
+async fn invalid_message_from_a_peer_closes_the_link() {
     let (a, listener) = a_and_listener().await;
     let nonsense = async {
         let mut stream = welcome(&listener).await;

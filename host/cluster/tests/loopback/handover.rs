@@ -59,7 +59,7 @@ impl Vnodes for LaggingVnodes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_that_moves_away_and_back_between_two_views_is_unfrozen() {
+async fn partition_handed_off_and_back_before_the_view_updates_resumes_serving() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = open(directory.path(), "a", "127.0.0.1:1").await;
     let joins = MapEvent::JoinStaged {

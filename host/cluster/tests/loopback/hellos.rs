@@ -42,7 +42,7 @@ async fn refusal(served: &Served, hello: Hello) -> String {
 }
 
 #[tokio::test]
-async fn mismatched_hellos_are_refused_with_a_reason() {
+async fn handshake_with_mismatched_node_details_is_refused_with_a_reason() {
     let (a, _desk, served) = pair().await;
     let good = a.me().hello(Purpose::Control, Some(name("b")));
     let (mut newer, mut stranger) = (good.clone(), good.clone());

@@ -172,7 +172,7 @@ async fn join_can_be_repeated_after_its_response_was_lost() {
 }
 
 #[test]
-fn join_to_a_vanished_cluster_can_be_cancelled_online_or_offline() {
+fn join_to_an_unreachable_cluster_can_be_cancelled_while_the_node_is_running_or_stopped() {
     let directory = tempfile::tempdir().unwrap();
     let (theirs, ours) = (Runtime::new().unwrap(), Runtime::new().unwrap());
     let (_member, address) = theirs.block_on(member(directory.path()));
@@ -190,7 +190,7 @@ fn join_to_a_vanished_cluster_can_be_cancelled_online_or_offline() {
 }
 
 #[test]
-fn joiner_without_a_log_fetches_the_map_at_each_start() {
+fn joining_node_with_an_empty_raft_log_fetches_the_cluster_map_at_each_start() {
     let directory = tempfile::tempdir().unwrap();
     let (theirs, ours) = (Runtime::new().unwrap(), Runtime::new().unwrap());
     let (_member, address) = theirs.block_on(member(directory.path()));

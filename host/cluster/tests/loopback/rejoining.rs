@@ -130,7 +130,7 @@ async fn node_rejoins_when_only_some_peers_remember_a_higher_incarnation() {
 }
 
 #[tokio::test]
-async fn incarnation_rises_even_after_losing_the_disk_or_setting_the_clock_back() {
+async fn swim_incarnation_rises_on_restart_even_after_disk_loss_or_a_clock_rollback() {
     let (disk, lost) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let now_ms = 1_700_000_000_000;
     let before = open(disk.path()).await;

@@ -43,7 +43,7 @@ fn join_is_atomic_when_the_joining_node_crashes() {
 }
 
 #[test]
-fn plan_commit_is_atomic_when_the_claimant_crashes() {
+fn committing_a_ring_plan_is_atomic_when_the_raft_leader_crashes() {
     for moment in (0..60).step_by(3) {
         let mut world = World::formed(moment, 4);
         world.act("n2", Action::Stage("n3", Change::Leave));
@@ -61,7 +61,7 @@ fn plan_commit_is_atomic_when_the_claimant_crashes() {
 /// The proposer always learns the outcome, because it retries its proposal at the next claimant,
 /// which knows whether the change was committed.
 #[test]
-fn change_is_applied_once_and_confirmed_no_matter_when_the_claimant_crashes() {
+fn map_change_is_applied_once_and_confirmed_no_matter_when_the_raft_leader_crashes() {
     let commits = |world: &World| {
         let board = world.board();
         let count = |outcome| board.counts.get(outcome).copied().unwrap_or_default();
@@ -86,7 +86,7 @@ fn change_is_applied_once_and_confirmed_no_matter_when_the_claimant_crashes() {
 }
 
 #[test]
-fn owner_restarted_during_handover_does_not_serve_offered_partitions() {
+fn owner_restarted_during_a_handoff_does_not_serve_the_partitions_being_handed_off() {
     for moment in (0..60).step_by(2) {
         let mut world = World::formed(moment, 3);
         world.act("n1", Action::Stage("n3", Change::Leave));
@@ -153,8 +153,8 @@ fn minority_does_not_freeze_partitions_for_a_handover_it_cannot_commit() {
         world.run_for(Duration::from_secs(1));
         let (few, many) = (["n1", "n4"], ["n2", "n3", "n5"]);
         world.between(&few, &many, |sim, one, other| sim.partition(one, other));
-        // Wait until the majority is seen as down. Then let the copies finish, including those to
-        // n4, which is still reachable.
+        // Wait until the minority sees the majority as down. Then let the partition copies finish,
+        // including the copies to n4, which is in the minority and so still reachable.
         world.run_for(Duration::from_secs(10));
         let served = |world: &World| world.board().live["n1"].vnodes.served();
         let before = served(&world);

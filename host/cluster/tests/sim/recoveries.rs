@@ -57,7 +57,7 @@ fn start(world: &mut World, nodes: &[&'static str]) {
 }
 
 #[test]
-fn emptied_nodes_can_join_the_recovered_node() {
+fn nodes_with_emptied_data_directories_can_join_a_force_recovered_node() {
     let (mut world, epoch) = recovered(6);
     for node in LOST {
         fs::remove_dir_all(world.directory(node)).unwrap();

@@ -23,7 +23,8 @@ const ORDERS: [[&str; 3]; 6] = [
     ["n3", "n1", "n2"],
     ["n3", "n2", "n1"],
 ];
-/// Long enough for an election and a change, if the running nodes are able to make one.
+/// The delay between node starts. It is long enough for the running nodes to elect a leader and
+/// commit a change, if they can.
 const BETWEEN_STARTS: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -123,7 +124,7 @@ fn restored_voter_stops_waiting_for_a_lost_peer_after_a_forced_recovery() {
 }
 
 #[test]
-fn a_majority_resumes_after_a_power_failure() {
+fn majority_of_voters_resumes_raft_after_a_power_failure() {
     let mut world = World::formed(1, 3);
     world.run_for(Duration::from_secs(12));
     ORDERS[0].into_iter().for_each(|node| world.crash(node));

@@ -26,7 +26,7 @@ fn in_a_process(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn simulation_produces_the_same_trace_for_the_same_seed() {
     if std::env::var_os(SEED).is_some() {
         let (trace, _) = storm::run(number(SEED, 0), ROUNDS);
         println!("{}", trace.join("\n"));

@@ -20,7 +20,7 @@ fn await_departure(world: &mut World, node: &'static str) {
 }
 
 #[test]
-fn the_claimant_may_leave_and_another_takes_over() {
+fn another_node_becomes_raft_leader_when_the_leader_leaves_the_cluster() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 4);
         let claimant = world.board().live["n2"].cluster.claimant().unwrap();
@@ -94,7 +94,7 @@ fn majority_of_the_voters_can_be_force_removed_in_one_plan() {
 }
 
 #[test]
-fn partition_is_not_handed_over_until_its_rows_are_gone() {
+fn leaving_node_keeps_its_partitions_while_they_have_uncopied_rows() {
     let mut world = World::formed(3, 3);
     let partitions = || (0..RING as u16).map(PartitionId::from_id);
     for partition in partitions() {
@@ -120,7 +120,7 @@ fn partition_is_not_handed_over_until_its_rows_are_gone() {
 }
 
 #[test]
-fn a_node_that_joins_late_gets_a_snapshot() {
+fn node_that_joins_late_catches_up_from_a_raft_snapshot() {
     let mut world = World::new(5, 3);
     for count in 0..1200 {
         world.act("n1", Action::Stage("n1", place(&format!("rack {count}"))));
@@ -178,7 +178,7 @@ fn a_node_that_is_told_to_join_two_clusters_at_once_joins_one() {
 }
 
 #[test]
-fn nodes_that_join_each_other_concurrently_all_end_up_with_a_claimant() {
+fn nodes_that_join_each_other_concurrently_all_end_up_with_a_raft_leader() {
     for moment in 0..30 {
         let mut world = World::new(moment, 3);
         world.act("n3", Action::Join("n1"));

@@ -77,9 +77,10 @@ fn place_at(
     Ok(())
 }
 
-/// Passes the post-handoff retention period on to a resize target. If every non-empty source has
-/// only rows that are retained after a handoff, the target keeps its rows until the latest of the
-/// sources' deadlines. Otherwise the target's rows are treated as ordinary hints.
+/// Sets how long a resize target retains rows that were already handed off to another node.
+///
+/// If every non-empty source partition is retaining such rows, the target keeps them until the
+/// latest source deadline. Otherwise the target's rows are treated as ordinary hints.
 pub(crate) fn inherit_retention(
     runtime: &Runtime,
     successor: usize,

@@ -124,7 +124,7 @@ fn obsolete_transfer_is_kept_while_it_holds_a_slot() {
 }
 
 #[test]
-fn incoming_slot_expires_unless_the_sender_renews_it() {
+fn incoming_transfer_slot_expires_unless_the_sender_renews_it() {
     let mut all = transfers();
     assert_eq!(all.receive(&node("a"), which(0), 0), Ok(()));
     let why = all.receive(&node("b"), which(1), 10).unwrap_err();
@@ -154,7 +154,7 @@ fn partition_cannot_be_received_while_it_is_being_sent() {
 }
 
 #[test]
-fn reentering_the_current_phase_changes_nothing() {
+fn transfer_that_reenters_its_current_phase_is_unchanged() {
     let mut all = transfers();
     begin(&mut all, 0, 0).unwrap();
     assert!(all.enter(which(0), Phase::Copying, 1));

@@ -87,7 +87,7 @@ fn founders(nodes: &[Discovery], rng: &mut SmallRng) -> Vec<usize> {
 }
 
 #[test]
-fn nodes_with_a_common_seed_create_exactly_one_cluster_in_any_interleaving() {
+fn nodes_sharing_a_seed_node_create_exactly_one_cluster_in_any_probe_order() {
     for seed in 0..500 {
         let mut rng = SmallRng::seed_from_u64(seed);
         let count = rng.random_range(1..=5);

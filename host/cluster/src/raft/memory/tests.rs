@@ -72,7 +72,7 @@ fn restored_voter_rejects_lower_votes_and_shorter_logs_than_its_peers_have() {
 }
 
 #[test]
-fn restored_node_waits_for_the_voters_listed_in_the_longest_log() {
+fn restored_node_waits_for_reports_from_the_voters_listed_in_the_longest_raft_log() {
     let (own, mut node) = (state(2, 1, 5), member(2, true));
     node.hear(&name(1), member(1, false).report(state(3, 1, 8)), &own);
     node.settle(&own);
@@ -80,7 +80,7 @@ fn restored_node_waits_for_the_voters_listed_in_the_longest_log() {
 }
 
 #[test]
-fn copied_or_damaged_record_file_counts_as_a_restore_but_a_moved_file_does_not() {
+fn node_counts_as_restored_if_its_restore_detection_file_is_copied_or_damaged_but_not_moved() {
     let [original, copy, moved] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let marks = |directory: &tempfile::TempDir| directory.path().join("marks");
     assert!(!file::read(original.path(), 2).log_is_restored);

@@ -61,7 +61,7 @@ fn written(directory: &Path) -> Vec<(usize, Vec<u8>)> {
 }
 
 #[test]
-fn truncated_file_keeps_every_complete_record() {
+fn truncated_raft_log_file_keeps_every_complete_record() {
     let directory = tempdir().unwrap();
     let held = written(directory.path());
     let path = directory.path().join(LOG_FILE);
@@ -243,7 +243,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn log_matches_its_model_after_random_operations(steps in prop::collection::vec(step(), 1..40)) {
+    fn raft_log_matches_an_in_memory_model_after_random_operations(steps in prop::collection::vec(step(), 1..40)) {
         let directory = tempdir().unwrap();
         let mut log = Log::create(directory.path()).unwrap();
         let mut both = Model::default();
@@ -262,7 +262,7 @@ proptest! {
 
 #[test]
 #[expect(clippy::reversed_empty_ranges, reason = "a caller may compute one")]
-fn empty_and_reversed_ranges_return_no_entries() {
+fn raft_log_returns_no_entries_for_empty_or_reversed_index_ranges() {
     let directory = tempdir().unwrap();
     let mut log = Log::create(directory.path()).unwrap();
     wait(log.blocking_append((0..5).map(|index| entry(1, index)))).unwrap();

@@ -71,7 +71,7 @@ fn recovery_refuses_a_directory_without_a_map_and_leaves_it_unchanged() {
 
 #[tokio::test]
 async fn former_voter_does_not_campaign_until_its_log_includes_the_forced_recovery() {
-    // Three seconds are enough for several elections.
+    // When no leader is expected, wait three seconds, which is long enough for several elections.
     for (era, leads, seconds) in [(0, true, 60), (1000, false, 3)] {
         let directory = tempfile::tempdir().unwrap();
         let standing = Standing {

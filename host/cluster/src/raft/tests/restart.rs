@@ -87,7 +87,7 @@ async fn node_does_not_start_if_its_log_file_with_the_vote_is_missing() {
 
 /// Runs Raft with several threads and the production settings, and then restarts it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_voter_writes_snapshots_and_restarts() {
+async fn single_raft_voter_writes_snapshots_and_restarts_from_them() {
     let directory = tempdir().unwrap();
     let config = crate::raft::config("one").unwrap();
     let changes = SNAPSHOT_EVERY_ENTRIES + 20;
@@ -128,7 +128,7 @@ async fn a_lone_voter_writes_snapshots_and_restarts() {
 /// Openraft purges the log before the leader's snapshot is on disk, and the node may stop in
 /// between.
 #[tokio::test]
-async fn stopping_during_a_snapshot_install_keeps_the_old_state() {
+async fn node_stopped_during_a_raft_snapshot_install_keeps_its_previous_state() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     let (mut log, _) = machine::open(directory.path()).unwrap();
@@ -139,7 +139,7 @@ async fn stopping_during_a_snapshot_install_keeps_the_old_state() {
 
 /// The node may stop after storing a snapshot and before writing anything else.
 #[tokio::test]
-async fn log_resumes_after_the_last_installed_snapshot() {
+async fn reopened_raft_log_continues_after_the_last_installed_snapshot() {
     let (from, to) = (tempdir().unwrap(), tempdir().unwrap());
     written(from.path()).await;
     let (mut log, _) = machine::open(to.path()).unwrap();
