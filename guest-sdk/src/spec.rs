@@ -307,7 +307,9 @@ impl CommandSpec {
                 return Some("the first key position must be 1 to 65535, and the step at least 1");
             }
             Some(keys) if keyed && self.arity.unsigned_abs() <= keys.first => {
-                return Some("a command's arity must be greater than the position of its first key");
+                return Some(
+                    "a command's arity must be greater than the position of its first key",
+                );
             }
             Some(keys) if keyed && !keys.prefix.is_empty() => {
                 return Some(

@@ -138,7 +138,7 @@ fn guest_without_the_vnode_export_is_rejected_and_the_error_lists_its_exports() 
 #[test]
 fn guest_whose_vnode_export_has_the_wrong_types_is_rejected() {
     let empty = "(component (instance $i) (export \"vnode:host/vnode@0.1.0\" (instance $i)))";
-    text_refused(empty, &["other types", "vnode:host@0.1.0"]);
+    text_refused(empty, &["do not match", "vnode:host@0.1.0"]);
 }
 
 #[test]

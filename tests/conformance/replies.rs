@@ -158,7 +158,7 @@ fn batched_writes_to_undeclared_keys_or_from_read_commands_are_rejected() {
         fails(
             &client.run("LIAR.SET key value"),
             "GUESTTRAP",
-            "key that the command does not have",
+            "key that the command does not declare",
         );
         assert_eq!(client.run("LIAR.GET key"), Reply::Nil);
     });

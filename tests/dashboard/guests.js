@@ -136,7 +136,7 @@ async function rollsBack(page) {
   await sees(rollout.getByRole('row', { name: 'BALANCE' }), '1 call');
   await checkLayout(page, 'rollout');
   await click(rollout, 'Pause');
-  await sees(rollout, 'Paused: an operator asked for it');
+  await sees(rollout, 'Paused: requested by an operator');
   await click(rollout, 'Roll back…');
   await page.getByLabel('Also restore').check();
   await click(page.getByRole('dialog'), 'Roll back');

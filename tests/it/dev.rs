@@ -226,7 +226,7 @@ fn host_dev_rebuilds_a_changed_guest_and_swaps_it_in_on_every_node() {
         1,
         &[
             "--> src/lib.rs:",
-            "not swapped: the previous version keeps serving",
+            "the guest was not reloaded; the previous version keeps serving",
         ],
     );
     assert_eq!(one.run("COUNT a"), Reply::Int(1001));
@@ -259,20 +259,20 @@ fn host_dev_watches_a_component_file_and_exits_when_a_node_crashes() {
         1,
         &[
             "mine.wasm changed",
-            "a guest of kv, not of counter",
-            "not swapped",
+            "service name kv, not counter",
+            "not reloaded",
         ],
     );
     assert_eq!(client.run("INCR a"), Reply::Int(2));
     fs::copy(guest("counter"), &file).expect("the file can be copied");
-    dev.await_output(1, &["the component is the same as before"]);
+    dev.await_output(1, &["the component has not changed"]);
 
     signal("KILL", &node);
     let status = dev.await_exit_and_cleanup(&mut [client]);
     assert_eq!(status.code(), Some(1));
     dev.await_output(
         1,
-        &["error: node1 ended by itself: signal: 9", "\n  next: "],
+        &["error: node1 exited unexpectedly: signal: 9", "\n  next: "],
     );
 }
 
@@ -293,7 +293,7 @@ fn host_dev_reports_why_a_node_cannot_start() {
         &[
             &port,
             "in use",
-            "error: node1 ended by itself: exit status: 1",
+            "error: node1 exited unexpectedly: exit status: 1",
         ],
     );
 }

@@ -238,7 +238,7 @@ fn the_cli_explains_a_failed_tls_handshake() {
         .env("VNODE_CA_CERT", certificates.file("tls.key"));
     let said = text(&finish(&mut status));
     assert!(
-        said.contains("tls.key as a CA: there is no certificate in it"),
+        said.contains("tls.key as a CA: the file contains no certificate"),
         "{said}"
     );
 

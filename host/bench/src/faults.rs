@@ -59,8 +59,7 @@ impl Mark {
 }
 
 /// The syntax hint for parse errors.
-const FORM: &str =
-    "write the fault as TIME:kill NODE, TIME:stop NODE, TIME:cont NODE or TIME:run COMMAND, such \
+const FORM: &str = "write the fault as TIME:kill NODE, TIME:stop NODE, TIME:cont NODE or TIME:run COMMAND, such \
      as \"10s:kill node2\"";
 
 impl FromStr for Fault {

@@ -284,9 +284,10 @@ fn explain(request: &InFlight, reply: Reply<'_>, violation: Violation) -> String
         Reply::Error(_) | Reply::Other => "something else".into(),
     };
     let next = match violation {
-        Violation::Wrong =>
+        Violation::Wrong => {
             "; if another benchmark run uses the same keys, give each run its own key range with \
-             --first-key",
+             --first-key"
+        }
         _ => "",
     };
     format!("key {}: {known}; the reply was {shown}{next}", request.key)

@@ -316,7 +316,9 @@ impl Template {
         };
         let words: Vec<Vec<Part>> = args.of(line.as_bytes()).iter().map(parts).collect();
         if !whole || words.is_empty() {
-            return Err(wrong("the template must be a single line that contains a command".into()));
+            return Err(wrong(
+                "the template must be a single line that contains a command".into(),
+            ));
         }
         Ok(Self { words })
     }

@@ -43,7 +43,8 @@ fn one_joins(bencher: Bencher, (nodes, partitions): (usize, usize)) {
 pub(crate) fn print() {
     println!(
         "ring claim for a new ring and for one joining node, n={N}; a claim may take at most 1 s \
-         and move at most 1.2x the minimum number of partitions");
+         and move at most 1.2x the minimum number of partitions"
+    );
     println!(
         "{:>6}{:>12}{:>12}{:>12}{:>8}{:>8}{:>8}{:>8}",
         "nodes", "partitions", "scratch ms", "join ms", "moved", "least", "ratio", "unsafe"

@@ -21,7 +21,8 @@ const COMMANDS: usize = 12_800;
 pub(crate) fn print() {
     println!(
         "nanoseconds per command over {ROUNDS} alternating rounds; the ratio of guest to native \
-         time must be at most 2.0 (goal: 1.3)");
+         time must be at most 2.0 (goal: 1.3)"
+    );
     println!(
         "{:<8}{:<8}{:>7}{:>10}{:>10}{:>9}",
         "store", "", "batch", "native", "guest", "ratio"

@@ -502,12 +502,10 @@ impl Cluster {
             ControlRequest::Vnodes(request) => Answer::Vnodes(vnodes.answer(request).await),
             // Reject Raft requests addressed to an earlier member number of this node. The node has
             // since started with an empty log, so it no longer has that member's votes and entries.
-            ControlRequest::Raft { to, .. } if to != consensus.number() => {
-                Answer::Failed(format!(
-                    "the Raft request is addressed to an earlier member number of {}",
-                    self.name
-                ))
-            }
+            ControlRequest::Raft { to, .. } if to != consensus.number() => Answer::Failed(format!(
+                "the Raft request is addressed to an earlier member number of {}",
+                self.name
+            )),
             ControlRequest::Raft { era, .. } if era.epoch != consensus.fence().own.epoch => {
                 consensus.fence().hear_of(era);
                 Answer::OtherEra(consensus.fence().own.clone())

@@ -341,7 +341,9 @@ impl Cluster {
     async fn follow_recovery(self: &Arc<Self>, map: &ClusterMap, about: About) -> Membership {
         let (number, epoch) = (self.consensus().number(), about.map.epoch());
         if !about.lists(&self.name, number) {
-            return self.depart("the cluster was force-recovered without this node").await;
+            return self
+                .depart("the cluster was force-recovered without this node")
+                .await;
         }
         if map.cluster() == about.map.cluster()
             && let Some(undone) = map.undone_by(&about.map)

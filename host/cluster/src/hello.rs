@@ -458,7 +458,10 @@ async fn answers_ping(address: &str) -> io::Result<bool> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GreetError {
     /// The hello did not arrive in time.
-    #[error("no handshake message within {HELLO_TIMEOUT:?}; the caller is stalled, cut off or not a node")]
+    #[error(
+        "no handshake message within {HELLO_TIMEOUT:?}; the caller is stalled, cut off or not a \
+         node"
+    )]
     Timeout,
     /// The peer sent no valid hello.
     #[error("invalid handshake message: {0}")]

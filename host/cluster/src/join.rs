@@ -150,7 +150,9 @@ pub enum JoinError {
         why: String,
     },
     /// This node has users and the cluster has none, so its rows would lose their access control.
-    #[error("this node has users but the target cluster has none; add an admin to that cluster first")]
+    #[error(
+        "this node has users but the target cluster has none; add an admin to that cluster first"
+    )]
     Unprotected,
     /// This node's disk or Raft instance failed.
     #[error(transparent)]
@@ -300,7 +302,9 @@ impl Cluster {
         let about = remote.about().await?;
         // The member may have joined another cluster meanwhile, and admitted this node there.
         if about.map.cluster() != cluster {
-            return Err(remote.failed("the contacted node has joined another cluster; try again".into()));
+            return Err(
+                remote.failed("the contacted node has joined another cluster; try again".into())
+            );
         }
         self.begin_log(&about, number, since).await?;
         let text = format!("{} asks to join cluster {cluster}", self.name);

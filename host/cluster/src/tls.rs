@@ -145,7 +145,9 @@ impl Tls {
                  from the same CA",
                 file(files.ca)
             ),
-            Error::InvalidCertificate(error) => format!("the peer's certificate was rejected: {error}"),
+            Error::InvalidCertificate(error) => {
+                format!("the peer's certificate was rejected: {error}")
+            }
             Error::NoCertificatesPresented => {
                 "the peer presented no certificate; start it with --tls-dir".to_owned()
             }

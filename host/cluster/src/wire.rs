@@ -340,7 +340,10 @@ fn decode_exact<'a, T: Deserialize<'a>>(
     let read = bincode::serde::borrow_decode_from_slice(frame, config);
     let (value, length) = read.map_err(|error| malformed(what, &error))?;
     if length < frame.len() {
-        let why = format!("{} bytes are left over after decoding", frame.len() - length);
+        let why = format!(
+            "{} bytes are left over after decoding",
+            frame.len() - length
+        );
         return Err(WireError::Malformed { what, why });
     }
     Ok(value)

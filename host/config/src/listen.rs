@@ -42,7 +42,8 @@ fn resolve(name: &str, port: u16) -> Result<SocketAddr, String> {
     let addresses = (name, port).to_socket_addrs().map_err(|error| {
         format!(
             "cannot resolve {name:?} ({error}); give an IP address, or :{port} to listen on all \
-             interfaces")
+             interfaces"
+        )
     })?;
     addresses
         .min()

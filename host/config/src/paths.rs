@@ -15,7 +15,8 @@ pub fn expand_home(path: &Path) -> Result<PathBuf, String> {
                 .ok_or_else(|| {
                     format!(
                         "cannot expand ~ in {path:?} because the home directory is unknown; set \
-                         HOME or give a full path")
+                         HOME or give a full path"
+                    )
                 })
         }
         _ => Ok(path.to_owned()),
@@ -29,5 +30,6 @@ pub(super) fn literal_warning(text: &str) -> Option<String> {
     let path = path.to_str()?;
     let surprising =
         path.starts_with(['~', '"', '\'']) || path.contains('$') || path.trim() != path;
-    surprising.then(|| format!("{text:?} is used literally as a directory name, without shell expansion"))
+    surprising
+        .then(|| format!("{text:?} is used literally as a directory name, without shell expansion"))
 }

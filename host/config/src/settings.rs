@@ -159,7 +159,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("auto_commit", "auto-commit", "VNODE_AUTO_COMMIT", Switch, "BOOL", auto_commit,
         "With --join: also plan and commit the join, so that the node receives partitions at once"),
     setting!("founding_delay", "founding-delay", "VNODE_FOUNDING_DELAY", Time<0, HOUR>, "TIME", founding_delay,
-        "Delay before a named node with an empty data directory and no --join creates a new cluster; it gives former peers time to contact the node"),
+        "Delay before a named node with an empty data directory and no --join creates a new \
+         cluster; it gives former peers time to contact the node"),
     setting!("assume_restored", "assume-restored", "VNODE_ASSUME_RESTORED", Switch, "BOOL", assume_restored,
         "Assume that the data directory was restored from an older copy, such as a disk snapshot"),
     setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,

@@ -342,10 +342,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
         "n = true",
         "n: expected a whole number without quotes, found a boolean",
     ),
-    (
-        "r = 4",
-        "r: r=4 exceeds the number of replicas (n=3)",
-    ),
+    ("r = 4", "r: r=4 exceeds the number of replicas (n=3)"),
     (
         "n = 2\nw = 3",
         "w: w=3 exceeds the number of replicas (n=2)",
@@ -358,10 +355,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
         "ring_size = 100",
         "ring_size: \"100\" is not a power of two from 8 to 4096",
     ),
-    (
-        "resp = \"7379\"",
-        "resp: \"7379\" is not a listen address",
-    ),
+    ("resp = \"7379\"", "resp: \"7379\" is not a listen address"),
     (
         "resp = \"127.0.0.1:7380\"",
         "resp: http and resp are both 127.0.0.1:7380",

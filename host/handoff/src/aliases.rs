@@ -170,7 +170,9 @@ async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
             }
         }
     } else {
-        tracing::warn!("no room to copy local rows to other replicas; anti-entropy will copy them later");
+        tracing::warn!(
+            "no room to copy local rows to other replicas; anti-entropy will copy them later"
+        );
     }
     state.finish_join(era);
     handoff.transfers().hurry();

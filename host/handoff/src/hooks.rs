@@ -40,7 +40,9 @@ pub(crate) async fn request_handoff(
                 drop(call_hook(runtime, number, &cancelled).await);
             }
             let name = service.name();
-            return Err(Stop::Failed(format!("the guest of {name} refuses the handoff: {why}")));
+            return Err(Stop::Failed(format!(
+                "the guest of {name} refuses the handoff: {why}"
+            )));
         }
         agreed.push(number);
     }

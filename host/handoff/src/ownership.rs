@@ -286,7 +286,10 @@ impl HandoffManager {
             .transfers()
             .enter(which, Phase::Flip, self.runtime.clock.steady_ms())
         {
-            self.log_event(which, "entered the flip phase, in which the partition changes owner");
+            self.log_event(
+                which,
+                "entered the flip phase, in which the partition changes owner",
+            );
         }
         let next = To::Vnode(to, partition, Role::Fallback);
         let occupied = self.runtime.causal_services().filter(|service| {

@@ -343,18 +343,27 @@ impl CommandSpec {
     fn validation_error(&self) -> Option<String> {
         use CommandKind::{Coverage, CoverageWrite, Each, Read, Write};
         if self.arity == 0 {
-            return Some("arity 0 is invalid: the arity counts the command name, so the minimum is 1".into());
+            return Some(
+                "arity 0 is invalid: the arity counts the command name, so the minimum is 1".into(),
+            );
         }
         let keyed = matches!(self.kind, Read | Write | Each);
         match &self.keys {
-            None if keyed => return Some(format!("a command of kind {:?} must declare its keys", self.kind)),
+            None if keyed => {
+                return Some(format!(
+                    "a command of kind {:?} must declare its keys",
+                    self.kind
+                ));
+            }
             Some(_) if matches!(self.kind, Coverage | CoverageWrite) => {
                 return Some("a coverage command must not declare keys".into());
             }
             Some(keys) if keys.first == 0 || keys.step == 0 => {
                 return Some("key positions start at 1 and steps are at least 1".into());
             }
-            None if self.blind => return Some("only a command with keys can be declared `blind`".into()),
+            None if self.blind => {
+                return Some("only a command with keys can be declared `blind`".into());
+            }
             Some(keys) if keyed && self.arity.unsigned_abs() <= keys.first => {
                 return Some(format!(
                     "arity {} is too small for a key at position {}",
@@ -392,10 +401,11 @@ impl CommandSpec {
             Aggregate::Cursor if self.kind != Coverage => {
                 Some("the cursor aggregate needs a command of kind `coverage`".into())
             }
-            Aggregate::Cursor if !self.takes(2) => {
-                Some("a command with the cursor aggregate must accept a cursor as its first \
-                    argument".into())
-            }
+            Aggregate::Cursor if !self.takes(2) => Some(
+                "a command with the cursor aggregate must accept a cursor as its first \
+                    argument"
+                    .into(),
+            ),
             _ => None,
         }
     }

@@ -390,8 +390,7 @@ impl ClusterMap {
                 self.check_other_owner_exists(node)?;
                 match self.member(node)?.status {
                     status @ (MemberStatus::Leaving | MemberStatus::Exiting) => {
-                        let wanted =
-                            "marked down; if the node is permanently lost, remove it with `host \
+                        let wanted = "marked down; if the node is permanently lost, remove it with `host \
                              cluster force-remove`";
                         Err(self.illegal(node, status, wanted))
                     }

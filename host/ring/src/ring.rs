@@ -199,7 +199,9 @@ impl Ring {
         match owner.filter(|_| self.size.contains(partition)) {
             Some(owner) => owner,
             None => unreachable!(
-                "partition {partition} is not on this ring of {} partitions", self.size),
+                "partition {partition} is not on this ring of {} partitions",
+                self.size
+            ),
         }
     }
 

@@ -171,7 +171,9 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
         .is_some_and(|flags| flags.placement == Placement::Single)
         && entry.settings.placement == Placement::Sharded
     {
-        tracing::warn!("{name} stays sharded: the placement can be set only when a service is first deployed");
+        tracing::warn!(
+            "{name} stays sharded: the placement can be set only when a service is first deployed"
+        );
     }
     if entry.pinned
         && service

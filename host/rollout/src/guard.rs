@@ -120,8 +120,10 @@ impl RolloutManager {
         let unchecked = match unchecked.is_empty() {
             true => unchecked,
             false => {
-                format!("; commands not compared because the old version is nondeterministic: \
-                    {unchecked}")
+                format!(
+                    "; commands not compared because the old version is nondeterministic: \
+                    {unchecked}"
+                )
             }
         };
         if let Some(shortfall) = findings.shortfall(commands_min, guard.compared_writes()) {

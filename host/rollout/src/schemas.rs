@@ -155,7 +155,9 @@ async fn migrate_service(
     if migrated_pages > 0 {
         let (name, version) = (service.name(), guest_version.version());
         let schema = guest_version.guest.descriptor().schema_writes;
-        let text = format!("{name} {version}: all values on this node have been migrated to schema {schema}");
+        let text = format!(
+            "{name} {version}: all values on this node have been migrated to schema {schema}"
+        );
         let me = runtime.view().me().clone();
         let epoch = runtime.view().map().epoch();
         runtime

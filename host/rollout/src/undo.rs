@@ -61,8 +61,7 @@ impl RolloutManager {
         self.await_rolled_back(service).await;
         let (view, mut writes) = (self.runtime.view(), Writes::default());
         if view.map().guarding(service) == Guarding::Lifted {
-            let gap =
-                "the rollout is no longer guarded; since the guard was lifted, only the writes of \
+            let gap = "the rollout is no longer guarded; since the guard was lifted, only the writes of \
                  newly added commands have been recorded";
             writes.gaps.push(gap.into());
         }
@@ -133,7 +132,9 @@ impl RolloutManager {
                     );
                 }
                 (None, count, _) => {
-                    return Err(format!("the undo record was full, so {count} writes were not recorded"));
+                    return Err(format!(
+                        "the undo record was full, so {count} writes were not recorded"
+                    ));
                 }
             }
         }
@@ -174,7 +175,9 @@ impl RolloutManager {
                 .iter()
                 .map(|(range, keys)| self.restore(service, &guard, *range, keys));
             for restored in join_all(restores.collect()).await {
-                restored.map_err(|failure| format!("restoring the keys failed; run the restore again: {failure}"))?;
+                restored.map_err(|failure| {
+                    format!("restoring the keys failed; run the restore again: {failure}")
+                })?;
             }
         }
         page.keys = entries()

@@ -149,9 +149,10 @@ impl HealthReport {
         if let Some(why) = self.handoff.transfers().paused()
             && moving > 0
         {
-            let text =
-                format!("{moving} partitions cannot move to their new owners because transfers are \
-                    paused");
+            let text = format!(
+                "{moving} partitions cannot move to their new owners because transfers are \
+                    paused"
+            );
             problems.push(Problem::new("transfers_paused", text, why));
         }
         self.set_first_seen(&mut problems);
@@ -361,8 +362,10 @@ fn marked_down(view: &View) -> impl Iterator<Item = Problem> {
             Problem::new(
                 "member_down",
                 format!("{name} is down: {}", describe_fallbacks(view, name)),
-                format!("restart that node; or run `host cluster force-replace {name} NODE` or \
-                    `host cluster force-remove {name}`, then plan and commit"),
+                format!(
+                    "restart that node; or run `host cluster force-replace {name} NODE` or \
+                    `host cluster force-remove {name}`, then plan and commit"
+                ),
             )
             .about(name.as_str())
         })

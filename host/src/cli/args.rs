@@ -339,7 +339,10 @@ fn plan_name(text: &str) -> Result<String, String> {
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         Ok(text.into())
     } else {
-        Err("expected a plan id of eight hexadecimal digits, as shown by `host cluster plan`".into())
+        Err(
+            "expected a plan id of eight hexadecimal digits, as shown by `host cluster plan`"
+                .into(),
+        )
     }
 }
 

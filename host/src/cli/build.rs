@@ -125,10 +125,12 @@ fn require_target() -> anyhow::Result<()> {
     };
     let library = PathBuf::from(String::from_utf8_lossy(&output.stdout).trim());
     if !output.status.success() || !library.is_dir() {
-        return Err(Failure::new(format!("the Rust target {TARGET} is not installed"))
-            .place(library.display())
-            .next(format!("rustup target add {TARGET}"))
-            .into());
+        return Err(
+            Failure::new(format!("the Rust target {TARGET} is not installed"))
+                .place(library.display())
+                .next(format!("rustup target add {TARGET}"))
+                .into(),
+        );
     }
     Ok(())
 }

@@ -267,8 +267,7 @@ mod tests {
             let answer =
                 json!({"action": "leave", "node": "b", "gives_up": true, "withdrawn": withdrawn});
             let (_, output) = staged("host cluster leave", answer);
-            let ends =
-                "b cancels its join and shuts down; after a restart it forms its own cluster with \
+            let ends = "b cancels its join and shuts down; after a restart it forms its own cluster with \
                  its remaining data\n";
             assert_eq!(output, format!("{ends}{more}"));
         }

@@ -134,8 +134,12 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
     let pending = effects::pending(&client, name);
     let body = client.delete(&format!("/v1/services/{name}?purge={purge}"))?;
     match (pending, purge) {
-        (Some(pending), true) => warn(&format!("the service's pending effects were deleted: {pending}")),
-        (Some(pending), false) => warn(&format!("{pending} stay pending until {name} is deployed again")),
+        (Some(pending), true) => warn(&format!(
+            "the service's pending effects were deleted: {pending}"
+        )),
+        (Some(pending), false) => warn(&format!(
+            "{pending} stay pending until {name} is deployed again"
+        )),
         (None, _) => {}
     }
     effects::check(&client);

@@ -84,9 +84,11 @@ pub(super) fn dev(session: &mut Session<'_>, args: &Dev) -> anyhow::Result<Exit>
         None => Ok(Exit::Ok),
         Some(node) => {
             let status = status.map_or_else(String::new, |status| status.to_string());
-            Err(Failure::new(format!("{node} exited unexpectedly: {status}"))
-                .next("see the node's last log lines above; the other nodes were stopped too")
-                .into())
+            Err(
+                Failure::new(format!("{node} exited unexpectedly: {status}"))
+                    .next("see the node's last log lines above; the other nodes were stopped too")
+                    .into(),
+            )
         }
     }
 }

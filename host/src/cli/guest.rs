@@ -224,8 +224,8 @@ pub(super) fn text(session: &Session<'_>, inspection: &Inspection) -> String {
     )
 }
 
-/// Summarizes interfaces, as in `store, log, 13 from WASI`. Host interfaces are listed by short name,
-/// and WASI interfaces are counted.
+/// Summarizes interfaces, as in `store, log, 13 from WASI`. Host interfaces are listed by short
+/// name, and WASI interfaces are counted.
 fn interfaces(names: &[String]) -> String {
     let short = |name: &String| {
         let name = name.strip_prefix("vnode:host/")?;

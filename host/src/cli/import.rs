@@ -128,8 +128,7 @@ fn copy(session: &mut Session<'_>, copier: Copier, ledger: Ledger) -> anyhow::Re
 
 fn check_service(client: &Client, name: &str) -> anyhow::Result<()> {
     let Services { services, .. } = client.fetch("/v1/services")?;
-    let deploy =
-        "deploy a Redis service with `host service deploy redis --placement single`, or select an \
+    let deploy = "deploy a Redis service with `host service deploy redis --placement single`, or select an \
          existing service with --service";
     let Some(service) = services.iter().find(|service| service.name == name) else {
         let failure = Failure::new(format!("there is no service {name:?} to import into"));

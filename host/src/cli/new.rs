@@ -214,7 +214,9 @@ fn refuse_used(root: &Path) -> Result<(), Failure> {
             "{} exists and is not an empty directory",
             root.display()
         ))
-        .next("use another project name, or move the existing file or directory; nothing was written"));
+        .next(
+            "use another project name, or move the existing file or directory; nothing was written",
+        ));
     }
     Ok(())
 }

@@ -255,7 +255,8 @@ Commit with:  host cluster commit 1a2b3c4d
         assert!(
             text.contains(
                 "  Transfers: 0\n  ! a -> d 64: reassigned without copying data; the replicas on \
-                 a are discarded\n"),
+                 a are discarded\n"
+            ),
             "{text}"
         );
     }
@@ -270,7 +271,8 @@ Commit with:  host cluster commit 1a2b3c4d
             text.contains("a -> b 21 (2.0 MiB), a -> c 21 (over 2.0 MiB)\n"),
             "{text}"
         );
-        let unknown = "  Unknown:   the size of 20 partitions, because their owners did not respond\n";
+        let unknown =
+            "  Unknown:   the size of 20 partitions, because their owners did not respond\n";
         assert!(text.contains(unknown), "{text}");
         let none = changed(|plan| plan["total"] = json!({"bytes": 0, "unknown_partitions": 0}));
         assert!(

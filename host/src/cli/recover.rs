@@ -34,7 +34,8 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
         return Err(Failure::refused(format!("nothing was changed: {WARNING}"))
             .next(
                 "if a majority of the Raft voters is permanently lost, repeat the command with \
-                 --force")
+                 --force",
+            )
             .into());
     }
     // Opening locks the directory, so this fails if the node is running.

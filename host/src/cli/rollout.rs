@@ -111,7 +111,8 @@ fn service_with_open_rollout(client: &Client, restore: bool) -> anyhow::Result<S
         ([], _) => Err(Failure::new("no rollout is under way")
             .next(
                 "start a rollout with `host guest upgrade FILE`, or select a service with \
-                 --service")
+                 --service",
+            )
             .into()),
         (several, _) => {
             let names = several.join(", ");
@@ -245,7 +246,8 @@ pub(super) fn follow(
                     let stages = unverified.join(", ");
                     session.print(&format!(
                         "the new version is unverified in these stages, which received too few \
-                         commands: {stages}\n"))?;
+                         commands: {stages}\n"
+                    ))?;
                 }
                 return finish(session, &rollout, &body);
             }
@@ -294,7 +296,8 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
         if rollout.guard == GuardState::On {
             session.print(
                 "the rollout is still guarded: both versions run each command until enough \
-                 results have been compared\n")?;
+                 results have been compared\n",
+            )?;
         }
         let line =
             "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";

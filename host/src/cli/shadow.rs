@@ -255,9 +255,9 @@ mod tests {
             "service": "kv", "state": state, "running": {"version": "1"}, "shadow": {"version": "2"},
             "partitions": [3, 7], "ran_milliseconds": 30_100, "total": total, "commands": [row],
             "examples": [{"command": "GET", "key": "k7", "what": "reply", "running": "5", "shadow": "6"}],
-            "not_compared": [{"command": "TTL", "why": "only the new version has it"}],
+            "not_compared": [{"command": "TTL", "why": "only the new version has the command"}],
             "memory_bytes": {"running": 1024, "shadow": 2048},
-            "vnodes": [{"partition": 3, "state": "given up", "why": "GET: guest used its budget"}],
+            "vnodes": [{"partition": 3, "state": "given up", "why": "GET: guest exceeded its time budget"}],
         })
     }
 
@@ -265,7 +265,7 @@ mod tests {
     fn shadow_command_waits_for_the_report_and_fails_if_results_differ() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut ended = report("ended", 4);
-        ended["why"] = json!("its time is over");
+        ended["why"] = json!("the requested duration has elapsed");
         let node = FakeNode::with(&[report("running", 0), report("running", 2), ended]);
         let line = format!(
             "host guest shadow {} --service kv --partitions 3,7 --for 30s",
@@ -277,12 +277,12 @@ mod tests {
             output,
             "\
 kv 1, shadow 2   partitions 3, 7
-kv 1, shadow 2   partitions 3, 7   30s   ended: its time is over
+kv 1, shadow 2   partitions 3, 7   30s   ended: the requested duration has elapsed
 COMMAND  COMPARED  REPLIES  EFFECTS  REFUSED  TRAPS  SLOW    P50  BESIDE    P99  BESIDE
 GET            40        4        0        0      0     0  1.2us   3.0us  2.0us       -
 differs    GET k7   reply 5, shadow 6
-failed     partition 3 given up: GET: guest used its budget
-left out   TTL: only the new version has it
+failed     partition 3 given up: GET: guest exceeded its time budget
+left out   TTL: only the new version has the command
 memory     largest guest instance: 1.0 KiB in the running version, 2.0 KiB in the shadow version
 40 compared, 4 differ (4 replies, 0 effects), 0 refused, 0 trapped, 0 too slow
 "

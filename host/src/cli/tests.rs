@@ -302,7 +302,9 @@ fn host_call_sends_a_command_to_the_service_that_defines_it() {
         .unwrap_err();
     let text = render(&error);
     assert!(
-        text.starts_with("error: unknown command \"flush\"\n  next: available commands include SET;"),
+        text.starts_with(
+            "error: unknown command \"flush\"\n  next: available commands include SET;"
+        ),
         "{text}"
     );
 }

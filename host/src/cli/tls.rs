@@ -175,8 +175,7 @@ impl Ca {
                 "{} contains only one of {CA_FILE} and {CA_KEY_FILE}; a CA needs both files",
                 dir.display()
             );
-            let next =
-                "use another directory, or move the existing CA file out of this one; nothing was \
+            let next = "use another directory, or move the existing CA file out of this one; nothing was \
                  written";
             return Err(Failure::new(what).next(next).into());
         }
@@ -353,7 +352,7 @@ mod tests {
             assert_eq!(fs::read(own.join(CA_FILE)).unwrap(), ca);
             assert!(Tls::load(&own, &node(name)).is_ok());
             let error = Tls::load(&own, &node("c")).unwrap_err().to_string();
-            let words = format!("it is for {name}, and this node is c");
+            let words = format!("the certificate is for {name}, but this node is c");
             assert!(error.contains(&words), "{error}");
         }
     }

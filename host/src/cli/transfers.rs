@@ -235,7 +235,10 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
         assert_eq!(requests[0].0, "POST /v1/transfers/pause");
         let (_, output, _) =
             FakeNode::with(&[json!({"node": "b"})]).run("host transfers repair 17");
-        assert!(output.starts_with("b is repairing partition 17"), "{output}");
+        assert!(
+            output.starts_with("b is repairing partition 17"),
+            "{output}"
+        );
     }
 
     #[test]
@@ -258,7 +261,8 @@ hinted     kv               5  a -> d      waiting    0%       12          -    
         let silent = json!({"running": 0, "transfers": [], "silent": ["b"], "limits": {}});
         let node = FakeNode::with(&[silent, none.clone()]);
         let (_, output, _) = node.run("host transfers --watch");
-        let silent = "no transfers\nno response from b, so this list of transfers may be incomplete\n";
+        let silent =
+            "no transfers\nno response from b, so this list of transfers may be incomplete\n";
         assert_eq!(output, format!("{silent}\nno transfers\n"));
         let (_, output, _) = FakeNode::with(&[none]).run("host transfers --watch");
         assert_eq!(output, "no transfers\n");

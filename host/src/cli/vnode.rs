@@ -38,7 +38,8 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
         return Err(Failure::usage(format!("{id:?} is not a vnode"))
             .next(
                 "give SERVICE/PARTITION, such as kv/14, or a partition number; `host vnode list` \
-                 shows all vnodes")
+                 shows all vnodes",
+            )
             .into());
     };
     let client = session.client()?;

@@ -75,7 +75,10 @@ pub(super) fn until(
             Err(error) if error.is_transient() => match others.pop() {
                 Some(other) => {
                     client = client.elsewhere(&other)?;
-                    (format!("the polled node has left the cluster; polling {other} instead"), 0)
+                    (
+                        format!("the polled node has left the cluster; polling {other} instead"),
+                        0,
+                    )
                 }
                 None => (first_line(&error), 0),
             },

@@ -11,10 +11,13 @@ const SHOWN_MAX: usize = 50;
 /// empty string if there are no such keys. `restored` is true if `--restore` has just run.
 pub(super) fn text(writes: &Writes, restored: bool) -> String {
     let kept = match restored {
-        true => "not restored, because the keys were written again later or have moved to another node",
-        false =>
+        true => {
+            "not restored, because the keys were written again later or have moved to another node"
+        }
+        false => {
             "written by the new version; `host guest rollback --restore` restores the previous \
-             values",
+             values"
+        }
     };
     let mut text = keys(&writes.restored, "restored so far") + &keys(&writes.kept, kept);
     if restored && text.is_empty() {

@@ -233,7 +233,9 @@ impl<'a> Run<'a> {
             Ok(match count {
                 0 => Verdict::Skipped(
                     "the guest defers every command from the batch interface to the typed \
-                     interface".into()),
+                     interface"
+                        .into(),
+                ),
                 _ => Verdict::Passed(format!(
                     "{count} commands batched, {} calls through each interface",
                     steps.len()

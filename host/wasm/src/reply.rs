@@ -73,7 +73,9 @@ fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
         Node::BigNumber(digits) => {
             let magnitude = digits.strip_prefix('-').unwrap_or(digits);
             if magnitude.is_empty() || !magnitude.bytes().all(|byte| byte.is_ascii_digit()) {
-                return Err(contract("a big number in the reply is not a decimal integer"));
+                return Err(contract(
+                    "a big number in the reply is not a decimal integer",
+                ));
             }
             write::big_number(out, digits, RESP3);
         }

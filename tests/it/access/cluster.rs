@@ -22,7 +22,7 @@ fn joining_a_cluster_requires_admin_credentials() {
     admin.refused(
         &first,
         &format!("cluster join {}", second.http),
-        "that cluster has none",
+        "the target cluster has none",
     );
     let joining = |name| Starter::new(&["--vnode", "kv", "--join", &seed]).named(name);
     let refused = joining("c@test").spawn().ended();

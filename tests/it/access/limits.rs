@@ -108,7 +108,7 @@ fn a_deploy_user_can_change_only_its_own_services_and_read_users_cannot_see_secr
     ci.refused(
         &node,
         "service set badge --allow-http http://127.0.0.1:1/",
-        "needs admin",
+        "requires the admin role",
     );
     assert!(ci.must(&node, "service show badge").contains("hunter2"));
     for path in ["GET /v1/services", "GET /v1/services/badge"] {
@@ -142,7 +142,7 @@ fn the_last_admin_cannot_be_removed_unless_access_control_is_turned_off() {
         ),
         (
             "user add a/b --role read --password-stdin",
-            "a user's name has",
+            "a user name must have",
         ),
         ("user set root --role read", "must keep one"),
         ("user remove root", "must keep one"),

@@ -87,7 +87,7 @@ fn a_backup_taken_with_a_node_down_restores_all_acknowledged_writes_to_another_c
     let new = settled_cluster(2, &["--ring-size", "8"]);
     new.node(1).refuses(
         &["backup", "restore", &at],
-        &["deletes these services", "--yes"],
+        &["would delete these services", "--yes"],
     );
     new.node(1).must(&["backup", "restore", &at, "--yes"]);
     let node = new.node(2);

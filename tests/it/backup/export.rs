@@ -64,7 +64,7 @@ fn importing_a_malformed_export_file_stores_no_rows() {
             r#"{"key":"b","value":"","schema":99}"#,
             ["line 3", "schema 99"],
         ),
-        ("", ["line 2", "cut short"]),
+        ("", ["line 2", "truncated"]),
     ] {
         let path = file(&format!("{header}\n{row}\n{last}"));
         node.refuses(&["import", path.to_str().unwrap()], &words);

@@ -155,7 +155,9 @@ fn a_refused_join_reports_the_reason() {
     other.node(3).refuses(&join, &sizes);
     // A member of one cluster cannot join another.
     let elsewhere = ["cluster", "join", &other.node(3).http.to_string()];
-    cluster.node(2).refuses(&elsewhere, &["let it leave first"]);
+    cluster
+        .node(2)
+        .refuses(&elsewhere, &["leave that cluster first"]);
     // Two members cannot have the same name.
     other
         .node(2)

@@ -31,7 +31,7 @@ fn joining_a_resp_address_is_refused_with_an_explanation() {
     let resp = cluster.node(1).resp.to_string();
     let words = [
         &*format!("{resp} is for Redis clients"),
-        "give the address that a member's banner calls peer or http",
+        "use the peer or http address that a member prints at startup",
     ];
     cluster.node(2).refuses(&["cluster", "join", &resp], &words);
     let data = cluster.folder().join("third");
@@ -115,13 +115,17 @@ fn joining_the_port_of_an_unrelated_program_reports_that_programs_response() {
     // The node probes each address with HTTP, then with the peer protocol, and finally with RESP if
     // the peer handshake gets no reply.
     for (answer, connections, words) in [
-        (page, 2, "speaks HTTP, and did not say where its node"),
+        (
+            page,
+            2,
+            "speaks HTTP, but did not report a node's peer address",
+        ),
         (
             b"SSH-2.0-OpenSSH_9.2\r\n",
             2,
             "belongs to a program that is not a node",
         ),
-        (b"", 3, "gave no answer to a hello"),
+        (b"", 3, "gave no valid answer to the handshake"),
     ] {
         let (address, serving) = foreign_server(answer, connections);
         let address = address.to_string();
@@ -176,11 +180,8 @@ fn a_join_can_be_cancelled_when_the_cluster_is_unreachable() {
     cluster.join(2);
     cluster.kill(1);
     let said = cluster.node(2).must(&["cluster", "leave"]);
-    assert!(said.contains("gives up joining and ends"), "{said}");
-    assert!(
-        said.contains("No member of that cluster answered"),
-        "{said}"
-    );
+    assert!(said.contains("cancels its join and shuts down"), "{said}");
+    assert!(said.contains("was joining did not respond"), "{said}");
     eventually("the node to exit", || {
         cluster.node_mut(2).has_ended().then_some(())
     });
@@ -229,7 +230,7 @@ fn a_join_is_refused_while_the_cluster_has_no_majority() {
     let join = ["cluster", "join", &address];
     cluster
         .node(third)
-        .refuses(&join, &["cannot let this node in"]);
+        .refuses(&join, &["cannot admit this node"]);
     assert_eq!(cluster.node(third).json("/v1/status")["verdict"], "ok");
     cluster.restart(3 - follower);
     eventually("the node to be admitted to the cluster", || {
@@ -251,7 +252,7 @@ fn refused_start(data: &Path, flags: &[&str]) -> String {
 
 #[test]
 fn a_node_with_a_different_replica_count_can_neither_join_nor_restart() {
-    let words = "has n=3 in the cluster and n=1 on this node; start it with --n 3";
+    let words = "has n=3 in the cluster and n=1 on this node; start this node with --n 3";
     let mut cluster = Cluster::of(2, DISK);
     let first = cluster.node(1).http.to_string();
     let third = cluster.add(&["--n", "1"]);
@@ -274,7 +275,10 @@ fn a_node_does_not_start_on_a_copy_of_a_running_members_data_directory() {
     tests::copy(&cluster.node(2).data, &copy);
     cluster.restart(2);
     let said = refused_start(&copy, &[]);
-    let words = format!("node2@test is running at {}", cluster.node(2).peer);
+    let words = format!(
+        "node2@test, which is still running at {}",
+        cluster.node(2).peer
+    );
     assert!(said.contains(&words), "{said}");
     cluster.agree();
 }

@@ -106,7 +106,7 @@ fn a_plan_reports_how_many_partitions_have_an_unknown_size_because_their_owner_i
         assert_eq!(step["bytes"].is_null(), from_third(&step), "{step}");
     }
     let text = first.must(&["cluster", "plan"]);
-    let words = format!("the size of {unknown} partitions, whose owners do not answer\n");
+    let words = format!("the size of {unknown} partitions, because their owners did not respond\n");
     assert!(text.contains(&words), "{words:?} is not in {text}");
 }
 
@@ -118,13 +118,16 @@ fn a_plan_warns_of_down_nodes_that_send_or_receive_partitions() {
     seen_unreachable(&cluster, 3, &[1]);
     first.must(&["cluster", "leave", "node2@test"]);
     let text = first.must(&["cluster", "plan"]);
-    assert!(text.contains("node3@test is not up and gets "), "{text}");
+    assert!(
+        text.contains("node3@test is not up, but receives "),
+        "{text}"
+    );
     first.must(&["cluster", "clear"]);
     first.must(&["cluster", "down", "node3@test"]);
     let fourth = cluster.add(&[]);
     cluster.join(fourth);
     let text = cluster.node(1).must(&["cluster", "plan"]);
-    let says = |line: &str| line.contains("node3@test is not up and") && line.contains(" gives ");
+    let says = |line: &str| line.contains("node3@test is not up, but") && line.contains(" sends ");
     assert!(text.lines().any(says), "{text}");
 }
 

@@ -311,7 +311,7 @@ fn after_a_resize_partition_numbers_refer_to_the_new_ring() {
         "{seen:?}"
     );
     let repaired = node.must(&["transfers", "repair", "31"]);
-    assert!(repaired.contains("repairs partition 31"), "{repaired}");
+    assert!(repaired.contains("is repairing partition 31"), "{repaired}");
     node.refuses(
         &["transfers", "repair", "32"],
         &["partition 32 is not on a ring of 32"],

@@ -75,26 +75,26 @@ fn nodes_with_and_without_tls_reject_each_other() {
     let dir = folder.path();
     certify(dir, &[]);
     let flags = ["--tls-dir", arg(&dir)];
-    let advice = "start every node of the cluster with --tls-dir, or none";
+    let advice = "use --tls-dir on all nodes of the cluster or on none";
     assert_join_rejected(
         node("plain@test", &[]),
         node("secure@test", &flags),
         &[
-            "refused this node: secure@test takes nodes over TLS only",
+            "refused this node: secure@test accepts peer connections over TLS only",
             advice,
         ],
         &[
             "rejected a peer connection",
-            "secure@test takes nodes over TLS only",
+            "secure@test accepts peer connections over TLS only",
         ],
     );
     assert_join_rejected(
         node("secure@test", &flags),
         node("plain@test", &[]),
-        &["does not speak TLS, and this node does", advice],
+        &["does not speak TLS, but this node does", advice],
         &[
             "rejected a peer connection",
-            "plain@test does not speak TLS, and you do",
+            "plain@test does not speak TLS, but the connecting node does",
         ],
     );
 }
@@ -106,16 +106,22 @@ fn a_node_with_a_certificate_from_another_ca_is_rejected() {
     certify(&ours, &[]);
     certify(&theirs, &[]);
     let ca = theirs.join("ca.pem");
-    let advice = "give all nodes of the cluster certificates of one CA";
+    let advice = "issue all node certificates from the same CA";
     let flags = |dir| ["--tls-dir", arg(dir)];
     assert_join_rejected(
         node("stranger@test", &flags(&theirs)),
         node("secure@test", &flags(&ours)),
         &[
-            &format!("its certificate is signed by no CA of {}", ca.display()),
+            &format!(
+                "the peer's certificate is not signed by any CA in {}",
+                ca.display()
+            ),
             advice,
         ],
-        &["rejected a peer connection", "no TLS: it does not trust"],
+        &[
+            "rejected a peer connection",
+            "handshake failed: the peer does not trust",
+        ],
     );
     // Now make the joining node trust both CAs. Its own certificate is still from the foreign CA,
     // so this time the existing member rejects the connection.
@@ -125,8 +131,14 @@ fn a_node_with_a_certificate_from_another_ca_is_rejected() {
     assert_join_rejected(
         node("stranger@test", &flags(&theirs)),
         node("secure@test", &flags(&ours)),
-        &[&format!("it does not trust {}", own.display()), advice],
-        &["no TLS: its certificate is signed by no CA of", advice],
+        &[
+            &format!("the peer does not trust {}", own.display()),
+            advice,
+        ],
+        &[
+            "handshake failed: the peer's certificate is not signed by any CA in",
+            advice,
+        ],
     );
 }
 
@@ -139,7 +151,7 @@ fn a_node_does_not_start_with_another_nodes_certificate() {
     assert!(good.terminate().status.success());
     let said = refused(&own, "b@test");
     assert!(
-        said.contains("it is for a@test, and this node is b@test"),
+        said.contains("the certificate is for a@test, but this node is b@test"),
         "{said}"
     );
 }
@@ -147,9 +159,9 @@ fn a_node_does_not_start_with_another_nodes_certificate() {
 #[test]
 fn the_start_error_names_an_invalid_or_missing_tls_file() {
     for (name, words) in [
-        ("ca.pem", "there is no certificate in it"),
-        ("node.pem", "there is no certificate in it"),
-        ("node-key.pem", "there is no key in it"),
+        ("ca.pem", "the file contains no certificate"),
+        ("node.pem", "the file contains no certificate"),
+        ("node-key.pem", "the file contains no private key"),
     ] {
         let folder = tempfile::tempdir().unwrap();
         certify(folder.path(), &[]);

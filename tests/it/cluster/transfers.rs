@@ -216,7 +216,10 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
     cluster.agree();
     let number = partition.to_string();
     let said = cluster.node(1).must(&["transfers", "repair", &number]);
-    assert!(said.starts_with("node3@test repairs partition"), "{said}");
+    assert!(
+        said.starts_with("node3@test is repairing partition"),
+        "{said}"
+    );
     (partition, objects)
 }
 
@@ -256,7 +259,7 @@ fn guests_are_notified_of_a_handoff_and_can_postpone_it() {
     cluster.join(2);
     let mut events = cluster.node(1).events();
     cluster.commit();
-    events.wait_for("the guest of traveller refuses: not packed yet");
+    events.wait_for("the guest of traveller refuses the handoff: not packed yet");
     eventually("all transfers to finish", || {
         cluster
             .nodes()

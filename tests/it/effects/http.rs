@@ -99,7 +99,7 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
     ok(node, &format!("HOOK k {url}/"));
     assert_eq!(
         await_dead_letters(node, 1)[0]["error"],
-        "the endpoint answered 500"
+        "the endpoint returned HTTP 500"
     );
 
     node.must(&["service", "set", "courier", "--deny-http", &url]);

@@ -138,7 +138,7 @@ fn the_log_level_changes_while_the_node_runs() {
     assert_eq!(changed, "warn,guest=debug (warn after a restart)\n");
 
     let refused = node.cli(&["node", "log-level", "dbeug"]);
-    assert!(!refused.status.success() && text(&refused).contains("is not a filter"));
+    assert!(!refused.status.success() && text(&refused).contains("is not a valid log filter"));
     assert_eq!(node.json("/v1/log-level")["level"], "warn,guest=debug");
     refuse_a_command(&node);
     let answer = node.request("PUT", "/v1/log-level", Some(r#"{"level": "warn"}"#));

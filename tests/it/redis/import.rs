@@ -348,7 +348,7 @@ fn import_refuses_invalid_sources_and_targets_and_prints_no_password() {
             format!("redis://:cret@{at}"),
             "--replace",
             1,
-            "refuses the user or password",
+            "rejected the user name or password",
         ),
         (
             format!("redis://:se/cret@{at}"),

@@ -78,7 +78,7 @@ fn a_node_that_stores_rows_of_a_service_it_does_not_run_cannot_leave() {
         problem(&without, "service_missing")
     });
     first.must(&["cluster", "leave", "node2@test"]);
-    let reason = "node2@test stores rows of counter but does not run it";
+    let reason = "node2@test cannot move its rows of counter because it does not run that service";
     let plan = first.must(&["cluster", "plan"]);
     assert!(plan.contains(reason), "{plan}");
     first.refuses(&["cluster", "commit"], &[reason]);

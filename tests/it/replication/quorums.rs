@@ -97,51 +97,51 @@ fn step_of(held: &ReplicaValues) -> (String, i64, String, String) {
 fn impossible_quorum_options_are_refused_and_named_in_the_error() {
     let node = Node::in_memory();
     let mut client = node.client();
-    let knows = "it takes N R W PR PW DW NODE_CONFIRMS TIMEOUT, each with a number";
+    let knows = "N, R, W, PR, PW, DW, NODE_CONFIRMS and TIMEOUT, each with a number";
     for (words, error) in [
         (
             "VNODE.WITH N 4 -- GET k",
-            "ERR n=4: the service keeps 3 replicas of each key",
+            "ERR n=4: must be between 1 and 3, the service's number of replicas",
         ),
         (
             "VNODE.WITH N 0 -- GET k",
-            "ERR n=0: the service keeps 3 replicas of each key",
+            "ERR n=0: must be between 1 and 3, the service's number of replicas",
         ),
         (
             "VNODE.WITH R 4 -- GET k",
-            "ERR r=4: it has to be from 1 to n=3",
+            "ERR r=4: must be between 1 and n=3",
         ),
         (
             "VNODE.WITH R 4 -- KEYS *",
-            "ERR r=4: it has to be from 1 to n=3",
+            "ERR r=4: must be between 1 and n=3",
         ),
         (
             "VNODE.WITH R 0 -- GET k",
-            "ERR r=0: it has to be from 1 to n=3",
+            "ERR r=0: must be between 1 and n=3",
         ),
         (
             "VNODE.WITH W 0 -- SET k v",
-            "ERR w=0: it has to be from 1 to n=3",
+            "ERR w=0: must be between 1 and n=3",
         ),
         (
             "VNODE.WITH PR 4 -- GET k",
-            "ERR pr=4: it has to be from 0 to n=3",
+            "ERR pr=4: must be between 0 and n=3",
         ),
         (
             "VNODE.WITH PW 4 -- SET k v",
-            "ERR pw=4: it has to be from 0 to n=3",
+            "ERR pw=4: must be between 0 and n=3",
         ),
         (
             "VNODE.WITH DW 4 -- SET k v",
-            "ERR dw=4: it has to be from 0 to n=3",
+            "ERR dw=4: must be between 0 and n=3",
         ),
         (
             "VNODE.WITH NODE_CONFIRMS 4 -- SET k v",
-            "ERR node_confirms=4: it has to be from 0 to n=3",
+            "ERR node_confirms=4: must be between 0 and n=3",
         ),
         (
             "VNODE.WITH N 1 R 2 -- GET k",
-            "ERR r=2: it has to be from 1 to n=1",
+            "ERR r=2: must be between 1 and n=1",
         ),
         (
             "VNODE.WITH R 2",
@@ -151,9 +151,18 @@ fn impossible_quorum_options_are_refused_and_named_in_the_error() {
             "VNODE.WITH GET k",
             "ERR VNODE.WITH needs a -- before the command",
         ),
-        ("VNODE.WITH X 1 -- GET k", "does not know 'X 1'; it takes"),
-        ("VNODE.WITH FOO -- GET k", "does not know 'FOO'; it takes"),
-        ("VNODE.WITH R -- GET k", "'R' needs a number; it takes"),
+        (
+            "VNODE.WITH X 1 -- GET k",
+            "invalid option 'X 1'; the options are",
+        ),
+        (
+            "VNODE.WITH FOO -- GET k",
+            "unknown option 'FOO'; the options are",
+        ),
+        (
+            "VNODE.WITH R -- GET k",
+            "'R' needs a number; the options are",
+        ),
         ("VNODE.WITH R many -- GET k", knows),
         ("VNODE.WITH R 256 -- GET k", knows),
         ("VNODE.WITH R -1 -- GET k", knows),
@@ -178,9 +187,9 @@ fn impossible_quorum_options_are_refused_and_named_in_the_error() {
     );
     let reply = client.run("VNODE.WITH NODE_CONFIRMS 2 -- SET k v");
     assert!(
-        reply
-            .text()
-            .starts_with("NOREPLICAS wanted w=2 node_confirms=2, and there are only "),
+        reply.text().starts_with(
+            "NOREPLICAS wanted w=2 node_confirms=2, but the only available replicas are "
+        ),
         "{reply:?}"
     );
 }
@@ -229,7 +238,7 @@ fn quorum_options_work_over_http() {
         (400, Some("ERR")),
         "{body}"
     );
-    assert_eq!(body["detail"], "r=4: it has to be from 1 to n=3");
+    assert_eq!(body["detail"], "r=4: must be between 1 and n=3");
 }
 
 /// Finds keys with replicas on three different nodes, one for each position that node `name` can

@@ -87,7 +87,7 @@ fn a_version_that_rejects_valid_commands_is_stopped_at_the_canaries() {
     // The rollout may be stopped either by the higher error rate or by a reply that differs from
     // the old version's.
     let seen = [
-        "failed; with the old version",
+        "commands failed in the new version",
         "answers ERR this make refuses",
     ];
     assert!(seen.iter().any(|words| why.contains(words)), "{why}");
@@ -104,7 +104,10 @@ fn a_version_with_wrong_replies_is_stopped_at_the_canaries() {
         why.contains("BALANCE results differed from the old version"),
         "{why}"
     );
-    assert!(why.contains("7: answers 1, the old version 0)"), "{why}");
+    assert!(
+        why.contains("7, the new version answers 1 and the old version answers 0)"),
+        "{why}"
+    );
     serves_as_before(&cluster);
 }
 
@@ -167,7 +170,7 @@ fn a_version_with_a_higher_p99_latency_is_rolled_back() {
     let cluster = cluster(3, &flags);
     begin(cluster.node(1), "clerk-slow");
     let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
-    assert!(why.contains("99 of 100 commands"), "{why}");
+    assert!(why.contains("p99 command duration"), "{why}");
     serves_as_before(&cluster);
 }
 
@@ -187,7 +190,7 @@ fn a_version_that_uses_more_guest_time_is_stopped_at_the_canaries() {
     });
     let why = why.trim_matches('"');
     assert!(
-        why.starts_with("canary:") && why.contains("in the old version within"),
+        why.starts_with("canary:") && why.contains("us in the old version"),
         "{why}"
     );
     serves_as_before(&cluster);
@@ -239,9 +242,6 @@ fn a_rollout_stage_reports_when_it_has_too_little_traffic() {
     await_version(cluster.nodes(), "1.0.0");
     let how = ["--all-at-once", "--soak", "1s", "--wait", "--unguarded"];
     let shown = node.must(&[&["guest", "upgrade", &guest("clerk-two")][..], &how].concat());
-    assert!(
-        shown.contains("too few commands came to judge it"),
-        "{shown}"
-    );
+    assert!(shown.contains("which received too few commands"), "{shown}");
     await_version(cluster.nodes(), "2.0.0");
 }

@@ -135,7 +135,7 @@ fn a_rollout_plan_lists_the_changes_and_marks_those_that_need_the_force_flag() {
         "clerk 1.0.0 -> 2.0.0",
         "added      DOUBLE",
         "canary: 1 partitions, wave 25%: 16 partitions",
-        "way back   any time before it is finalized",
+        "way back   roll back without data loss",
     ] {
         assert!(plan.contains(line), "{line}: {plan}");
     }

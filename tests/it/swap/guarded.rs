@@ -228,5 +228,5 @@ fn a_guests_hash_map_iteration_order_causes_no_rollback_and_host_check_warns_abo
     });
     let report = tests::text(&tests::run(&["check", &quirks]));
     assert_contains(&report, "POST looks like HTTP");
-    assert_contains(&report, "order of a hash map");
+    assert_contains(&report, "hash map iteration order");
 }

@@ -49,7 +49,7 @@ fn values_are_migrated_on_read_and_rewritten_once_the_rollout_is_finalized() {
     let plan = node.must(&["guest", "plan", &variant]);
     assert!(plan.contains("schema     1 -> 2"), "{plan}");
     assert!(
-        plan.contains("way back   any time before it is finalized"),
+        plan.contains("way back   roll back without data loss"),
         "{plan}"
     );
     node.must(&["guest", "upgrade", &variant, "--soak", "0s"]);
@@ -71,7 +71,7 @@ fn values_are_migrated_on_read_and_rewritten_once_the_rollout_is_finalized() {
         .for_each(|load_client| load_client.await_progress(100));
     node.refuses(
         &["guest", "upgrade", &guest("clerk"), "--service", "clerk"],
-        &["schemas up to 1, and 2 is stored"],
+        &["they have schema 2, but it reads only up to schema 1"],
     );
     let counted = 7 * KEYS as i64 + 2;
     client.run(&format!("ADD all-{counted} -{counted}"));
@@ -134,7 +134,7 @@ fn writes_by_a_node_that_missed_a_rollouts_finalization_are_also_migrated() {
     }
     node.must(&["guest", "finalize"]);
     for mut events in others {
-        events.wait_for("all values here are in schema 2 now");
+        events.wait_for("all values on this node have been migrated to schema 2");
     }
     signal("CONT", &late.pid().to_string());
     for n in 0..KEYS {
@@ -197,8 +197,8 @@ fn a_rollback_does_not_wait_for_the_trial_migration_to_finish() {
 fn a_version_that_cannot_migrate_the_stored_values_never_serves_them() {
     for (variant, words) in [
         ("clerk-migrates-trap", "cannot migrate that"),
-        ("clerk-migrates-loop", "used its budget"),
-        ("clerk-migrates-lossy", "comes back as another one"),
+        ("clerk-migrates-loop", "exceeded its time budget"),
+        ("clerk-migrates-lossy", "changes in a round trip"),
     ] {
         let cluster = cluster(3, MEMORY);
         fill(cluster.node(1), "bad");
@@ -241,7 +241,7 @@ fn a_one_way_migration_needs_force_and_the_old_version_cannot_read_migrated_valu
     let refused = client.run("BALANCE k1");
     assert!(refused.is_error("ERR"), "{refused:?}");
     assert!(
-        format!("{refused:?}").contains("the value is of schema 2"),
+        format!("{refused:?}").contains("the value has schema 2"),
         "{refused:?}"
     );
     assert_eq!(client.run("BALANCE k2"), Reply::Int(7));

@@ -75,7 +75,7 @@ fn deploys_and_removals_fail_no_command_of_other_services() {
     node.refuses(&["service", "show", "carts"], &["was removed"]);
     node.refuses(
         &["service", "deploy", "counter", "--as", "carts"],
-        &["rows of a guest of kv"],
+        &["rows of the guest kv"],
     );
     service(node, "deploy kv --as Carts");
     assert_filled(cluster.node(2), "carts");

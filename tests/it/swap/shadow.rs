@@ -258,7 +258,7 @@ fn a_shadow_run_ends_at_its_time_limit_or_at_a_rollout_and_invalid_runs_are_refu
     let two = guest("clerk-two");
     node.refuses(
         &["guest", "shadow", "--service", "clerk"],
-        &["no version of clerk was tried"],
+        &["no shadow version of clerk has been run"],
     );
     let hostile = guest("hostile");
     let words = ["guest", "shadow", &hostile, "--service", "clerk"];
@@ -277,7 +277,7 @@ fn a_shadow_run_ends_at_its_time_limit_or_at_a_rollout_and_invalid_runs_are_refu
     ];
     node.refuses(&words, &["no command was compared"]);
     let ended = report(node);
-    assert_eq!(ended["why"], "its time is over");
+    assert_eq!(ended["why"], "the requested duration has elapsed");
     assert_eq!(ended["partitions"], serde_json::json!([3, 7]));
     std::thread::scope(|scope| {
         let words = ["guest", "shadow", &two, "--for", "1h"];

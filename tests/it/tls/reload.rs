@@ -77,7 +77,7 @@ fn an_invalid_tls_key_file_is_reported_and_the_old_certificate_stays_in_use() {
     }
     let failed = await_problems(&node, "certificate_reload_failed", 2).join("\n");
     assert!(
-        failed.contains("tls.key: there is no key in it"),
+        failed.contains("tls.key: the file contains no private key"),
         "{failed}"
     );
     assert_eq!(certificates.connect(node.resp).certificate(), old);
@@ -143,7 +143,7 @@ fn peer_connections_use_the_new_certificate_after_a_kubernetes_secret_is_updated
     let first = start("a@test", mount.path().to_str().unwrap());
     let second = start("b@test", new.dir());
     let join = ["cluster", "join", &first.peer.to_string()];
-    second.refuses(&join, &["signed by no CA"]);
+    second.refuses(&join, &["not signed by any CA"]);
 
     link(new.dir(), "..next");
     fs::rename(path("..next"), path("..data")).unwrap();

@@ -121,7 +121,10 @@ fn sends_checksums(env: &impl Fn(&str) -> Option<String>) -> Result<bool, Error>
     match env(name).map(|value| value.to_lowercase()).as_deref() {
         None | Some("when_supported") => Ok(true),
         Some("when_required") => Ok(false),
-        Some(_) => Err(invalid(name, "set the variable to when_supported or when_required")),
+        Some(_) => Err(invalid(
+            name,
+            "set the variable to when_supported or when_required",
+        )),
     }
 }
 

@@ -58,7 +58,10 @@ pub(super) fn check(certificate: &CertificateDer<'_>, now: i64) -> Result<(), St
         return Err(format!("the certificate expired on {}", validity.not_after));
     }
     if now < validity.not_before.timestamp() {
-        return Err(format!("the certificate is not valid before {}", validity.not_before));
+        return Err(format!(
+            "the certificate is not valid before {}",
+            validity.not_before
+        ));
     }
     Ok(())
 }

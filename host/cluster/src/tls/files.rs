@@ -18,8 +18,7 @@ const OWN_NAMES: Names = [CA_FILE, CERTIFICATE_FILE, KEY_FILE];
 /// The names in a Kubernetes TLS secret.
 const SECRET_NAMES: Names = ["ca.crt", CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE];
 
-pub(super) const CA_NEXT: &str =
-    "put the cluster's CA certificate in that file as PEM; \
+pub(super) const CA_NEXT: &str = "put the cluster's CA certificate in that file as PEM; \
     `host tls dev DIR` creates a test CA";
 pub(super) const CERTIFICATE_NEXT: &str = "put this node's CA-signed certificate in that file as \
     PEM; `host tls dev DIR` creates a test certificate";
@@ -148,7 +147,10 @@ impl Files {
     pub(super) fn refused_key(&self, error: &rustls::Error) -> TlsError {
         self.bad_key(match error {
             rustls::Error::InconsistentKeys(_) => {
-                format!("the private key does not match the certificate {}", self.certificate)
+                format!(
+                    "the private key does not match the certificate {}",
+                    self.certificate
+                )
             }
             error => error.to_string(),
         })
@@ -156,7 +158,9 @@ impl Files {
 
     fn bad_key(&self, why: String) -> TlsError {
         let certificate = self.certificate;
-        let next = format!("put the private key of {certificate} in that file, as unencrypted PEM (PKCS #8)");
+        let next = format!(
+            "put the private key of {certificate} in that file, as unencrypted PEM (PKCS #8)"
+        );
         self.unusable(self.key, why, next)
     }
 }

@@ -146,7 +146,10 @@ pub struct Invocation {
 
 /// An HTTP request of a guest.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-#[allow(missing_docs, reason = "the fields are the standard parts of an HTTP request")]
+#[allow(
+    missing_docs,
+    reason = "the fields are the standard parts of an HTTP request"
+)]
 pub struct HttpRequest {
     pub method: String,
     pub url: String,

@@ -133,14 +133,15 @@ impl Grant {
         }
         if self.prefixes.contains("") {
             return Err(
-                "a key prefix must not be empty; to allow every key, omit the prefixes".into());
+                "a key prefix must not be empty; to allow every key, omit the prefixes".into(),
+            );
         }
         match self.role {
-            Role::Admin if *self != Grant::unlimited(Role::Admin) => {
-                Err(
-                    "an admin's access cannot be limited, because an admin can edit any user's \
-                     permissions".into())
-            }
+            Role::Admin if *self != Grant::unlimited(Role::Admin) => Err(
+                "an admin's access cannot be limited, because an admin can edit any user's \
+                     permissions"
+                    .into(),
+            ),
             Role::Deploy if !self.prefixes.is_empty() => Err(
                 "the deploy role cannot be limited by key prefix, because a deployed guest can \
                  access every key"

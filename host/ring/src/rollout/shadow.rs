@@ -178,7 +178,8 @@ pub(super) fn describe(command: &str, found: &Compared) -> String {
         } = example;
         format!(
             " (for {command} {key}, the new version {what} {running} and the old version {what} \
-             {shadow})")
+             {shadow})"
+        )
     });
     format!(
         "{differ} of {compared} {command} results differed from the old version{}",

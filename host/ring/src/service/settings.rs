@@ -208,7 +208,9 @@ impl Settings {
     fn check_replication(&self) -> Result<(), String> {
         let n = self.n;
         if !(1..=N_MAX).contains(&self.replicas()) {
-            return Err(format!("n={n}: the replica count must be from 1 to {N_MAX}"));
+            return Err(format!(
+                "n={n}: the replica count must be from 1 to {N_MAX}"
+            ));
         }
         let counts = [
             ("r", self.r, 1),
@@ -220,7 +222,9 @@ impl Settings {
         ];
         for (name, count, least) in counts {
             if !(least..=n).contains(&count) {
-                return Err(format!("{name}={count}: the value must be from {least} to n={n}"));
+                return Err(format!(
+                    "{name}={count}: the value must be from {least} to n={n}"
+                ));
             }
         }
         Ok(())

@@ -42,8 +42,8 @@ impl Basis {
         self >= Basis::Assumed
     }
 
-    /// Whether the time goes back to a majority of clocks. Only then may the node delete data by it,
-    /// or pass it on to peers.
+    /// Whether the time goes back to a majority of clocks. Only then may the node delete data by
+    /// it, or pass it on to peers.
     pub(super) fn is_verified(self) -> bool {
         self >= Basis::Adopted
     }

@@ -738,6 +738,6 @@ mod tests {
             panic!("the write was retried after a resize");
         };
         assert_eq!(failure.code(), "TIMEOUT");
-        assert!(failure.to_string().contains("may have happened in part"));
+        assert!(failure.to_string().contains("applied only in part"));
     }
 }

@@ -569,7 +569,10 @@ pub(crate) mod tests {
         cell.set_held(true);
         cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
         cell.enqueue_commands(&mut VecDeque::from([request(2)]), 10);
-        assert!(!cell.has_work(), "a cell reserved for a guest swap must not be scheduled");
+        assert!(
+            !cell.has_work(),
+            "a cell reserved for a guest swap must not be scheduled"
+        );
         assert!(cell.take().is_none());
         cell.set_held(false);
         assert!(cell.has_work());

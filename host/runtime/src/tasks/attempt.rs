@@ -192,7 +192,9 @@ async fn invoke(
     };
     let spec = commands.spec(target);
     if !spec.is_some_and(|spec| spec.kind == CommandKind::Write && spec.takes(words.len())) {
-        return Err(reject("is not a write command, or has the wrong number of arguments"));
+        return Err(reject(
+            "is not a write command, or has the wrong number of arguments",
+        ));
     }
     let range = match route::locate(runtime, &commands, target, &words) {
         Ok(Route::One {

@@ -91,8 +91,10 @@ pub(super) fn own_problem(runtime: &Runtime) -> Option<Problem> {
     let distance = distance(error_ms);
     Some(Problem::new(
         "clock_ignored",
-        format!("the system clock is {distance} the time that this node uses, so the node ignores \
-            the system clock"),
+        format!(
+            "the system clock is {distance} the time that this node uses, so the node ignores \
+            the system clock"
+        ),
         "correct this clock; if it is already right, correct the clocks of most other members and \
          wait up to 5 minutes",
     ))

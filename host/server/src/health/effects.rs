@@ -20,9 +20,10 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
         if let count @ 1.. = census.dead {
             let text =
                 format!("{count} timers, messages or requests of {name} have failed permanently");
-            let hint =
-                format!("`host service dead-letters {name}` lists, retries and deletes the failed \
-                    tasks");
+            let hint = format!(
+                "`host service dead-letters {name}` lists, retries and deletes the failed \
+                    tasks"
+            );
             problems.push(Problem::new("dead_letters", text, hint).about(name));
         }
         if let Some(stranded) = census::stranded(runtime, service, &census).first() {

@@ -50,7 +50,8 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
         _ if state.is_quarantined() => (
             "restored_copy",
             "the data directory was restored from an older copy, and is being checked for keys \
-             that have since been deleted".into(),
+             that have since been deleted"
+                .into(),
         ),
         (0, None) => return None,
         (0, Some(peer)) => (
@@ -78,8 +79,10 @@ pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
     let peer = runtime.handover.blocked_by(HANDOVER_PATIENCE)?;
     Some(Problem::new(
         "handover_pending",
-        format!("{peer} does not route commands to this node yet, so this node forwards its \
-            commands to other nodes"),
+        format!(
+            "{peer} does not route commands to this node yet, so this node forwards its \
+            commands to other nodes"
+        ),
         format!("check that {peer} can reach this node's peer address; see `host status` there"),
     ))
 }

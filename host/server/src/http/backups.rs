@@ -212,7 +212,8 @@ pub(super) async fn read_rows(
 ) -> Result<Vec<u8>, Problem> {
     let service = hosted(&node, &name)?;
     let position = position.ok().and_then(|bytes| Position::from_bytes(&bytes));
-    let position = position.ok_or_else(|| invalid("the request body is not a valid page position"))?;
+    let position =
+        position.ok_or_else(|| invalid("the request body is not a valid page position"))?;
     let survey = match service.is_strong() {
         true => None,
         false => Some(survey(node.handoff()).await.map_err(unavailable)?),
@@ -284,8 +285,12 @@ async fn hold_all(
         if !held.map_err(unavailable)? {
             let name = service.name();
             let detail = match step {
-                HoldStep::Begin => format!("too many backups are pausing the message delivery of {name}"),
-                _ => format!("the message delivery of {name} did not stay paused for the whole backup"),
+                HoldStep::Begin => {
+                    format!("too many backups are pausing the message delivery of {name}")
+                }
+                _ => format!(
+                    "the message delivery of {name} did not stay paused for the whole backup"
+                ),
             };
             return Err(Problem::new(StatusCode::CONFLICT, detail).hint("start the backup again"));
         }

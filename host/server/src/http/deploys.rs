@@ -140,8 +140,10 @@ fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
     if old == new {
         return Ok(());
     }
-    let detail = format!("the removed service {name} still has rows of the guest {old}, but the \
-        new guest is named {new}");
+    let detail = format!(
+        "the removed service {name} still has rows of the guest {old}, but the \
+        new guest is named {new}"
+    );
     let hint =
         format!("choose another name with --as, or run `host service remove {name} --purge --yes`");
     Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))

@@ -116,8 +116,10 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
             (0, _) => format!("sends {gives}"),
             _ => format!("receives {gets} and sends {gives}"),
         };
-        Some(format!("{node} is not up, but {does} partitions in this plan; those transfers wait \
-            until the node is back or is force-removed"))
+        Some(format!(
+            "{node} is not up, but {does} partitions in this plan; those transfers wait \
+            until the node is back or is force-removed"
+        ))
     });
     let moving = view.map().versions().iter();
     let moving = moving.filter_map(|(service, versions)| Some((service, versions.under_way()?)));

@@ -339,9 +339,8 @@ pub(super) async fn list_writes(
     let rollout = rollout_of(&view, &service)?;
     if rollout.stage == Stage::Finalized || view.map().guarding(service.name()) == Guarding::Off {
         let detail = "the rollout is unguarded or finalized, so there is no record of its writes";
-        return Err(
-            Problem::new(StatusCode::CONFLICT, detail).hint("`host guest show` shows the state of the rollout")
-        );
+        return Err(Problem::new(StatusCode::CONFLICT, detail)
+            .hint("`host guest show` shows the state of the rollout"));
     }
     let writes = node
         .rollouts()
@@ -364,7 +363,8 @@ pub(super) fn rollout_of<'a>(view: &'a View, service: &Service) -> Result<&'a Ro
     let versions = view.map().versions().get(service.name());
     versions.and_then(Versions::rollout).ok_or_else(|| {
         let detail = format!("{} has had no rollout", service.name());
-        Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest upgrade FILE` starts a rollout")
+        Problem::new(StatusCode::NOT_FOUND, detail)
+            .hint("`host guest upgrade FILE` starts a rollout")
     })
 }
 

@@ -251,8 +251,10 @@ pub(super) fn find(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
 pub(super) fn not_found(node: &Shared, name: &str) -> Problem {
     if node.runtime().registry.service(name).is_some() {
         let detail = format!("the service {name:?} was removed");
-        let hint = format!("the service's rows are kept; run `host service deploy FILE --as \
-            {name}` to serve them again");
+        let hint = format!(
+            "the service's rows are kept; run `host service deploy FILE --as \
+            {name}` to serve them again"
+        );
         return Problem::new(StatusCode::NOT_FOUND, detail).hint(hint);
     }
     let services = node.serving().into_iter();

@@ -79,9 +79,10 @@ pub(super) async fn start_shadow(
              {written}",
             guest.descriptor().version
         );
-        return Err(Problem::new(StatusCode::CONFLICT, detail)
-            .hint("use a version that reads the stored schema; an upgrade to this version would \
-                also be refused"));
+        return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+            "use a version that reads the stored schema; an upgrade to this version would \
+                also be refused",
+        ));
     }
     let within = query.for_ms.map_or(DEFAULT_DURATION, Duration::from_millis);
     if within.is_zero() || within > DURATION_MAX {
@@ -168,7 +169,9 @@ fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Pro
     let owned: Vec<PartitionId> = view.ring().partitions_of(view.me()).collect();
     let count = match (&query.partitions, query.share) {
         (Some(_), Some(_)) => {
-            return Err(unfit("specify either `partitions` or `share`, not both".into()));
+            return Err(unfit(
+                "specify either `partitions` or `share`, not both".into(),
+            ));
         }
         (Some(listed), None) => {
             let size = view.ring().size();
@@ -200,7 +203,10 @@ fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Pro
 
 fn current_report(node: &Shared, service: &Service) -> Result<ShadowReport, Problem> {
     let asked = node.rollouts().shadow(service).ok_or_else(|| {
-        let detail = format!("no shadow version of {} has been run on this node", service.name());
+        let detail = format!(
+            "no shadow version of {} has been run on this node",
+            service.name()
+        );
         Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest shadow FILE` starts a shadow")
     })?;
     Ok(body(node, service, &asked))

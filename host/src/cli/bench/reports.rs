@@ -201,7 +201,9 @@ fn text(file: &Path) -> anyhow::Result<String> {
 fn not_a_report(file: &Path, why: &str, wanted: &str) -> Failure {
     Failure::new(format!("this is not a benchmark report: {why}"))
         .place(file.display())
-        .next(format!("give {wanted} that was written by `host bench run`"))
+        .next(format!(
+            "give {wanted} that was written by `host bench run`"
+        ))
 }
 
 #[cfg(test)]

@@ -28,10 +28,12 @@ pub(super) fn python(dir: &Path) -> anyhow::Result<PathBuf> {
         Ok(toml::from_str::<Pyproject>(text)?.project)
     })?;
     if !dir.join(PYTHON_SCRIPT).is_file() {
-        return Err(Failure::usage(format!("the build script {PYTHON_SCRIPT} is missing"))
-            .place(dir.display())
-            .next("copy sdk/ from a project made with `host new NAME --lang python`")
-            .into());
+        return Err(
+            Failure::usage(format!("the build script {PYTHON_SCRIPT} is missing"))
+                .place(dir.display())
+                .next("copy sdk/ from a project made with `host new NAME --lang python`")
+                .into(),
+        );
     }
     let needs = "Python 3.11 or later, with venv";
     run(dir, "python3", &[PYTHON_SCRIPT], needs)?;

@@ -118,7 +118,8 @@ impl Fleet {
         let mut state = self.state();
         let data = state.data.as_ref().context("`host dev` is shutting down")?;
         let name = format!("node{}", state.nodes.len() + 1);
-        let program = std::env::current_exe().context("cannot find the path of the running executable")?;
+        let program =
+            std::env::current_exe().context("cannot find the path of the running executable")?;
         let mut command = Command::new(program);
         command
             .args(["run", "--storage", "memory", "--color", "never"])

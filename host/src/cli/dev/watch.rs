@@ -51,13 +51,12 @@ impl Source {
         match path.canonicalize() {
             Ok(folder) if Language::of(&folder).is_some() => Ok(Source::Project(folder)),
             Ok(file) if file.is_file() => Ok(Source::Component(file)),
-            _ => Err(
-                Failure::usage(
-                    "the path is neither a component nor a project with a Cargo.toml, \
-                     pyproject.toml or package.json")
-                    .place(path.display())
-                    .next("go to a guest's directory, or make one with `host new NAME`"),
-            ),
+            _ => Err(Failure::usage(
+                "the path is neither a component nor a project with a Cargo.toml, \
+                     pyproject.toml or package.json",
+            )
+            .place(path.display())
+            .next("go to a guest's directory, or make one with `host new NAME`")),
         }
     }
 

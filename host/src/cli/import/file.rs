@@ -149,7 +149,9 @@ fn check(
     }
     while let Some(line) = lines.next()? {
         let (key, object) = match line {
-            _ if has_ended => return Err(lines.bad("unexpected line after the export's end marker")),
+            _ if has_ended => {
+                return Err(lines.bad("unexpected line after the export's end marker"));
+            }
             Line::Header(_) => return Err(lines.bad("only the first line can be a header")),
             Line::Row(key, object) => (key, object),
             Line::End => {
@@ -158,23 +160,19 @@ fn check(
             }
         };
         if is_private(&key) && !is_origin {
-            let why =
-                "to import a guest's private rows, the service must have the same name, placement \
+            let why = "to import a guest's private rows, the service must have the same name, placement \
                  and key hash as the exported service";
-            return Err(lines
-                .bad(why)
-                .next(
-                    "nothing was imported; deploy the service with the name and settings that it \
-                     had when it was exported"));
+            return Err(lines.bad(why).next(
+                "nothing was imported; deploy the service with the name and settings that it \
+                     had when it was exported",
+            ));
         }
         let versions = ObjectRef::parse(&object)
             .into_iter()
             .flat_map(|one| one.versions());
         let mut found = versions.map(|version| version.content().schema);
         if let Some(schema) = found.find(|schema| !schemas.contains(schema)) {
-            return Err(lines.bad(&format!(
-                "the guest cannot read values of schema {schema}"
-            )));
+            return Err(lines.bad(&format!("the guest cannot read values of schema {schema}")));
         }
         rows.total += 1;
         rows.private += usize::from(is_private(&key));

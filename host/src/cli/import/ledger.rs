@@ -65,10 +65,10 @@ impl Ledger {
             };
             if remaining == -1 || remaining_before.is_some_and(|before| remaining > before) {
                 return Err(
-                    Failure::refused("another import into this service is running")
-                        .next(
-                            "wait for the other import to finish; its lease is stored in the key \
-                             vnode-import:lease"),
+                    Failure::refused("another import into this service is running").next(
+                        "wait for the other import to finish; its lease is stored in the key \
+                             vnode-import:lease",
+                    ),
                 );
             }
             if remaining_before.replace(remaining).is_none() {

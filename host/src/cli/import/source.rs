@@ -287,7 +287,8 @@ impl Source {
             let failure = match error.kind() {
                 ErrorKind::Parse => Failure::new("the source does not speak RESP")
                     .next("give the port that Redis clients use, without TLS"),
-                _ => Failure::new(format!("the source server does not respond: {error}")).next(RUN_AGAIN),
+                _ => Failure::new(format!("the source server does not respond: {error}"))
+                    .next(RUN_AGAIN),
             };
             failure.place(&self.name)
         })
@@ -326,15 +327,20 @@ impl Source {
             Some("NOPERM") => "use a user with the permissions `~* +@read +info +select`",
             _ => "check that the source is a working Redis or Valkey, and run the import again",
         };
-        let what = format!("the source server replied to {what} with {}", wire::describe(reply));
+        let what = format!(
+            "the source server replied to {what} with {}",
+            wire::describe(reply)
+        );
         Failure::new(what).place(&self.name).next(next)
     }
 }
 
 fn unreachable(name: &str, error: &RedisError) -> Failure {
     let failure = match error.kind() {
-        ErrorKind::AuthenticationFailed => Failure::new("the source server rejected the user name or password")
-            .next("check the URL and REDISCLI_AUTH; percent-encode / ? # @ and % in a URL"),
+        ErrorKind::AuthenticationFailed => {
+            Failure::new("the source server rejected the user name or password")
+                .next("check the URL and REDISCLI_AUTH; percent-encode / ? # @ and % in a URL")
+        }
         _ => Failure::new(format!("cannot connect to the source: {error}"))
             .next("check the source's address and database number with redis-cli"),
     };

@@ -221,15 +221,16 @@ impl fmt::Display for Summary {
         if !types.is_empty() {
             writeln!(f, "  {}", types.join(", "))?;
         }
-        let why =
-            "an earlier import left these keys partly copied; they are copied again if they still \
+        let why = "an earlier import left these keys partly copied; they are copied again if they still \
              exist in the source";
         self.leftovers_removed.write(f, "removed", why)?;
         for (reason, keys) in &self.skipped {
             keys.write(f, "skipped", reason.text())?;
         }
         for (database, count) in &self.other_databases {
-            let why = format!("in database {database} (append /{database} to the URL to import that database)");
+            let why = format!(
+                "in database {database} (append /{database} to the URL to import that database)"
+            );
             writeln!(f, "skipped {}: {why}", keys(*count))?;
         }
         if self.hashes_with_field_ttls > 0 {

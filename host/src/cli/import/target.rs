@@ -251,7 +251,10 @@ impl Target {
             let patience = self.timeout.saturating_mul(PATIENCE_TIMEOUTS);
             if last_progress.elapsed() > patience {
                 let patience = humantime::format_duration(patience);
-                let what = format!("service {} did not respond for {patience}: {why}", self.service);
+                let what = format!(
+                    "service {} did not respond for {patience}: {why}",
+                    self.service
+                );
                 return Err(Failure::new(what).next(format!("see `host status`, then {RUN_AGAIN}")));
             }
             // Retry on the next node, because the current node may be draining or partitioned from

@@ -121,7 +121,10 @@ fn cluster_wait_polls_another_member_after_the_polled_node_leaves() {
     let node = FakeNode::with(&[leaving(other.url()), moves(&[("a", "b", 1)])]);
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
-    let left = format!("the polled node has left the cluster; polling {} instead", other.url());
+    let left = format!(
+        "the polled node has left the cluster; polling {} instead",
+        other.url()
+    );
     assert_eq!(
         output,
         format!("1 of 64 partitions are still moving: a -> b 1; a is leaving\n{left}\nsettled\n")

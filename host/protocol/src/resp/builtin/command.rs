@@ -149,7 +149,8 @@ pub(super) fn vnode_help(call: &mut Call<'_>) -> After {
         std::iter::once(title).chain(commands)
     });
     let title = std::iter::once("Commands of the node:".to_owned());
-    let last = "COMMAND DOCS lists all commands; HELP <command> in redis-cli describes one.".to_owned();
+    let last =
+        "COMMAND DOCS lists all commands; HELP <command> in redis-cli describes one.".to_owned();
     let lines = title.chain(ours).chain(guests).chain([last]);
     call.reply(&Value::Array(lines.map(Value::simple).collect()))
 }

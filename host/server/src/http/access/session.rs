@@ -54,8 +54,11 @@ pub(in crate::http) async fn log_in(
         .await
         // The parser's error could quote the password.
         .map_err(|_| {
-            Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "the request body is not a valid login request")
-                .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#)
+            Problem::new(
+                StatusCode::UNPROCESSABLE_ENTITY,
+                "the request body is not a valid login request",
+            )
+            .hint(r#"send {"user": "NAME", "password": "PASSWORD"}"#)
         })?;
     let credentials = Credentials::new(Some(login.user.as_bytes()), login.password.0.as_bytes());
     let access = &node.runtime().access;

@@ -259,7 +259,8 @@ pub(in crate::http) async fn import_rows(
         change.row.hash = service.placement.hash_of(change.row.key);
         check_imported(&service, change).map_err(|why| {
             let key = change.row.key.escape_ascii().to_string();
-            invalid(format!("the row \"{key:.80}\" {why}")).hint("correct or remove the row's line in the import file")
+            invalid(format!("the row \"{key:.80}\" {why}"))
+                .hint("correct or remove the row's line in the import file")
         })?;
     }
     if !query.dry_run {

@@ -46,8 +46,7 @@ fn into_bytes(argument: Argument) -> Result<Vec<u8>, Problem> {
                 .hint("send text as a JSON string, and binary data as padded standard base64")
         }),
         Argument::Inexact(number) => {
-            let hint =
-                "send a number as a string if it has a decimal point or an exponent, or exceeds 64 \
+            let hint = "send a number as a string if it has a decimal point or an exponent, or exceeds 64 \
                  bits";
             Err(invalid(format!("the number {number:?} may have lost precision")).hint(hint))
         }
