@@ -399,7 +399,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
     ),
     ("vnode = [\"kv\", \"kv\"]", "vnode: \"kv\" is given twice"),
     ("vnode = [\"\"]", "vnode: the guest name is empty"),
-    ("log = \"inof\"", "log: \"inof\" is not a filter"),
+    ("log = \"inof\"", "log: \"inof\" is not a valid log filter"),
     (
         "auto_commit = 2",
         "auto_commit: \"2\" is neither true nor false",
@@ -412,7 +412,7 @@ const INVALID_FILES: &[(&str, &str)] = &[
         "sync_interval = \"5M\"",
         "sync_interval: \"5M\" is not a time from 1ms to 1h: M in \"5M\" means months",
     ),
-    ("log = \"a=b=c\"", "log: \"a=b=c\" is not a filter"),
+    ("log = \"a=b=c\"", "log: \"a=b=c\" is not a valid log filter"),
     (
         "[limits]\nargs_max = 1",
         "limits.args_max: \"1\" is not a whole number from 2 to 65535",
