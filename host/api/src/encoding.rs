@@ -64,7 +64,7 @@ macro_rules! string_enum {
             fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
                 utoipa::openapi::ObjectBuilder::new()
                     .schema_type(utoipa::openapi::Type::String)
-                    .description(Some($doc.trim()))
+                    .description(Some(concat!($($doc),+).trim()))
                     .enum_values(Some([$($text),+]))
                     .into()
             }

@@ -13,7 +13,7 @@ const ROUNDS: usize = 25;
 const SEED: &str = "SIM_PRINT";
 
 fn in_a_process(seed: u64) -> Vec<String> {
-    let test = "same::the_same_seed_gives_the_same_run";
+    let test = "same::simulation_produces_the_same_trace_for_the_same_seed";
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
         .env(SEED, seed.to_string())
