@@ -177,7 +177,8 @@ pub(crate) struct TagWatch<'a> {
 }
 
 impl TagWatch<'_> {
-    /// Waits for a change since the last call.
+    /// Waits until a watched tag changes. Returns immediately if one has changed since the last
+    /// call.
     pub(crate) async fn changed(&self) {
         self.changes.notified().await;
     }

@@ -87,7 +87,7 @@ impl ServiceRegistry {
         hosted.filter(|name| !here.contains(name)).collect()
     }
 
-    /// The index of the next service; `None` once all have been used.
+    /// The index that the next installed service will get. `None` if no index is left.
     pub fn next_index(&self) -> Option<u16> {
         let used = self.all().count();
         u16::try_from(used).ok().filter(|_| used < SERVICE_SLOTS)
@@ -104,7 +104,7 @@ impl ServiceRegistry {
         own.unwrap_or_else(|| Consistency::single(self.request_timeout))
     }
 
-    /// Counts a reply that a client of this node gets.
+    /// Counts a client reply in the command's traffic metrics.
     pub fn count_answer(&self, target: GuestCommand, ended: Ended) {
         if let Some(service) = self.at(target.service) {
             service.traffic.counters(target.command, None).count(ended);
@@ -112,8 +112,8 @@ impl ServiceRegistry {
     }
 }
 
-/// Applies the names and settings in `map` to the services, and retires those that `map` has purged
-/// or given another placement. Call this before routing anything by that map.
+/// Applies the names and settings in `map` to the services. Retires each service that `map` has
+/// purged or whose placement has changed. Call this before routing any request with that map.
 pub fn follow(runtime: &Runtime, map: &ClusterMap) {
     for service in runtime.services() {
         service.follow_name(map);

@@ -1,4 +1,4 @@
-//! Keeps the replicas of each range equal.
+//! Keeps the replicas of each range in sync.
 //!
 //! `quorum` replicates commands on the executors. The other modules run as tasks: they compare and
 //! repair replicas, remove tombstones, record which replicas are complete, and hand ranges over

@@ -12,7 +12,8 @@ use super::queue::Queue;
 use crate::Runtime;
 use crate::peer::rpc::{Rpc, call_optional};
 
-/// Keeps a queue and a sender for each other member, for as long as the node runs.
+/// Maintains one queue and one sender task for each other cluster member. Runs until the node
+/// stops.
 pub async fn run(runtime: Arc<Runtime>) {
     let (mut views, mut tasks) = (runtime.router.views(), JoinSet::new());
     let mut senders: BTreeMap<NodeName, tokio::task::AbortHandle> = BTreeMap::new();

@@ -61,7 +61,7 @@ impl Subscription {
     /// Adds a topic.
     ///
     /// # Errors
-    /// Names the limit that the topic would exceed.
+    /// Fails if the topic's name is too long or the client has too many subscriptions.
     pub fn add(&self, topic: &Topic) -> Result<(), String> {
         let mut topics = self.topics.lock();
         if topic.name().len() > NAME_BYTES_MAX {

@@ -80,8 +80,9 @@ impl CommandTable {
             match owners.get(name) {
                 Some(owner) => *owner == service,
                 // The guest has declared a low-priority claim to this unprefixed command name. The
-                // service gets the name only if no other guest claims it, and only if the service
-                // owns other unprefixed names. That excludes a second service with the same guest.
+                // service gets the name only if no other guest claims it and the service already
+                // owns other unprefixed names. A second service that runs the same guest therefore
+                // does not get it.
                 None if yielded.contains(&(service, name)) => {
                     !claimed.contains(name) && (is_unadopted || owning.contains(service))
                 }
@@ -104,7 +105,7 @@ impl CommandTable {
         self
     }
 
-    /// The size of the ring by which commands are routed.
+    /// The ring size used to route commands.
     pub fn ring_size(&self) -> RingSize {
         self.size
     }
@@ -125,8 +126,8 @@ impl CommandTable {
         guest_version.command(number(target))
     }
 
-    /// Extra details of a command: the positions of keys whose number is given by a count argument,
-    /// and how the command's replies convert to RESP2.
+    /// A command's extra details: where its keys are if an argument gives the key count, and how
+    /// its replies convert to RESP2.
     #[inline]
     pub fn details(&self, target: GuestCommand) -> Details {
         let mut versions = self
@@ -154,8 +155,8 @@ impl CommandTable {
     /// Checks that a command can run during a rollout.
     ///
     /// # Errors
-    /// Only the new version has the command, and some replica of `range` does not run that version
-    /// yet. Without a range, all partitions must run it.
+    /// Fails if only the new version has the command and some replica of `range` does not run that
+    /// version yet. If `range` is `None`, all partitions must run the new version.
     pub fn check_active(
         &self,
         target: GuestCommand,

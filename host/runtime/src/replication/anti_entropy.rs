@@ -1,10 +1,11 @@
 //! Active anti-entropy: repairs diverged replicas, even if the affected keys are never read.
 //!
-//! The owner of a range's first partition compares its replica with each other one, for all ranges
-//! in turn: the roots of two hash trees, then their leaves, then the rows of the differing leaves,
-//! as in Dynamo (§4.7) and riak_kv (`riak_kv_index_hashtree`, `riak_kv_exchange_fsm`). Writes in
-//! flight make trees differ briefly, so the leaves are fetched twice and only those that differ
-//! both times are repaired. Differing objects are merged in both directions.
+//! The owner of a range's first partition compares its replica with each of the other replicas, for
+//! each range in turn. It compares the roots of the two hash trees, then their leaves, then the
+//! rows of the differing leaves, as in Dynamo (§4.7) and riak_kv (`riak_kv_index_hashtree`,
+//! `riak_kv_exchange_fsm`). Writes in flight make trees differ briefly, so the leaves are fetched
+//! twice and only those that differ both times are repaired. Differing objects are merged in both
+//! directions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,8 +80,8 @@ pub async fn exchange(runtime: Arc<Runtime>) {
     }
 }
 
-/// The ranges that this node compares: those whose first partition it owns, in every replicated
-/// service that is due.
+/// Lists the ranges whose first partition this node owns, for every replicated service that is due
+/// for anti-entropy.
 fn ranges_to_compare(
     runtime: &Runtime,
     activity: &mut Activity,
@@ -145,7 +146,7 @@ pub(crate) async fn compare(
 
 /// Two replicas of a range.
 pub struct Pair<'a> {
-    /// The node that compares.
+    /// The node that runs the comparison.
     pub runtime: &'a Runtime,
     /// The service whose rows are compared.
     pub service: &'a Arc<Service>,
@@ -306,7 +307,8 @@ impl Pair<'_> {
         Ok((own, other, next.map(<[u8]>::to_vec)))
     }
 
-    /// Copies the rows whose digests differ from `from` to `to`. Returns the amount sent.
+    /// Copies rows from the replica `from` to the replica `to` if their digests differ. Returns the
+    /// amount sent.
     async fn send(
         &self,
         (from, held): (To<'_>, &Digests),

@@ -1,5 +1,5 @@
-//! Passes the coordination of causal ranges between a node and the replicas that substitute for it,
-//! so that no range has two coordinating replicas during a graceful restart.
+//! Hands coordination of a node's causal ranges to substitute replicas during a graceful restart,
+//! and takes it back afterwards. This ensures that no range has two coordinating replicas.
 //!
 //! To [`stop`], a node makes its peers delay new commands for it. It waits until all earlier
 //! commands are answered, and then makes the peers route around it.
@@ -37,8 +37,8 @@ const LINKS_WITHIN: Duration = Duration::from_secs(10);
 /// The handover stage that a node announces to its peers. Variant order is wire format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
-    /// The sender has restarted. The peer responds with true once it has links to the sender, and
-    /// has no unanswered commands that it sent to the sender's substitutes.
+    /// The sender has restarted. The peer responds with true once it has links to the sender and
+    /// the sender's substitutes have answered all of the peer's commands.
     Returned,
     /// The sender is about to stop, so the peer must delay new commands for it. The peer responds
     /// with true once its earlier commands are answered.
@@ -79,7 +79,8 @@ impl Handover {
         self.is_linked.load(Ordering::Acquire)
     }
 
-    /// The peer that keeps the node from resuming, if that has lasted for longer than `patience`.
+    /// The peer that has blocked this node from resuming coordination for longer than `patience`,
+    /// if any.
     pub fn blocked_by(&self, patience: Duration) -> Option<NodeName> {
         let (peer, since) = self.blocked.lock().clone()?;
         (since.elapsed() > patience).then_some(peer)
@@ -105,8 +106,8 @@ impl Handover {
     }
 }
 
-/// Whether other replicas may have coordinated this node's ranges while it was down, judging by the
-/// view at its start.
+/// Whether other replicas may have coordinated this node's ranges while it was down. `view` is the
+/// node's view at startup.
 pub(crate) fn is_returning(view: &View) -> bool {
     view.nodes().len() > 1 && view.ring().owners().contains(view.me())
 }
@@ -160,7 +161,7 @@ async fn await_links(runtime: &Runtime) {
     }
 }
 
-/// Opens the data links in both directions each time that the node has caught up.
+/// Opens the data links in both directions whenever this node finishes catching up.
 ///
 /// A failed link refuses requests until it is reconnected. Links fail while a node starts and while
 /// it is quarantined. A quarantine may begin even after the node has resumed coordinating.
@@ -238,7 +239,7 @@ async fn set_duty(runtime: &Runtime, duty: Duty) {
 }
 
 /// Hands this node's ranges to the substitute replicas. `drained` must complete once this node's
-/// clients have their replies. A slow command or peer is awaited only for a short timeout.
+/// clients have their replies. A short timeout limits the wait for slow commands and peers.
 pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let view = runtime.view();
     let pause = async |peer| {

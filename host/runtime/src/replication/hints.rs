@@ -16,7 +16,7 @@ use crate::replication::transfer::{Kind, TransferKey};
 /// The rows that this node stores for a partition that another node owns.
 #[derive(Clone)]
 pub struct Hint {
-    /// The number of its vnode's cell.
+    /// The index of the cell that holds the partition's vnode.
     pub seat: usize,
     /// The service.
     pub service: Arc<Service>,
@@ -26,7 +26,7 @@ pub struct Hint {
     pub objects: u64,
     /// The bytes stored here.
     pub bytes: u64,
-    /// Until when the rows are retained, if they have already been handed off.
+    /// The end of the retention period, if the rows have already been handed off.
     pub kept_until: Option<Instant>,
 }
 

@@ -18,8 +18,8 @@ use crate::replication::state::persist::save;
 use crate::replication::state::{Lineage, member_number, peers_up};
 use crate::{Runtime, join_all};
 
-/// The delay before the node's lineage is sent again to the peers that have not received it since
-/// this start.
+/// The retry interval for sending this node's lineage to peers that have not received it since
+/// startup.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
 /// How long a data link waits for the control link, which comes up at about the same time.
 const CONTROL_LINK_WITHIN: Duration = Duration::from_millis(500);
@@ -32,7 +32,7 @@ pub struct Summary {
     member: u64,
     lineage: Lineage,
     quarantined: bool,
-    /// The services for which the sender has hints for the receiver.
+    /// The services in which the sender holds hints destined for the receiver.
     hinted: BTreeSet<String>,
 }
 
@@ -47,8 +47,8 @@ pub enum Action {
     Save,
 }
 
-/// Sends this node's lineage to every member after a start, and polls the members that have hints
-/// for this node. Runs for as long as the node does.
+/// Sends this node's lineage to every member after startup, and polls the members that hold hints
+/// for this node. Runs until the node stops.
 pub async fn announce(runtime: Arc<Runtime>) {
     let mut changes = runtime.replica_state.changes();
     let mut informed = BTreeSet::new();
@@ -81,7 +81,7 @@ pub async fn announce(runtime: Arc<Runtime>) {
     }
 }
 
-/// Checks that rows may flow over a new data link to a peer.
+/// Exchanges lineages with a peer to check that rows may be replicated over a new data link.
 pub(crate) async fn clear_link(runtime: &Runtime, peer: &NodeName) -> Result<(), String> {
     let started = Instant::now();
     loop {

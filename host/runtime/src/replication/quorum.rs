@@ -113,7 +113,7 @@ impl Replicator {
         }
     }
 
-    /// Sets the counters in which replica answers are recorded for the metrics.
+    /// Sets the metrics counters for replica responses.
     pub(crate) fn count_in(&mut self, counters: Arc<ReplicaRequests>) {
         self.counters = counters;
     }
@@ -135,8 +135,8 @@ impl Replicator {
         self.fanout.on_view_changed(old, new);
     }
 
-    /// Called when a request is routed again, perhaps through other nodes. If the request carries a
-    /// write to a replica, the client replies that were delegated to that replica are taken back.
+    /// Called when a request is rerouted, possibly through other nodes. If the request replicates a
+    /// write, this cancels the delegation of client replies to its target replica.
     pub(crate) fn on_resubmitted(&mut self, reply_to: &ReplyTo) {
         if let Some((request, replica)) = self.waiting_at(reply_to)
             && let Purpose::Write(written) = &mut request.purpose
@@ -153,7 +153,8 @@ impl Replicator {
         }
     }
 
-    /// Periodic upkeep: closes old rejoin windows and records the state of the local store.
+    /// Periodic maintenance: closes expired rejoin windows and records whether the local store is
+    /// read-only.
     pub(crate) fn on_tick(&mut self, now: Instant, store_is_read_only: bool) {
         self.rejoin_window.close_expired(now);
         self.read_only = store_is_read_only;
@@ -253,7 +254,8 @@ fn start_uncounted(port: &mut impl Port, deadline: Instant, purpose: Purpose) ->
     in_flight(port).insert(QuorumRequest::new(view, &[], quorum, deadline, purpose))
 }
 
-/// Starts to wait for one answer of a local vnode. Returns the address for that answer.
+/// Registers a request that waits for a single response. Returns the reply address for that
+/// response.
 fn wait_for_one(port: &mut impl Port, deadline: Instant, purpose: Purpose) -> ReplyTo {
     let id = start_uncounted(port, deadline, purpose);
     port.replicator().address(id, 0)

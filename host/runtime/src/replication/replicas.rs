@@ -15,14 +15,13 @@ use vnode_ring::{Holder, KeyHash, NodeName, Object, PartitionId, ReplicaKind, Ro
 use crate::scheduler::inbox::Message;
 use crate::{REPLY_GRACE, Runtime};
 
-/// A value for a request's retry counter that is so high that the request is never rerouted to
-/// another replica.
+/// A retry count high enough to prevent a request from being rerouted to another replica.
 const TRIED: u8 = u8::MAX - 1;
 
 /// The vnode that a request is sent to.
 #[derive(Clone, Copy)]
 pub enum To<'a> {
-    /// A replica of a preference list, or its current fallback.
+    /// A replica in a preference list, or its current fallback.
     Holder(Holder),
     /// A vnode on a given node, regardless of the preference lists. The request is never rerouted.
     Vnode(&'a NodeName, PartitionId, Role),
@@ -65,7 +64,8 @@ pub struct Replica {
     pub version: Option<String>,
 }
 
-/// The vnodes that hold a range, in the order of preference: for a strong service its in-sync set.
+/// The vnodes that hold a range, in preference order. For a strong service, this is the range's
+/// in-sync set.
 pub fn holders(view: &View, service: &Service, range: PartitionId) -> Vec<Holder> {
     if !service.is_strong() {
         return view.preferred(range, service.n());
@@ -180,7 +180,7 @@ pub async fn merge_durably(
         .map(drop)
 }
 
-/// The released name of [`merge_durably`].
+/// Deprecated alias of [`merge_durably`].
 #[deprecated(since = "0.1.2", note = "renamed to `merge_durably`")]
 pub async fn entrust(
     runtime: &Runtime,

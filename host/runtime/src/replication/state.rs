@@ -1,4 +1,4 @@
-//! The node's single record of which of its replicas are complete and safe to serve.
+//! Records which of this node's replicas are complete and safe to serve.
 //!
 //! Reads, readiness, status and `settled` are all derived from this record.
 //!
@@ -141,7 +141,7 @@ impl ReplicaState {
         this
     }
 
-    /// Adopts a view. To be called before its partitions are served.
+    /// Updates the replica state for a new view. Call this before serving that view's partitions.
     pub fn follow(&self, view: &Arc<View>) {
         self.change(|state| {
             let before = std::mem::replace(&mut state.view, Arc::clone(view));
@@ -190,7 +190,7 @@ impl ReplicaState {
         self.change(|state| state.services.push(service));
     }
 
-    /// The view that was adopted last.
+    /// The view most recently passed to [`Self::follow`].
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.lock().view)
     }
@@ -308,21 +308,21 @@ impl ReplicaState {
         });
     }
 
-    /// Whether a peer has delivered its hints for the writes that this node missed before its
-    /// start.
+    /// Whether a peer has delivered its hints for the writes that this node missed before it
+    /// started.
     pub fn has_caught_up_with(&self, peer: &NodeName) -> bool {
         self.lock().readiness.has_caught_up_with(peer)
     }
 
-    /// The peers whose hints keep this node from being ready.
+    /// The peers whose hints this node must receive before it is ready.
     pub fn awaited(&self) -> Vec<NodeName> {
         let state = self.lock();
         state.readiness.awaited(&state.view).cloned().collect()
     }
 
-    /// Merges the lineage of the peer with member number `number`, and checks whether that lineage
-    /// shows that this node's store has lost data. If so, only rows written before `started_ms` can
-    /// be suspected of belonging to deleted keys.
+    /// Merges the lineage of the peer with member number `number`, and checks whether it shows that
+    /// this node's store has lost data. If so, only rows written before `started_ms` may belong to
+    /// deleted keys.
     pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
         self.change(|state| {
             let Some(me) = member_number(&state.view) else {
@@ -357,8 +357,8 @@ impl ReplicaState {
         state.readiness.has_heard_all(&state.view) && !self.is_quarantined()
     }
 
-    /// While the store is quarantined, the time before which its rows may belong to keys that were
-    /// deleted since. `None` otherwise.
+    /// While the store is quarantined, rows written before this time may belong to keys that have
+    /// since been deleted. `None` if the store is not quarantined.
     pub fn suspect_before_ms(&self) -> Option<u64> {
         self.lock().record.suspect_before_ms
     }
@@ -421,8 +421,8 @@ impl State {
     }
 
     /// Marks the replicas of newly deployed services as complete, since a new service has no rows
-    /// to miss. A node that is still catching up skips this, because a service that is new to that
-    /// node may already have rows elsewhere.
+    /// yet. A node that is still catching up skips this, because a service that is new to that node
+    /// may already have rows elsewhere.
     fn complete_new_services(&mut self, before: &View) {
         if !self.readiness.has_caught_up() {
             return;
@@ -466,7 +466,7 @@ fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Recor
             // An older release wrote this store, most likely with the cluster's initial `n`. Assume
             // that this many replicas are complete.
             (true, _) => view.map().n(),
-            // A new single-node cluster has no rows to miss.
+            // A new single-node cluster has no rows yet, so all replicas are complete.
             (false, 1) => service.n(),
             (false, _) => 0,
         };
@@ -501,7 +501,7 @@ pub(crate) fn peers_up(view: &View) -> impl Iterator<Item = &NodeName> {
         .filter(|node| *node != view.me() && view.is_up(node))
 }
 
-/// The number that identifies this node's membership.
+/// This node's member number in the cluster map.
 pub(crate) fn member_number(view: &View) -> Option<u64> {
     Some(view.map().members().get(view.me())?.card.number)
 }

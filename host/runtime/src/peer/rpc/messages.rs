@@ -1,4 +1,5 @@
-//! Payloads of RPCs whose handlers are in the crates above. Field order is wire format.
+//! Payloads of RPCs that are handled by higher-level crates. Field order is part of the wire
+//! format.
 
 use serde::{Deserialize, Serialize};
 use vnode_ring::{NodeName, PartitionId};
@@ -10,7 +11,7 @@ use crate::replication::transfer::Kind;
 pub struct Receive {
     /// The sender.
     pub from: NodeName,
-    /// Why the rows move.
+    /// The reason for the transfer.
     pub kind: Kind,
     /// The partition whose rows are transferred.
     pub partition: PartitionId,
@@ -29,7 +30,7 @@ pub struct ComponentRpc {
     pub from: u64,
 }
 
-/// A request to check which of these rows another replica stores unchanged.
+/// Asks another replica which of these rows it stores with the same digest.
 #[derive(Serialize, Deserialize)]
 pub struct Verify {
     /// The name of the service.
@@ -52,6 +53,6 @@ pub struct UndoRpc {
     pub rollout: u64,
     /// The last key of the previous page.
     pub after: Option<Vec<u8>>,
-    /// Whether to restore the keys as well.
+    /// Whether to restore the keys in addition to listing them.
     pub restore: bool,
 }

@@ -1,4 +1,4 @@
-//! The RPCs of monitoring. Variant and field order are wire format.
+//! Monitoring RPCs. Variant and field order are part of the wire format.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub enum Observe {
     },
 }
 
-/// How often the clients of one node use a key.
+/// The request rate for one key, counted over the clients of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct KeyRate {
     /// The name of the service.
@@ -47,7 +47,8 @@ pub struct LogLines {
 pub struct LogLine {
     /// Milliseconds since 1970.
     pub time_ms: u64,
-    /// The partition that logged the line; `None` if the guest call had commands of several vnodes.
+    /// The partition that logged the line. `None` if the guest call ran commands for several vnodes
+    /// at once.
     pub partition: Option<u16>,
     /// `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,

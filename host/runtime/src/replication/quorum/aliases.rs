@@ -48,7 +48,7 @@ pub(super) fn redirect(port: &mut impl Port, mut request: Box<Request>) -> Optio
 }
 
 /// Whether the local vnode of `partition` meets every quorum by itself, because all other replicas
-/// of `range` are its idle aliases.
+/// of `range` are idle aliases of that vnode.
 pub(super) fn is_sole(
     port: &impl Port,
     (service, partition, range): (u16, PartitionId, PartitionId),

@@ -24,8 +24,8 @@ use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
 /// The set of pulled digests is cleared when it reaches this size.
 const PULLED_MAX: usize = 16 * 1024;
 
-/// The digests of remote tags whose rows a local vnode has already merged. Each digest is specific
-/// to the actor of that vnode.
+/// The tag digests, reported by remote replicas, for which a local vnode has already merged the
+/// rows. Each digest is specific to that vnode's actor.
 #[derive(Default)]
 pub(super) struct Pulled(BTreeSet<u64>);
 
@@ -42,7 +42,7 @@ impl Pulled {
 pub(super) enum Step {
     /// The local vnode merges some rows.
     Merge(Box<Request>),
-    /// A replica sends its next rows of a tag.
+    /// Fetches the next page of a tag's rows from another replica.
     Pull(Box<Pull>),
     /// Records that all rows of the tag with this digest are merged.
     Remember(u64),
@@ -89,8 +89,8 @@ impl CatchUp {
         }
     }
 
-    /// Each page has a timeout of its own, so that a large tag is merged even if these commands
-    /// time out.
+    /// Requests the next page of a tag's rows. Each page has its own timeout, so a large tag is
+    /// fully merged even if the waiting commands time out.
     fn request_page(self, port: &mut impl Port, pull: Box<Pull>) {
         let mut request = Box::new(Request {
             work: Work::Page,

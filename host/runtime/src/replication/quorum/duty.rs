@@ -52,7 +52,7 @@ impl Replicator {
     }
 }
 
-/// Whether a command's quorum needs one of the replicas that `is_away` selects.
+/// Whether a command cannot reach its quorum without the replicas for which `is_away` returns true.
 fn needs_any(port: &impl Port, request: &Request, is_away: impl Fn(&Holder) -> bool) -> bool {
     let wanted = &request.consistency;
     let holders = port.view().holders(request.range, wanted.n.into());

@@ -23,8 +23,8 @@ pub(super) const HEDGE_AFTER: Duration = Duration::from_millis(25);
 /// One in this many reads queries all replicas, as does the first read after an idle `PAUSE`.
 pub(super) const SAMPLE_EVERY: u32 = 64;
 const PAUSE: Duration = Duration::from_millis(100);
-/// After a read repair, every read queries all replicas for this long, since a stale replica rarely
-/// lacks only one key.
+/// After a read repair, every read queries all replicas for this long, since a replica that is
+/// stale for one key is usually stale for others too.
 const THOROUGH_FOR: Duration = Duration::from_secs(5);
 
 /// One executor's state for choosing the replicas of its reads.
@@ -32,8 +32,8 @@ const THOROUGH_FOR: Duration = Duration::from_secs(5);
 pub(super) struct Fanout {
     last_read: Option<Instant>,
     since_sample: u32,
-    /// Whether the next fetch must go to all replicas. Set when a command is picked for a read from
-    /// all replicas before its fetch is sent.
+    /// Whether the next fetch must go to all replicas. Set when a command has been chosen to query
+    /// all replicas but its fetch has not been sent yet.
     owes_sample: bool,
     thorough_until: Option<Instant>,
     /// The nodes that responded only after a quorum was met. The value is a sequence number that is

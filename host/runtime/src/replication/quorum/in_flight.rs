@@ -5,8 +5,9 @@ use tokio::time::Instant;
 
 use super::request::{Purpose, QuorumRequest};
 
-/// A generation in the upper 32 bits and a slot in the lower ones. Slots are reused; the generation
-/// keeps a late answer from counting for the slot's next request.
+/// Identifies a quorum request: a generation in the upper 32 bits and a slot index in the lower 32.
+/// Slots are reused, so the generation prevents a late response from being counted for a newer
+/// request in the same slot.
 pub(super) type RequestId = u64;
 
 /// The requests of one executor.

@@ -11,10 +11,11 @@ use vnode_store::{Commit, Verdict};
 
 use super::Replicator;
 
-/// What a [`Replicator`] needs from its surroundings. The executor implements it.
+/// The interface through which a [`Replicator`] uses the rest of the node. The executor implements
+/// it.
 ///
-/// Methods that take `&self` are queries. Effects take `&mut self`, happen at once, and may call
-/// the replicator again before they return.
+/// Methods that take `&self` are queries. Methods that take `&mut self` have immediate side
+/// effects, and may call back into the replicator before they return.
 pub(crate) trait Port {
     /// The replicator that this port serves.
     fn replicator(&self) -> &Replicator;
@@ -22,7 +23,7 @@ pub(crate) trait Port {
     /// Mutable access to the replicator.
     fn replicator_mut(&mut self) -> &mut Replicator;
 
-    /// The view by which requests are routed.
+    /// The view used to route requests.
     fn view(&self) -> &Arc<View>;
 
     /// The description of a request's command.
@@ -50,7 +51,7 @@ pub(crate) trait Port {
     /// Whether the holder's node is shutting down gracefully, and will soon be seen as down.
     fn is_stopping(&self, holder: &Holder) -> bool;
 
-    /// The far end of an inbound link, if that link comes from the holder's node.
+    /// The remote endpoint of an inbound link, if that link comes from the holder's node.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd>;
 
     /// Whether the local store refuses writes.
@@ -59,11 +60,11 @@ pub(crate) trait Port {
     /// Whether a local commit may be acknowledged. `on_disk` overrides the `sync` setting.
     fn durability(&self, commit: Commit, on_disk: bool) -> Verdict;
 
-    /// The current replicas of a request that was created before a resize. Each is paired with the
-    /// old ring's partition that its rows came from.
+    /// For a request created before a resize, returns its replicas in the current ring. Each
+    /// replica is paired with the old-ring partition that its rows came from.
     fn replicas_after_resize(&self, request: &Request) -> Vec<(Holder, PartitionId)>;
 
-    /// Whether a request names partitions of the current ring. May adopt a newer view.
+    /// Whether a request's partitions refer to the current ring. May switch to a newer view.
     fn fits_ring(&mut self, request: &Request) -> bool;
 
     /// Queues a request for its local vnode.
@@ -75,7 +76,7 @@ pub(crate) trait Port {
     /// Sends a request that predates a resize to the vnodes that now have its rows.
     fn send_after_resize(&mut self, request: Box<Request>);
 
-    /// Routes a command again, by the newest view.
+    /// Routes a command again, using the newest view.
     fn retry(&mut self, request: Box<Request>);
 
     /// Defers a command until the view or the executor's coordination mode changes, then routes it

@@ -1,4 +1,4 @@
-//! The path of a quorum read, in order.
+//! The steps of a quorum read, in order.
 //!
 //! 1. The local vnode looks up the digests of the command's keys.
 //! 2. [`Replicator::on_keys_looked_up`] sends them in a [`Work::Fetch`] to the replicas that
@@ -184,8 +184,8 @@ impl Read {
             .map(|(local, theirs)| (local.hash, theirs))
     }
 
-    /// Builds one step that pulls a tag's rows, for each tag in which a replica may have writes
-    /// that the local vnode lacks.
+    /// Builds a pull step for each tag in which a replica may have writes that the local vnode
+    /// lacks.
     fn pulls(&self, holders: impl Iterator<Item = Holder>) -> Vec<Step> {
         let mut pulls = Vec::new();
         for (replica, from) in holders.enumerate() {
@@ -210,7 +210,7 @@ impl Read {
         batches.map(|rows| merge_of(&rows, &self.fetch)).collect()
     }
 
-    /// The objects of a replica that differ from the local ones.
+    /// The objects that a replica returned because they differ from the local copies.
     fn objects_from(&self, replica: usize) -> Batch {
         let mut rows = UniqueRows::default();
         for (nth, answer) in self.parse(replica).into_iter().flatten().enumerate() {
@@ -286,7 +286,7 @@ pub(super) fn row_key<'a>(fetch: &'a Request, nth: usize, held: &Held) -> RowKey
     }
 }
 
-/// A request that merges `rows` into the vnode that made `fetch`. Its timeout starts now.
+/// Builds a request that merges `rows` into the vnode that sent `fetch`. Its timeout starts now.
 pub(super) fn merge_of(rows: &Batch, fetch: &Request) -> Box<Request> {
     Box::new(Request {
         work: Work::Merge,

@@ -27,7 +27,7 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// Maximum pending repairs. Further ones are dropped and left to anti-entropy.
 const PENDING_MAX: usize = 1024;
 
-/// A read that found a difference and waits to be repeated.
+/// A read that found diverged replicas and will be repeated after [`SETTLE_TIME`].
 pub(super) struct PendingReadRepair {
     since: Instant,
     read: Read,
@@ -39,7 +39,7 @@ impl PendingReadRepair {
     }
 }
 
-/// A repair that waits for the local objects.
+/// A read repair that is waiting for the local vnode to return its objects.
 pub(super) struct Repair {
     /// The fetch that reads the local objects.
     fetch: Box<Request>,

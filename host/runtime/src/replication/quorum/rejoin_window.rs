@@ -1,4 +1,5 @@
-//! The period after a member's return in which a coordinating replica may have missed writes.
+//! Tracks the period after a member comes back up, during which a coordinating replica may be
+//! missing writes.
 //!
 //! A plain `SET` does not read the other replicas, because a key's coordinating replica has seen
 //! all writes to the key. That is not true just after this node or another node has returned, since
@@ -14,8 +15,8 @@ use vnode_ring::{NodeName, PartitionId, View};
 
 use crate::replication::handover::is_returning;
 
-/// How long after a member's return writes read from a quorum first. It allows for hinted handoff,
-/// which may take seconds.
+/// For this long after a member comes back up, each write does a quorum read first. This leaves
+/// time for hinted handoff, which may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
 /// The members that have returned recently, and when.

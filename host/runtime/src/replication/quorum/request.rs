@@ -1,4 +1,4 @@
-//! One request that waits for several replicas, and what each has answered so far.
+//! The state of one quorum request, including each replica's response so far.
 //!
 //! A request starts when a local vnode has committed a write or looked up the keys of a read. Its
 //! clients get their replies as soon as the outcome is certain, which a [`Collector`] decides. It
@@ -32,13 +32,13 @@ pub(super) type AnswerBytes = SmallVec<[u8; 16]>;
 /// A replica's answer in one word, for traces and errors: `ok`, `incomplete` or an error code.
 type Status = Cow<'static, str>;
 
-/// What a request waits for.
+/// The operation that a quorum request performs.
 pub(super) enum Purpose {
     /// The replicas merge the rows of a local write.
     Write(Written),
     /// The replicas report their objects for the keys of some commands.
     Read(Read),
-    /// The local vnode merges what one replica reported to a read.
+    /// The local vnode merges the objects that one replica returned for a read.
     Merge(CatchUp),
     /// One replica sends a page of a tag's rows for a read.
     Pull(Box<Pull>, CatchUp),
@@ -93,7 +93,7 @@ impl ReplicaAnswer {
         }
     }
 
-    /// How the answer counts towards the quorum, and its status.
+    /// Returns how the response counts towards the quorum, and its status text.
     pub(super) fn classify(&self) -> (Answer, Status) {
         match is_done(&self.bytes) {
             Some(_) if self.bytes.starts_with(INCOMPLETE) => (Answer::Absent, "incomplete".into()),
@@ -121,7 +121,7 @@ struct Replica {
 }
 
 impl Replica {
-    /// The replica as the quorum counts it: an incomplete owner counts as a fallback.
+    /// The holder to use for quorum counting. An incomplete owner counts as a fallback.
     fn counts_as(&self) -> Holder {
         match self.incomplete {
             true => Holder {
@@ -218,8 +218,8 @@ impl QuorumRequest {
         }
     }
 
-    /// The position of the first earlier replica that is on the same node as the replica at
-    /// `position`, if any.
+    /// Finds the first replica before `position` that is on the same node as the replica at
+    /// `position`. Returns its position.
     pub(super) fn first_on_node_of(&self, position: usize) -> Option<usize> {
         let node = self.replicas.get(position)?.holder.node;
         let mut earlier = self.replicas.iter().take(position);
@@ -445,7 +445,7 @@ impl QuorumRequest {
     }
 }
 
-/// A replica for an error message: `p14 node1@host (fallback, node3@host is down)`.
+/// Formats a replica for an error message: `p14 node1@host (fallback, node3@host is down)`.
 pub(super) fn describe_replica(view: &View, holder: &Holder) -> String {
     let partition = holder.partition;
     let fallback = match holder.role {

@@ -12,7 +12,8 @@ use super::request::{AnswerBytes, Purpose, describe_replica};
 use super::trace::Traced;
 use super::{Port, in_flight};
 
-/// The error that rejects a write before it runs, if too few owners or nodes are up.
+/// Returns an error if too few owners or nodes are up to meet a write's quorum. The write is then
+/// rejected before it runs.
 pub(super) fn unreachable_quorum(view: &View, request: &Request) -> Option<Failure> {
     let wanted = &request.consistency;
     let holders = view.holders(request.range, wanted.n.into());

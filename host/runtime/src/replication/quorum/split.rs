@@ -9,8 +9,8 @@ use super::in_flight::RequestId;
 use super::request::Purpose;
 use super::{Port, in_flight, start_uncounted};
 
-/// Starts to wait for `parts` responses, whose combined result goes to `to`. Returns one reply
-/// address for each part.
+/// Registers a request that waits for `parts` responses and sends their combined result to `to`.
+/// Returns one reply address for each part.
 pub(crate) fn wait_for_parts(
     port: &mut impl Port,
     to: ReplyTo,

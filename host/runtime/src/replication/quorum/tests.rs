@@ -1,4 +1,5 @@
-//! A port that records effects, for tests of the replicator without sockets, threads or guests.
+//! A mock [`Port`] that records side effects, for testing the replicator without sockets, threads
+//! or guests.
 
 mod aliases;
 mod duty;
@@ -40,7 +41,8 @@ struct Sent {
     delegated: Vec<(u64, Vec<u8>)>,
 }
 
-/// One of three nodes that each hold a replica of `range`.
+/// A mock port for one node. By default the cluster has three nodes, each with a replica of
+/// `range`.
 struct TestPort {
     replicator: Replicator,
     view: Arc<View>,
@@ -57,7 +59,8 @@ struct TestPort {
     has_gap: bool,
     /// The local vnode's digest of the key, if it is available.
     digest: Option<u64>,
-    /// The state of the later replicas on this node, if they are aliases of the local one.
+    /// The alias state of this node's other replicas of `range`, if they are aliases of the replica
+    /// at `local`.
     aliases: Option<AliasState>,
     read_only: bool,
     durability: Verdict,
@@ -153,7 +156,7 @@ impl TestPort {
         })
     }
 
-    /// The view in which the node of one replica is down.
+    /// Returns a view in which the given replica's node is down.
     fn view_without(&self, replica: usize) -> View {
         let mut up: BTreeSet<NodeName> = self.view.nodes().iter().cloned().collect();
         up.remove(&self.view.nodes()[usize::from(self.holders[replica].node)]);
@@ -351,7 +354,7 @@ fn spec(name: &str, kind: CommandKind) -> CommandSpec {
     }
 }
 
-/// A settled cluster with 8 partitions.
+/// Builds a cluster map with 8 partitions and no pending changes.
 fn cluster(nodes: u64) -> ClusterMap {
     let name = |number| NodeName::new(&format!("node{number}@test")).unwrap();
     let guest = GuestCard {

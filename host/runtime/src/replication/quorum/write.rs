@@ -1,4 +1,4 @@
-//! The path of a write, in order.
+//! The steps of a write, in order.
 //!
 //! 1. [`Replicator::on_command`] admits the command and queues it for the local vnode.
 //! 2. The vnode runs it and commits. [`Replicator::on_write_committed`] gets the rows and the
@@ -8,7 +8,7 @@
 //! 5. `decide` waits until the outcome is certain, and `succeed` releases the reply.
 //! 6. `finish` ends the request when all replicas have answered.
 //!
-//! Reads and commands that run on every replica share all steps but the second.
+//! Reads use the same steps except step 2. So do commands that run on every replica.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ use super::{
 };
 
 impl Replicator {
-    /// Takes a request for a local vnode. If it is a client's command, this node coordinates it.
+    /// Handles a request addressed to a local vnode. If it is a client's command, this node
+    /// coordinates it.
     pub(crate) fn on_command(port: &mut impl Port, request: Box<Request>) {
         Self::on_witnessed(port, request, None);
     }
@@ -388,7 +389,8 @@ impl Replicator {
     }
 }
 
-/// Whether a matching forwarded digest makes the command's quorum read unnecessary.
+/// Whether the command can skip its quorum read because the forwarding node's digest matches the
+/// local digest.
 fn is_witnessed(port: &mut impl Port, request: &Request, witness: Option<u64>) -> bool {
     witness.is_some()
         && request.trace.is_none()

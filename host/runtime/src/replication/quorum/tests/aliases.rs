@@ -1,5 +1,5 @@
-//! Tests of replicas that share a node. In a cluster of two nodes, the first and the last replica
-//! share one.
+//! Tests of replicas that share a node. In a two-node cluster, the first and the last replica are
+//! on the same node.
 
 use vnode::replica::DONE;
 use vnode::request::{Request, Work};
@@ -32,7 +32,7 @@ fn replica_meets_the_quorum_alone_if_all_other_replicas_are_its_aliases() {
 }
 
 #[test]
-fn replica_that_backs_all_other_replicas_replies_once_its_write_is_durable() {
+fn write_is_acknowledged_once_locally_durable_if_all_other_replicas_are_aliases() {
     let mut port = port(1, AliasState::Idle);
     port.durability = Verdict::Wait;
     set(&mut port, |command| command.consistency.w = 3);
@@ -55,7 +55,7 @@ fn alias_replica_counts_towards_the_write_quorum_but_a_second_node_must_still_re
 }
 
 #[test]
-fn alias_replica_stores_new_writes_while_it_is_being_refilled_with_its_own_rows() {
+fn alias_replica_stores_new_writes_while_it_is_being_refilled() {
     let mut port = port(1, AliasState::Filling);
     set(&mut port, |_| {});
     let merges = port.queued.iter().map(|one| (one.work, one.partition));
@@ -93,7 +93,7 @@ fn alias_redirects_requests_to_its_backing_replica_unless_they_target_its_own_ro
 }
 
 #[test]
-fn command_run_on_every_replica_counts_the_backing_replicas_result_for_a_remote_alias() {
+fn remote_alias_shares_its_backing_replicas_result_when_a_command_runs_on_all_replicas() {
     for (result, reply) in [(":1\r\n", ":1\r\n"), ("-ERR no\r\n", "-NOREPLICAS")] {
         let mut port = TestPort::of(2, 1);
         port.commands[usize::from(SET)].kind = CommandKind::Each;
@@ -119,7 +119,7 @@ fn read_waits_for_a_second_node_even_if_two_local_replicas_have_responded() {
 }
 
 #[test]
-fn two_local_replicas_form_a_read_quorum_after_a_peer_fails_unless_this_node_just_stalled() {
+fn two_local_replicas_form_a_read_quorum_if_a_peer_fails_except_after_a_local_stall() {
     for has_stalled in [false, true] {
         let mut port = port(2, AliasState::Idle);
         port.replicator.set_stalled(has_stalled);

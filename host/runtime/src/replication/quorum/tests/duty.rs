@@ -12,7 +12,7 @@ fn set(port: &mut TestPort, duty: Duty) {
 }
 
 #[test]
-fn restarted_node_tracks_a_command_forwarded_to_a_substitute_replica_until_it_is_answered() {
+fn restarted_node_tracks_a_forwarded_command_until_it_is_answered() {
     let mut port = TestPort::new();
     set(&mut port, Duty::Deferring);
     set(&mut port, Duty::Resuming);

@@ -289,7 +289,7 @@ fn page(hashes: &[u64]) -> Vec<u8> {
 }
 
 #[test]
-fn rows_of_a_tag_are_not_fetched_from_a_replica_whose_digest_is_equal_empty_or_missing() {
+fn read_fetches_no_tag_rows_if_the_remote_digest_is_equal_empty_or_missing() {
     for theirs in [&[TAG.digest][..], &[0], &[]] {
         let mut port = TestPort::new();
         get_with_tag(&mut port, theirs);
@@ -299,7 +299,7 @@ fn rows_of_a_tag_are_not_fetched_from_a_replica_whose_digest_is_equal_empty_or_m
 }
 
 #[test]
-fn rows_of_a_tag_that_differs_between_replicas_are_fetched_once_before_the_command_runs() {
+fn read_fetches_tag_rows_only_once_if_the_remote_digest_differs() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     for hashes in [&[TAG.hash][..], &[TAG.hash, TAG.hash + 1]] {

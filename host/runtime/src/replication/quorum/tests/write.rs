@@ -109,7 +109,7 @@ fn write_fails_as_soon_as_the_write_quorum_becomes_impossible() {
 }
 
 #[test]
-fn write_that_needs_a_down_owner_is_refused_before_it_runs() {
+fn write_is_rejected_before_it_runs_if_a_required_owner_is_down() {
     let mut port = TestPort::new();
     port.view = Arc::new(port.view_without(2));
     let mut command = port.command(SET);
@@ -166,7 +166,7 @@ fn fallback_that_replaces_an_owner_does_not_count_towards_the_pw_quorum() {
 }
 
 #[test]
-fn a_write_whose_replicas_are_unknown_after_a_resize_fails() {
+fn write_fails_if_its_replicas_are_unknown_after_a_resize() {
     let mut port = TestPort::new();
     let mut command = port.command(SET);
     command.range = PartitionId::from_id(100);
