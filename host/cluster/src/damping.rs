@@ -1,4 +1,5 @@
-//! Flap damping: delays marking an unstable node as up. Pure: callers pass in the time.
+//! Flap damping: delays marking an unstable node as up. The module reads no clock; callers pass in
+//! the time.
 //!
 //! A node that goes down is reported at once, so that fallbacks take over. Its first recovery is
 //! also reported at once, but a node that keeps going down must stay up for increasingly long
@@ -22,7 +23,8 @@ pub const STAY_UP_FIRST: Duration = Duration::from_millis(500);
 /// The longest time that a node must stay up.
 pub const STAY_UP_MAX: Duration = Duration::from_secs(8);
 
-/// Failures remembered per node. More would not lengthen the delay.
+/// Maximum number of failures remembered per node. Further failures would not lengthen the damping
+/// delay.
 const DOWNS_MAX: usize = 8;
 
 /// How long a newly known member is presumed to be up before it has been heard from. Without this
@@ -43,8 +45,8 @@ pub struct Sight {
 }
 
 impl Sight {
-    /// Adds the `members` that have never been seen up, recording them as down since `begun`, the
-    /// time at which observation started.
+    /// Adds the `members` that have never been seen up, and records them as down since `begun`.
+    /// `begun` is the time at which this node started monitoring its peers.
     #[must_use]
     pub fn with_missing<'a>(
         mut self,
@@ -58,7 +60,8 @@ impl Sight {
     }
 }
 
-/// Tracks when each member became known, to presume it up until it is first heard from.
+/// Tracks when this node learned of each member, so that a new member can be presumed up during its
+/// grace period.
 #[derive(Debug, Default)]
 pub struct Unheard {
     known: BTreeMap<NodeName, Instant>,
@@ -141,7 +144,7 @@ impl Damping {
         }
     }
 
-    /// When the next delay elapses.
+    /// The earliest time at which a node's damping delay ends, if any node is delayed.
     #[must_use]
     pub fn due(&self) -> Option<Instant> {
         self.nodes.values().filter_map(|track| track.up_at).min()
@@ -153,7 +156,7 @@ impl Damping {
         self.nodes.get(node).map(|track| track.seen)
     }
 
-    /// Which of the nodes in `of` are reported as up after flap damping, and since when.
+    /// Returns the state of each node in `of` after flap damping, and when that state began.
     #[must_use]
     pub fn sight(&self, of: &BTreeSet<NodeName>) -> Sight {
         let mut sight = Sight {
@@ -240,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn node_that_fails_again_during_the_flap_damping_delay_keeps_its_original_down_time() {
+    fn down_since_time_is_unchanged_if_a_node_fails_again_during_the_damping_delay() {
         let mut damping = Damping::default();
         let start = Instant::now();
         for verdict in [
@@ -281,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn member_never_seen_up_is_down_since_observation_began() {
+    fn member_counts_as_down_from_the_start_of_monitoring_if_it_was_never_up() {
         let (begun, mut damping) = (Instant::now(), Damping::default());
         let seen = begun + Duration::from_secs(1);
         damping.saw(&node(), Verdict::Up, seen);

@@ -18,7 +18,8 @@ use crate::features::FeatureLevel;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 
-/// Runs until the cluster is dropped. With an `after` of zero, no member is marked as dead.
+/// Marks members as dead once they have been down for `after`, until the cluster is dropped. If
+/// `after` is zero, no member is marked as dead.
 pub async fn run(cluster: Arc<Cluster>, sight: watch::Receiver<Sight>, after: Duration) {
     let (maps, begun) = (cluster.maps(), Instant::now());
     loop {

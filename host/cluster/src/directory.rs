@@ -1,4 +1,4 @@
-//! Directories that survive a power failure.
+//! Creates directories durably, so that they survive a power failure.
 //!
 //! A file is durable only if every directory entry on its path is, and an entry becomes durable
 //! when the directory that contains it is synced.
@@ -29,8 +29,9 @@ fn create_with(path: &Path, sync: &mut impl FnMut(&Path) -> io::Result<()>) -> i
         return Ok(());
     };
     if path.is_dir() {
-        // The directory's creator may have crashed before the sync. This is best effort, because
-        // the parent of a mounted volume may be unreadable or on a file system that cannot sync.
+        // The process that created the directory may have crashed before syncing its parent, so
+        // sync it now. Ignore errors: the parent of a mounted volume may be unreadable, or on a
+        // file system that cannot sync.
         let _ = sync(parent);
         return Ok(());
     }

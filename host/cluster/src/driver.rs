@@ -33,7 +33,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// A member may become a voter if it lags by fewer log entries than this.
 const ENTRIES_BEHIND: u64 = 50;
 
-/// Publishes a view at each change, until the cluster is dropped.
+/// Publishes a new view whenever the map, the set of up nodes or the claimant changes. Runs until
+/// the cluster is dropped.
 pub async fn publish(
     cluster: Arc<Cluster>,
     vnodes: Arc<impl Vnodes>,
@@ -266,7 +267,7 @@ pub async fn tend_voters(cluster: Arc<Cluster>, mut sight: watch::Receiver<Sight
     }
 }
 
-/// Logs a failed write of the membership state. The caller's next round retries it.
+/// Logs a failed write of the membership state. The caller retries the write in its next iteration.
 fn log_unwritten(noted: Result<(), ClusterError>) {
     if let Err(error) = noted {
         tracing::error!(%error, "cannot write the membership state to the data directory");
@@ -309,7 +310,7 @@ impl Cluster {
             };
         };
         if member.card.number != consensus.number() {
-            // The map still describes an earlier membership of this node.
+            // The map still has this node's entry from before it rejoined, with the old Raft id.
             return Membership::Member;
         }
         log_unwritten(self.note_arrival(&consensus));
@@ -369,7 +370,8 @@ impl Cluster {
         Membership::Member
     }
 
-    /// Proposes an event and logs a failure. The caller's next round proposes it again.
+    /// Proposes an event, and logs the error if the proposal fails. The caller retries in its next
+    /// iteration.
     async fn propose_or_log(&self, event: MapEvent) {
         if let Err(error) = self.propose(event).await {
             tracing::warn!(%error, "cluster map update failed; retrying");

@@ -21,8 +21,8 @@ pub fn arm(directory: PathBuf) {
 
 /// Aborts the process if a test has set this failpoint, and notifies the simulator, if any.
 ///
-/// The failpoint's file holds the number of passes to allow first. It is removed before the abort,
-/// so that the restarted process survives.
+/// The failpoint's file holds the number of calls to skip before aborting. The file is removed
+/// before the abort, so that the restarted process does not abort again.
 pub fn failpoint(name: &str) {
     #[cfg(feature = "sim")]
     simulated::notify(name);

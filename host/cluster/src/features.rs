@@ -1,11 +1,11 @@
 //! The cluster feature level: which formats every member understands.
 //!
-//! A node reads everything up to [`FeatureLevel::LATEST`], but sends and stores only what
-//! [`Cluster::feature_level`] allows. Nodes poll each other's versions; `levels` decides from the
-//! answers and `store` keeps the result.
+//! A node can read all formats up to [`FeatureLevel::LATEST`], but sends and stores only those that
+//! [`Cluster::feature_level`] allows. Nodes poll each other's versions. The `levels` module
+//! computes the level from the answers, and the `store` module persists it.
 //!
-//! The level is not part of the cluster map. It only rises, so members agree by taking the maximum,
-//! and the map keeps the layout that the oldest release reads.
+//! The level is not part of the cluster map, so that the oldest release can still read the map. The
+//! level never decreases, so members converge by taking the maximum.
 
 mod levels;
 mod store;
@@ -30,7 +30,7 @@ use crate::rpc::{Answer, ControlRequest};
 
 /// The version of the host, which all its crates share.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The only release that cannot report its version.
+/// The version assumed for a host that cannot report its version. Only the first release cannot.
 const FIRST_VERSION: &str = "0.1.0";
 
 /// Interval between polls of the members' versions, while the feature level can still rise or a
@@ -85,8 +85,8 @@ impl Cluster {
 /// Polls the members' versions and raises the feature level, until the future is dropped. If this
 /// node is the only member, the level is raised before this function returns.
 ///
-/// `prepare` must durably stop hosts below the given level from opening the node's data. If
-/// `prepare` fails, the level is not raised and the call is retried.
+/// `prepare` must durably mark the node's data so that a host below the given level refuses to open
+/// it. If `prepare` fails, the level is not raised and the call is retried.
 pub fn track<F, E>(cluster: Arc<Cluster>, prepare: F) -> impl Future<Output = ()>
 where
     F: Fn(FeatureLevel) -> Result<(), E>,

@@ -17,14 +17,14 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, ProposeError, Vnodes};
 use crate::failpoint::failpoint;
 
-/// Time limit for freezing further partitions to hand over in one proposal. It is short because
-/// commands wait on the partitions that are already frozen.
+/// Maximum time spent freezing partitions for one handover proposal. It is short because commands
+/// are blocked on the partitions that are already frozen.
 const FROZEN_MAX: Duration = Duration::from_millis(10);
 /// Time limit for the vnodes' view to show the outcome of a proposed handover. Without a limit the
 /// wait could deadlock: the view does not advance while Raft has failed on this node, and only the
 /// waiting task can restart Raft.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between checks whether the vnodes' view reflects the outcome of a proposed handover.
+/// How often to check whether the vnodes' view reflects the outcome of a proposed handover.
 const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Cluster {
@@ -128,8 +128,8 @@ impl Cluster {
         view.claimant().is_some() && 2 * voters.iter().filter(is_up).count() > voters.len()
     }
 
-    /// Withdraws the proposed handovers whose outcome is unknown, which settles who owns their
-    /// partitions. Returns false if the outcome is still unknown.
+    /// Withdraws the proposed handovers whose outcome is unknown. Once the withdrawal is committed,
+    /// the owner of each partition is known. Returns false if the outcome is still unknown.
     async fn settle_offers(&self, vnodes: &impl Vnodes) -> bool {
         let offered = self.offered();
         if offered.is_empty() {
@@ -144,18 +144,18 @@ impl Cluster {
         }
     }
 
-    /// Finishes a proposed handover whose outcome was decided by `epoch`, and unfreezes the
-    /// partitions that this node owns. Commands for the other partitions were rerouted when the
-    /// view changed. Returns false if the stored offer could not be cleared yet.
+    /// Finishes a proposed handover whose outcome is in the map at `epoch`, and unfreezes the
+    /// partitions that this node still owns. Commands for the other partitions were rerouted when
+    /// the view changed. Returns false if the stored offer could not be cleared yet.
     async fn end_offer(
         &self,
         offer: &BTreeMap<PartitionId, u64>,
         epoch: u64,
         vnodes: &impl Vnodes,
     ) -> bool {
-        // Wait until the vnodes' view has reached `epoch`, and take ownership from that view rather
-        // than from the map. The view can skip maps, so it may never show that a partition left
-        // this node and came back.
+        // Wait until the vnodes' view has reached `epoch`, and read the partition owners from that
+        // view rather than from the map. The view can skip epochs, so it may never show that a
+        // partition left this node and came back.
         let begun = Instant::now();
         while vnodes.view().map().epoch() < epoch {
             if begun.elapsed() > VIEW_TIMEOUT {

@@ -24,8 +24,8 @@ use crate::net::TcpStream;
 use crate::stream::{self, HEAD_BYTES, HandshakeError, PeerStream, Session};
 use crate::tls::{self, Tls};
 
-/// Time for each step of dialling: connecting, the hello, and protocol negotiation. A step takes at
-/// most two round trips.
+/// Timeout for each step of dialling: connecting, the hello, and protocol negotiation. A step takes
+/// at most two round trips.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time limit for an accepted connection to send its hello.
@@ -39,10 +39,9 @@ const LINGER: Duration = Duration::from_millis(100);
 pub struct Me {
     name: NodeName,
     cluster: Mutex<Option<ClusterId>>,
-    /// The id of a foreign cluster whose member recently dialled this node as if it were a member
-    /// too.
+    /// The id of another cluster that recently dialled this node and treated it as a member.
     missed_by: Mutex<Option<ClusterId>>,
-    /// Whether the node is still looking for its cluster.
+    /// Whether the node is starting up and has not yet joined or created a cluster.
     starting: bool,
     tls: Option<Arc<Tls>>,
     /// Without a feature store, the node stays at feature level 1.
@@ -77,7 +76,8 @@ impl Me {
         }
     }
 
-    /// A node that is looking for its cluster. It accepts probes, but no links from members.
+    /// Creates the identity of a starting node that has no cluster yet. Such a node accepts probes,
+    /// but no links from members.
     pub(crate) fn starting(name: NodeName, tls: Option<Arc<Tls>>) -> Me {
         Me {
             starting: true,
@@ -114,7 +114,7 @@ impl Me {
         self.missed_by.lock()
     }
 
-    /// The hello to send to `to`. With `None`, any node may answer.
+    /// Builds the hello for the node `to`. If `to` is `None`, any node may answer.
     #[must_use]
     pub fn hello(&self, purpose: Purpose, to: Option<NodeName>) -> Hello {
         Hello {
@@ -408,8 +408,8 @@ async fn linger(socket: &mut TcpStream) {
     let _ = timeout(LINGER, drain).await;
 }
 
-/// Classifies an invalid answer. Other protocols start with letters, which decode as a frame length
-/// too large for a hello.
+/// Converts an invalid handshake response into a [`DialError`]. Responses in other protocols start
+/// with ASCII text, which decodes as a frame length too large for a hello.
 fn no_answer(address: &str, why: WireError) -> DialError {
     let address = address.to_owned();
     let WireError::FrameTooLong { found, .. } = why else {
@@ -591,7 +591,7 @@ async fn admit(socket: &mut TcpStream, me: &Me, tls: &Tls) -> Result<Session, Gr
     }
 }
 
-/// Sends a plaintext refusal to an unauthenticated peer, and nothing else.
+/// Sends a plaintext refusal to an unauthenticated peer. The peer is sent no other data.
 async fn refuse(socket: &mut TcpStream, reason: String) -> GreetError {
     let mut frame = Vec::new();
     let answer = Answer::Refused {

@@ -50,20 +50,20 @@ const JOIN_WITHIN: Duration = Duration::from_secs(6);
 /// How long a newly admitted node waits for the claimant to send the cluster map. After a timeout
 /// the join still succeeds, and the map arrives later.
 const MAP_WITHIN: Duration = Duration::from_secs(3);
-/// How long a node that restarts during a join looks for a member that responds.
+/// How long a node that restarted during a join keeps trying to reach a member.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 /// How long a node that cancels its join tries to reach a member that can remove the staged join.
 const GIVE_UP_WITHIN: Duration = Duration::from_secs(8);
 /// How long `host cluster join` waits for the cluster to notice that this node's previous run has
 /// stopped, and to elect another leader. It is less than the command's default timeout.
 const REPLACE_WITHIN: Duration = Duration::from_secs(8);
-/// Delay between rounds of requests.
+/// Delay before retrying a join request or a fetch of the cluster map.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Why a node did not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The address does not lead to a member.
+    /// No member could be reached at the address.
     #[error(transparent)]
     Dial(#[from] DialError),
     /// The member does not respond.
@@ -140,7 +140,7 @@ pub enum JoinError {
         /// The service.
         service: String,
     },
-    /// The cluster has users, and this node has no admin's credentials.
+    /// The cluster has users, and this node did not present valid admin credentials.
     #[error(
         "that cluster admits a node only with an admin's credentials: {why}; set VNODE_TOKEN, or \
          VNODE_USER and VNODE_PASSWORD"
@@ -222,7 +222,8 @@ impl Cluster {
         let _exclusive = self.joining.write().await;
         failpoint("join-begun");
         let cluster = self.enter(address, has_rows, REPLACE_WITHIN).await?;
-        // Wait for the new map, or the caller would go on to read the old cluster's.
+        // Wait for the new cluster's map. Otherwise the caller would read the map of the old
+        // cluster.
         let mut maps = self.maps();
         let here = maps.wait_for(|map| map.as_ref().is_some_and(|map| map.cluster() == cluster));
         let has_arrived = timeout(MAP_WITHIN, here).await.is_ok();
@@ -232,8 +233,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Like [`Cluster::join`], for a node that does not accept links from members yet. It fetches
-    /// the map itself, and knows it on return.
+    /// Like [`Cluster::join`], for a node that does not accept links from members yet. The node
+    /// fetches the cluster map itself before this function returns.
     ///
     /// # Errors
     /// See [`JoinError`].
@@ -322,8 +323,8 @@ impl Cluster {
         agreed.chain(own).collect()
     }
 
-    /// Finds a local service that prevents joining the other cluster, because either cluster has
-    /// purged it and their rows cannot be merged.
+    /// Finds a local service that prevents the join. Its rows cannot be merged if one of the two
+    /// clusters has purged it.
     fn purged_elsewhere(&self, theirs: &ClusterMap, has_rows: bool) -> Option<String> {
         let ours = self.map()?;
         self.replicas_under(&ours).into_keys().find(|service| {
@@ -344,8 +345,8 @@ impl Cluster {
         })
     }
 
-    /// Finds a service of this node that is not in causal mode, either in this node's cluster or in
-    /// the cluster of `theirs`.
+    /// Finds a service of this node that is not causal, according to either this node's map or the
+    /// other cluster's map `theirs`.
     fn strong_on_either_side(&self, theirs: &ClusterMap) -> Option<String> {
         let ours = self.map()?;
         self.replicas_under(&ours).into_keys().find(|service| {
@@ -529,8 +530,8 @@ impl Cluster {
         Ok(self.start_consensus().await?)
     }
 
-    /// Peer addresses of the cluster that this node is joining. Empty once its Raft log has reached
-    /// the join.
+    /// Peer addresses of the cluster that this node is joining. Empty once this node has applied
+    /// its own join from the Raft log.
     pub fn awaits(&self) -> Vec<String> {
         self.standing().now().contacts.clone()
     }
@@ -597,7 +598,7 @@ impl Cluster {
         Some(taken_back.unwrap_or(false))
     }
 
-    /// Whether the first member that responds lists this node as a committed member.
+    /// Whether this node's join has been committed, according to the first member that responds.
     async fn is_admitted(&self, addresses: &[String]) -> bool {
         for address in addresses {
             if let Some(about) = self.about_at(address).await {

@@ -81,10 +81,11 @@ pub enum CallError {
     /// The request was not sent, because it is longer than [`BODY_BYTES_MAX`].
     #[error("request of {0} bytes, at most {BODY_BYTES_MAX} are allowed; send it in parts")]
     TooLong(usize),
-    /// Sent, and possibly executed: the deadline passed. A late reply is dropped.
+    /// The deadline passed after the request was sent, so it may have been executed. A late reply
+    /// is dropped.
     #[error("no reply within the deadline")]
     Timeout,
-    /// Sent, and possibly executed: the link closed before the reply arrived.
+    /// The link closed after the request was sent, so it may have been executed.
     #[error("link lost: {0}")]
     Lost(Ended),
 }
@@ -352,7 +353,7 @@ fn wrong_direction(what: &'static str) -> WireError {
     }
 }
 
-/// Reads incoming frames, with a timeout on silence.
+/// Reads incoming frames, and fails if none arrives within [`SILENCE_MAX`].
 struct Frames {
     from: BufReader<PeerStream<OwnedReadHalf>>,
     frame: Vec<u8>,

@@ -1,10 +1,10 @@
 //! Failure detection with the SWIM protocol, whose packets travel as messages on the control links.
 //!
 //! Each node probes its peers in turn, requests indirect probes when one does not answer, and
-//! gossips the results. A node that others can reach is still considered down here while the link
-//! from here to it is broken. Verdicts only select fallbacks, so a wrong one is cheap, and no code
-//! may assume that two nodes agree. The `foca` crate implements the protocol; this module supplies
-//! its timers, its transport and evidence from the links.
+//! gossips the results. A node also considers a peer down while its own link to that peer is
+//! broken, even if others can reach the peer. Verdicts only select fallbacks, so a wrong one does
+//! little harm. No code may assume that two nodes agree. The `foca` crate implements the protocol;
+//! this module supplies its timers, its transport and the state of the links.
 
 mod refutations;
 
@@ -38,8 +38,8 @@ pub const PROBE_ANSWER: Duration = Duration::from_millis(70);
 /// 700 ms still refutes in time.
 pub const SUSPECT_FOR: Duration = Duration::from_millis(600);
 
-/// The suspicion timeout for a node that closed its link and accepts no new one, and has probably
-/// exited.
+/// The suspicion timeout for a node that has probably exited, because it closed its link and
+/// accepts no new connection.
 pub const GONE_FOR: Duration = Duration::from_millis(250);
 
 /// Interval at which this node announces itself to known nodes that are not up, so that they find
@@ -50,8 +50,8 @@ pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(250);
 /// even though other nodes can reach it. The link to a restarted peer is restored much sooner.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
-/// Upper limit on the round-trip time by which timeouts are extended, so that one slow member
-/// cannot stall failure detection.
+/// Timeouts are extended by the measured round-trip time. This caps that measurement, so that one
+/// slow member cannot stall failure detection.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The gossip interval and fan-out.
@@ -106,10 +106,13 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// Starts the failure detector, which also marks nodes as down in `peers`. `gone` is the
-    /// receiver that `Peers::new` returned. `incarnation` should exceed any used in the node's last
-    /// run, as [`Cluster::next_incarnation`](crate::Cluster::next_incarnation) guarantees: peers
-    /// treat a lower one as down until it has caught up. Needs a tokio runtime.
+    /// Starts the failure detector, which also marks nodes as down in `peers`. Needs a tokio
+    /// runtime.
+    ///
+    /// `gone` is the receiver that `Peers::new` returned. `incarnation` should exceed every
+    /// incarnation of the node's last run, as
+    /// [`Cluster::next_incarnation`](crate::Cluster::next_incarnation) guarantees. Otherwise peers
+    /// treat the node as down until its incarnation has caught up.
     #[must_use]
     pub fn start(
         peers: Arc<Peers>,
@@ -161,7 +164,7 @@ impl Liveness {
         let _ = self.packets.try_send(packet);
     }
 
-    /// Watches which nodes are up. This node always is.
+    /// Watches the set of nodes that are up, which always includes this node.
     #[must_use]
     pub fn sight(&self) -> watch::Receiver<Sight> {
         self.sight.clone()
@@ -199,8 +202,8 @@ fn config() -> Config {
             frequency: CATCH_UP_EVERY,
             num_members: NonZeroUsize::MIN,
         }),
-        // `Detector::announce` contacts members that are down instead, because foca stops doing so
-        // when no other member is up.
+        // Disabled because foca stops these announcements when no other member is up.
+        // `Detector::announce` sends them instead.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams {
             frequency: GOSSIP_EVERY,
@@ -239,8 +242,8 @@ impl FocaRuntime {
             .insert((Instant::now() + after, self.last_timer_id), due);
     }
 
-    /// Marks nodes as down that SWIM considers up but this node cannot reach. Otherwise requests
-    /// would wait for them in vain, although fallbacks are available.
+    /// Marks a node as down if this node cannot reach it, even though SWIM considers it up.
+    /// Otherwise requests would wait for that node instead of using a fallback.
     fn check_links(&mut self, active: &BTreeSet<NodeName>, now: Instant) {
         let broken = active.iter().filter(|node| self.peers.is_broken(node));
         let since = |node: &NodeName| self.broken.get(node).copied().unwrap_or(now);
@@ -363,9 +366,9 @@ impl Detector {
         }
     }
 
-    /// Handles a SWIM packet. Packets are dropped while this node is waiting to refute a down
-    /// verdict, because they address its old identity. Otherwise two nodes that consider each other
-    /// down would exchange replies in a loop until then.
+    /// Handles a SWIM packet. Packets are dropped while a refutation is pending, because they are
+    /// addressed to this node's old identity. Otherwise two nodes that consider each other down
+    /// would reply to each other in a loop until the refutation.
     fn take(&mut self, packet: &[u8]) {
         if !self.runtime.refutations.is_waiting() {
             log(self.foca.handle_data(packet, &mut self.runtime));
@@ -441,8 +444,8 @@ impl Detector {
             .cloned()
     }
 
-    /// Suspects a node whose process seems to have exited, without probing it, and gives it a short
-    /// time to refute through other nodes.
+    /// Marks a node as suspect without probing it, because its process seems to have exited. The
+    /// node has [`GONE_FOR`] to refute the suspicion through other nodes.
     fn suspect_exited(&mut self, node: &NodeName) {
         let Some(member) = self.member(node) else {
             return;

@@ -1,4 +1,5 @@
-//! TCP sockets: tokio's, or with the feature `sim` wrappers that also work in the simulator.
+//! The TCP socket types. They are tokio's by default. With the `sim` feature, they are wrappers
+//! that also work in the simulator.
 
 #[cfg(feature = "sim")]
 mod switched;

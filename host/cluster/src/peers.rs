@@ -1,4 +1,5 @@
-//! Control links to all other nodes by name, and the listener for their connections.
+//! Control links to all other nodes, looked up by node name, and the listener for inbound
+//! connections.
 //!
 //! A link is dialled on first use and redialled when it breaks: at once the first time, then with
 //! backoff. Calls fail immediately while it is known to be broken, so that a dead node slows no
@@ -70,13 +71,13 @@ pub enum PeerError {
         /// The size of the request.
         bytes: usize,
     },
-    /// Sent, and possibly executed: no reply came before the deadline.
+    /// No reply arrived before the deadline. The request may have been executed.
     #[error("node {node} did not reply in time; the request may have been executed")]
     Timeout {
         /// The target node.
         node: NodeName,
     },
-    /// Sent, and possibly executed: the link broke before a reply came.
+    /// The link broke before a reply arrived. The request may have been executed.
     #[error(
         "link to node {node} was lost before its reply: {why}; the request may have been executed"
     )]
@@ -223,8 +224,8 @@ impl Peers {
         }
     }
 
-    /// Sends a request to a node and waits for its reply until `deadline`. Waits for a dial only on
-    /// first use, or if a stable link has just broken.
+    /// Sends a request to a node and waits for its reply until `deadline`. The call waits for a
+    /// connection attempt only on the link's first use, or if a stable link has just broken.
     ///
     /// # Errors
     /// See [`PeerError`]. The request may have been executed only after `Timeout` or `Lost`.

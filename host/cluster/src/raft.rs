@@ -51,11 +51,11 @@ use vnode_ring::{ClusterMap, NodeName};
 
 /// The leader's heartbeat interval, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 100;
-/// A follower waits at least this long for the leader, in milliseconds. A candidate waits as long
-/// for its votes, so this must exceed the longest supported round trip of 300 ms.
+/// The minimum election timeout, in milliseconds. It also limits how long a candidate waits for
+/// votes, so it must exceed the longest supported round trip of 300 ms.
 pub const ELECTION_MIN_MS: u64 = 400;
-/// The maximum election timeout, in milliseconds. The spread keeps two followers from campaigning
-/// at once.
+/// The maximum election timeout, in milliseconds. Timeouts are randomized up to this value, so that
+/// two followers rarely start an election at the same time.
 pub const ELECTION_MAX_MS: u64 = 600;
 /// The minimum timeout of a Raft RPC. Openraft 0.9 always uses the heartbeat interval as the
 /// `AppendEntries` timeout, and lengthening that interval would slow down failover.
@@ -69,8 +69,8 @@ pub const SNAPSHOT_SEND_MS: u64 = 10_000;
 pub const SNAPSHOT_CHUNK_BYTES: u64 = 4 * 1024 * 1024;
 /// The number of log entries between snapshots.
 pub const SNAPSHOT_EVERY_ENTRIES: u64 = 500;
-/// Entries retained behind the newest snapshot, so that the log reaches back to the oldest snapshot
-/// on disk.
+/// The number of log entries retained from before the newest snapshot, so that the log can be
+/// replayed from the oldest snapshot on disk.
 pub const ENTRIES_KEPT: u64 = SNAPSHOT_EVERY_ENTRIES * snapshots::SNAPSHOTS_KEPT as u64;
 /// A node that lags by more entries than this gets a snapshot instead.
 pub const ENTRIES_BEHIND_MAX: u64 = SNAPSHOT_EVERY_ENTRIES * 2;
@@ -130,10 +130,10 @@ impl fmt::Display for Peer {
     }
 }
 
-/// The Raft settings, for round trips of up to 300 ms.
+/// Builds the Raft configuration, which supports round trips of up to 300 ms.
 ///
 /// # Errors
-/// The named constants contradict each other.
+/// When this module's constants are inconsistent with each other.
 pub fn config(cluster_name: &str) -> Result<Arc<Config>, Box<ConfigError>> {
     let config = Config {
         cluster_name: cluster_name.to_owned(),
@@ -188,7 +188,8 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// Starts Raft on the log of the membership `standing`, or on an empty log if there is none.
+    /// Starts Raft with the log that belongs to this node's current membership, `standing`. Starts
+    /// with an empty log if none exists.
     ///
     /// # Errors
     /// When the directory cannot be used.
@@ -348,8 +349,8 @@ impl Consensus {
         self.leader() == Some(self.number)
     }
 
-    /// The committed voters, a majority of which can make progress. Excludes any change in
-    /// progress.
+    /// The voters of the last committed membership, ignoring any change in progress. A majority of
+    /// them can make progress.
     pub fn agreed_voters(&self) -> BTreeSet<u64> {
         self.agreed_voters.borrow().clone()
     }
@@ -369,7 +370,7 @@ impl Consensus {
         nodes.map(|(_, peer)| peer.clone()).collect()
     }
 
-    /// Allows or forbids this node to campaign in elections. A restored node must first hear from
+    /// Enables or disables starting elections on this node. A restored node must first hear from
     /// enough voters. A node whose log has not reached the last forced recovery must also wait,
     /// because its list of voters is obsolete.
     pub(crate) fn allow_elections(&self) {
@@ -419,7 +420,7 @@ impl Consensus {
         ended.filter(|why| !matches!(why, Fatal::Stopped))
     }
 
-    /// The filter that keeps out requests from other recovery epochs.
+    /// The fence, which rejects Raft requests from other recovery epochs.
     pub(crate) fn fence(&self) -> &Fence {
         &self.fence
     }

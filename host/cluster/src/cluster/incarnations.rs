@@ -1,4 +1,4 @@
-//! Chooses the incarnation number with which each run of the node starts.
+//! Chooses the node's incarnation number at startup.
 
 use super::{Cluster, ClusterError};
 

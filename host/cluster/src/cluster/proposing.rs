@@ -46,7 +46,7 @@ pub enum ProposeError {
 /// The outcome of one attempt to propose a change.
 enum Proposed {
     Done(Result<u64, MapError>),
-    /// The change may be committed already, or later.
+    /// The outcome is unknown: the change may already be committed, or may be committed later.
     Unknown,
     /// The change was not made, because this node is not the leader. Names the leader, if known.
     Elsewhere(Option<NodeName>),
@@ -203,8 +203,8 @@ impl Cluster {
                 }
                 Proposed::Done(response.data)
             }
-            // The entry was removed from this node's log, but a node that has it may become the
-            // next leader.
+            // The outcome is unknown. The entry was removed from this node's log, but another node
+            // that has the entry may become leader and commit it.
             Ok(Err(_)) if led => Proposed::Unknown,
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 let leader = forward.leader_node.map(|peer| peer.name);

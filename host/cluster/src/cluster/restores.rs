@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Treats the data directory as restored from an older copy. Call it before Raft participates.
+    /// Treats the data directory as restored from an older copy. Call it before the node takes part
+    /// in Raft.
     #[doc(hidden)]
     pub fn assume_restored(&self) {
         self.update_memory(Memory::assume_restored);

@@ -43,7 +43,7 @@ impl fmt::Display for FeatureLevel {
     }
 }
 
-/// The feature levels that one node has reached in one cluster. Always
+/// The feature levels that one node has reached in one cluster. Invariant:
 /// `active <= prepared <= supported`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Levels {
@@ -62,7 +62,8 @@ impl Levels {
         }
     }
 
-    /// Adopts the highest levels that any of these members has reached.
+    /// Raises the prepared and active levels to the highest that any of `some_members` has reached,
+    /// up to the level that this node supports.
     pub(super) fn adopt(mut self, some_members: &[Levels]) -> Levels {
         for other in some_members {
             self.prepared = self.prepared.max(other.prepared.min(self.supported));

@@ -27,7 +27,8 @@ fn node(name: &str, prepared: FeatureLevel, active: FeatureLevel) -> Me {
     Me::new(name.parse().unwrap(), Some(CLUSTER), None).with_features(Arc::new(open()))
 }
 
-/// Lets `client` connect to `server`. Returns the agreed protocol and the client's result.
+/// Runs `client` against a listener that answers as `server`. Returns the negotiated protocol and
+/// the client's result.
 async fn connect<T>(server: &Me, client: impl AsyncFnOnce(&str) -> T) -> (Option<u16>, T) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -82,7 +83,7 @@ async fn nodes_agree_on_the_lowest_protocol_that_both_allow() {
 }
 
 #[tokio::test]
-async fn old_host_cannot_join_at_a_prepared_feature_level_nor_connect_at_an_active_one() {
+async fn old_host_cannot_join_once_level_2_is_prepared_and_cannot_connect_once_it_is_active() {
     assert_eq!(refusal_of_old_host(&node("b", V1, V1), None).await, None);
     let prepared = node("b", V2, V1);
     assert!(refusal_of_old_host(&prepared, None).await.is_some());

@@ -1,9 +1,9 @@
-//! Negotiates the protocol number, which keeps out hosts below the cluster's feature level.
+//! Negotiates the protocol number, so that hosts below the cluster's feature level are refused.
 //!
-//! The dialler proposes the lowest protocol that its feature level allows, so an older host sees a
-//! hello that it knows. A listener that needs a higher one sends a refusal and then an offer. An
-//! older dialler shows the refusal and hangs up; a dialler that supports the offer echoes it and is
-//! accepted. The protocol is never negotiated downwards.
+//! The dialler proposes the lowest protocol that its feature level allows, so that an older host
+//! can decode the hello. A listener that needs a higher protocol sends a refusal and then offers
+//! that protocol. An older dialler reports the refusal and disconnects. A dialler that supports the
+//! offer echoes it and is accepted. The protocol is never negotiated downwards.
 
 use tokio::io::AsyncWriteExt;
 

@@ -1,7 +1,7 @@
-//! A cluster with users admits a node only with an admin's credentials.
+//! Authenticates joining nodes. A cluster that has users admits a node only with admin credentials.
 //!
-//! Members are trusted by their names, which only TLS between nodes proves. Without it, this check
-//! stops accidents and not attackers.
+//! Members are identified by name, and only TLS between nodes authenticates a name. Without TLS,
+//! this check prevents mistakes but does not stop attackers.
 
 use std::fmt;
 

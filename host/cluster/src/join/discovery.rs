@@ -1,13 +1,13 @@
-//! How a starting node decides between joining a cluster and founding one.
+//! How a starting node decides between joining a cluster and creating one.
 //!
 //! In each round the node probes its seeds, the nodes that have probed it, and every address that
-//! those nodes know. If it meets a cluster, it joins. It founds one only if every address answers,
-//! all of those nodes are undecided, and it ranks first among them. A silent address blocks
-//! founding, because the cluster may be behind it.
+//! those nodes know. If it finds a cluster, it joins. It creates one only if every address answers,
+//! all of those nodes are undecided, and it ranks first among them. An unresponsive address blocks
+//! creation, because it may belong to a member of an existing cluster.
 //!
-//! Two nodes with a seed in common cannot both found. Whichever probes that seed second is referred
-//! to the other and probes it too. Either the other has decided and reports that, or it records the
-//! caller before it decides, and then both compare the same ranks.
+//! Two nodes that share a seed cannot both create a cluster. Suppose A probes the seed before B
+//! does. The seed then refers B to A, and B probes A. If A has already decided, it reports its
+//! decision. Otherwise A records B before it decides, and both nodes compare the same ranks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,9 +28,9 @@ use crate::reconnect::BACKOFF_MAX;
 use crate::rpc::{Answer, ControlRequest};
 use crate::tls::Tls;
 
-/// How long a starting node must find no cluster and no other obstacle before it creates a new
-/// cluster. Any existing cluster that lists this node as a member dials or probes it within this
-/// time, even if each attempt first times out on a dead address.
+/// How long a starting node waits before it creates a new cluster. Every round of probes in this
+/// period must allow creating one. An existing cluster that lists this node as a member dials or
+/// probes it within this time, even if each attempt first times out on a dead address.
 const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(3);
 /// A node that has stopped probing this one is forgotten after this time, so that it cannot block
 /// the creation of a cluster forever.
@@ -69,8 +69,8 @@ pub struct Discovery {
 struct State {
     /// The addresses of nodes that have probed this one, and when they last did.
     callers: BTreeMap<String, Instant>,
-    /// The start of the current period in which every round of probes allowed creating a cluster
-    /// and no new node probed this one.
+    /// When the current [`QUIET_PERIOD`] began. It is reset when a new node probes this one, or
+    /// when a round of probes does not allow creating a cluster.
     quiet_since: Option<Instant>,
     decided: bool,
 }
@@ -202,9 +202,8 @@ impl Discovery {
         };
         let is_relevant = match &caller.role {
             Role::Starting { .. } => true,
-            // A probe from a cluster member matters only if that member has no link to a node with
-            // this node's name. Otherwise the member is looking for another node that once used
-            // this address.
+            // Record a member's probe only if the member is searching for a node with this node's
+            // name. Otherwise it is looking for another node that once used this address.
             Role::Member { missing, .. } => missing.contains(self.me.name()),
         };
         if is_relevant {

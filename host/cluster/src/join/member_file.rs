@@ -1,8 +1,9 @@
-//! A file beside the data directory that records that the directory belongs to a cluster member.
+//! The member file: a marker next to the data directory, which records that the node is a cluster
+//! member.
 //!
-//! It outlives an emptied or unmounted directory. A node that finds it beside a directory with no
-//! record of that cluster is an [orphan](super::orphan) from startup, without waiting for its peers
-//! to dial it.
+//! The file survives if the directory is emptied or unmounted. If the file names a cluster of which
+//! the directory has no record, the node knows at startup that it is an [orphan](super::orphan). It
+//! need not wait for its peers to dial it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -179,8 +180,8 @@ impl MemberFile {
         tokio::task::spawn_blocking(store).await.ok().flatten()
     }
 
-    /// Returns the member file's contents if they describe a membership of which the data directory
-    /// has no record. Sets or clears `lost_membership` accordingly.
+    /// Checks for a lost membership: one that the member file records but the data directory does
+    /// not. Returns the file's contents in that case, and sets or clears `lost_membership`.
     fn check(&self) -> Option<Content> {
         let cluster = &self.cluster;
         let is_lost = |content: &Content| {
@@ -189,8 +190,8 @@ impl MemberFile {
                 .asked
                 .is_some_and(|asked| asked.cluster == content.cluster);
             let knows_members = match standing.cluster == content.cluster {
-                // The cluster id matches, but the directory of the cluster's first node may have
-                // been restored from before the other members joined. Compare epochs to detect
+                // The cluster id matches, but the node that created the cluster may have been
+                // restored from a copy made before the others joined. Compare epochs to detect
                 // that.
                 true => cluster.consensus().epoch() >= content.epoch,
                 false => has_left || standing.rows_from.contains(&content.cluster),

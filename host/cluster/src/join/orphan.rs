@@ -1,9 +1,9 @@
-//! Detects that this node has lost its membership together with its data directory.
+//! Detects that this node has lost its data directory, and with it the record of its membership.
 //!
-//! Started on an empty directory without seeds, a node founds a one-node cluster. If members of
+//! A node that starts on an empty directory without seeds creates a one-node cluster. If members of
 //! another cluster then dial it by name, it is an *orphan*: clients treat it as part of that
 //! cluster, but it has none of the data, and no other node would see writes made to it. The [member
-//! file](super::member_file) reveals the same before any peer dials.
+//! file](super::member_file) lets the node detect this before any peer dials.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

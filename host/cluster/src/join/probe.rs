@@ -63,7 +63,7 @@ impl Reply {
 /// The results of one round of probes. The prober's own addresses are left out.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// Results for the addresses with which the round began.
+    /// Results for the seeds, the addresses that were known at the start of the round.
     pub seeds: Vec<Result<Reply, JoinError>>,
     /// Results for the addresses that other nodes supplied.
     pub referred: Vec<Result<Reply, JoinError>>,

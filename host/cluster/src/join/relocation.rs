@@ -95,8 +95,8 @@ impl Cluster {
         Answer::Introduced(self.introduction(&map, wanted))
     }
 
-    /// This member's reply to a probe. It includes the addresses of those `wanted` members to which
-    /// this node has a link.
+    /// Builds this member's description of itself for a probe or its reply. It includes the address
+    /// of each `wanted` member that this node is connected to.
     fn introduction(&self, map: &ClusterMap, wanted: &BTreeSet<NodeName>) -> Introduction {
         let (linked, missing): (Vec<_>, Vec<_>) = map
             .members()

@@ -1,4 +1,4 @@
-//! A short-lived control connection to whichever node listens at an address.
+//! A short-lived control connection to a node that is known only by its address.
 
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ impl RemoteNode {
         })
     }
 
-    /// Like `open`, for an address typed by a user: also diagnoses an address of the wrong kind.
+    /// Like `open`, but for an address typed by a user. On failure, it also checks whether the
+    /// address is the Redis client port.
     pub(super) async fn find(
         address: &str,
         name: &NodeName,

@@ -1,11 +1,12 @@
-//! Lets a member that has lost its data directory take its old place.
+//! Lets a member that has lost its data directory rejoin under its old name.
 //!
 //! The node has lost its Raft log and its vote, so it must not act under its old id: it could vote
 //! twice in a term, or help to elect a leader that lacks committed entries. It gets a new id
-//! instead. The leader then adds that id as a learner and retires the old one in the usual way.
+//! instead. The leader then adds that id as a learner and removes the old one in the usual way.
 //!
-//! With two voters the survivor has no majority for that change. But it was part of every majority,
-//! so its log holds all committed entries, and it can make itself the only voter without loss.
+//! If there were two voters, the remaining one has no majority for that change. But it was part of
+//! every majority, so its log holds all committed entries, and it can safely make itself the only
+//! voter.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,9 +31,9 @@ pub(crate) struct Replacement {
     pub(super) hash: HashId,
 }
 
-/// In a cluster with two voters, the member number of the voter that is known to have lost its log.
-/// The RPC handler only stores it here and the driver task removes the voter, because a handler is
-/// cancelled when its connection closes.
+/// The member number of a voter that has lost its log, in a cluster with two voters. The RPC
+/// handler stores the number here, and the driver task removes the voter. The handler cannot do so
+/// itself, because it is cancelled when its connection closes.
 #[derive(Default)]
 pub(crate) struct LostVoter(Mutex<Option<u64>>);
 
@@ -123,7 +124,7 @@ impl Cluster {
     }
 }
 
-/// Whether `node` owns all `n` replicas of some range, which are consecutive partitions.
+/// Whether `node` holds every replica of some range, that is, owns `n` consecutive partitions.
 fn holds_only_copy(owners: &[NodeName], node: &NodeName, n: u16) -> bool {
     (0..owners.len()).any(|first| {
         let mut replicas = owners.iter().cycle().skip(first).take(n.into());

@@ -1,5 +1,5 @@
-//! Refutation of down verdicts: each uses a higher incarnation, at a limited rate. Pure: callers
-//! pass in the time.
+//! Decides when and with which incarnation a node refutes the claim that it is down. Refutations
+//! are rate-limited. The module reads no clock; callers pass in the time.
 //!
 //! Usually the next incarnation is enough. But peers may remember a much higher one, for example if
 //! the node lost its disk and its clock is behind, and they report only that the node is down. The
@@ -22,12 +22,12 @@ const REMEMBERED_WITHIN: Duration = SUSPECT_FOR;
 /// whose clock is a day behind catches up within two seconds.
 const LEAPS_GROW: u64 = 16;
 
-/// The largest incarnation increment, equal to a day and a half of wall-clock time. A node whose
-/// clock is years behind catches up within minutes, yet exhausting all incarnations would take
-/// hours of continuous refutations.
+/// The largest incarnation increment. Incarnations are derived from the wall clock, and this value
+/// corresponds to a day and a half. A node whose clock is years behind catches up within minutes,
+/// yet exhausting all incarnations would take hours of continuous refutations.
 const LEAP_MAX: u64 = 1 << 47;
 
-/// The state of this process's refutations of claims that it is down.
+/// Tracks the last refutation and the pending one.
 #[derive(Debug, Default)]
 pub(super) struct Refutations {
     /// The time and the incarnation increment of the last refutation.
@@ -70,8 +70,8 @@ impl Refutations {
 mod tests {
     use super::*;
 
-    /// The incarnation increments of a node that is declared down again at time `after` following
-    /// each refutation.
+    /// Returns the incarnation increments of `count` refutations. `after` is the time from each
+    /// refutation to the next down verdict.
     fn leaps(after: Duration, count: usize) -> Vec<u64> {
         let (mut refutations, mut now) = (Refutations::default(), Instant::now());
         let leaps = (0..count).map(|_| {

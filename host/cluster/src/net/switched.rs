@@ -25,7 +25,7 @@ pub trait Address: tokio::net::ToSocketAddrs + turmoil::ToSocketAddrs {}
 
 impl<A: tokio::net::ToSocketAddrs + turmoil::ToSocketAddrs> Address for A {}
 
-/// Evaluates an expression with the socket of either variant.
+/// Evaluates the same expression on the inner socket, whether it is real or simulated.
 macro_rules! either {
     ($value:expr, $socket:ident => $call:expr) => {
         match $value {

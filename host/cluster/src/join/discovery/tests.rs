@@ -58,7 +58,8 @@ impl Round {
 }
 
 /// Runs the nodes' probes in a random interleaving, and returns the nodes that decide to create a
-/// cluster. Each round takes longer than `QUIET_PERIOD`, so that delay cannot hide a race.
+/// cluster. Each round advances the clock by `QUIET_PERIOD`, so that the quiet period cannot hide a
+/// race.
 fn founders(nodes: &[Discovery], rng: &mut SmallRng) -> Vec<usize> {
     let (mut rounds, mut founders) = (BTreeMap::new(), Vec::new());
     let (mut now, mut turn) = (Instant::now(), rng.random_range(0..nodes.len()));
