@@ -78,7 +78,7 @@ pub enum ClusterError {
     /// This node's replica count differs from the other members'.
     #[error(transparent)]
     OtherReplicas(#[from] OtherReplicas),
-    /// The event that founds the cluster was not committed.
+    /// The cluster's initial event was not committed.
     #[error("cannot create the cluster: {0}")]
     Found(#[from] ProposeError),
 }
@@ -111,13 +111,13 @@ pub trait Vnodes: Send + Sync + 'static {
     /// Whether the vnodes hold hints, which must be delivered before this node may leave.
     fn holds_hints(&self) -> bool;
 
-    /// Suspends the writes that would keep a standalone node from joining another cluster. The
+    /// Suspends writes that would prevent a standalone node from joining another cluster. The
     /// writes resume when the returned guard is dropped.
     fn suspend_for_join(&self) -> impl Future<Output = impl Send> + Send {
         async {}
     }
 
-    /// Checks that credentials are an admin's, so that `node` may join.
+    /// Authorizes `node` to join, by checking that the credentials belong to an admin.
     fn admit(
         &self,
         _node: &NodeName,
@@ -157,8 +157,8 @@ pub struct Cluster {
     pub(crate) gives_up: AtomicBool,
     /// See [`Cluster::is_orphaned`].
     pub(crate) orphaned: AtomicBool,
-    /// The cluster that still treats this node as a member although the node has no record of it.
-    /// Set when a member of that cluster dials this node.
+    /// A cluster that still treats this node as a member, although this node has no record of that
+    /// membership. Set when a member of that cluster connects to this node.
     pub(crate) orphaned_by: watch::Sender<Option<ClusterId>>,
     /// Set if the [`MemberFile`](crate::join::MemberFile) shows that this node was a cluster member
     /// and has lost its data directory.
@@ -172,11 +172,12 @@ pub struct Cluster {
     heard: Mutex<Instant>,
 }
 
-/// The settings with which a node opens its cluster.
+/// The settings with which a node creates or resumes its cluster.
 pub struct Founding {
     /// The node's name.
     pub name: NodeName,
-    /// The node's advertised addresses. Its member number is generated at random.
+    /// The node's advertised addresses. The member number is not a setting: it is generated at
+    /// random.
     pub addresses: vnode_ring::Addresses,
     /// The node's guests, by service name.
     pub guests: BTreeMap<String, GuestCard>,
@@ -193,8 +194,8 @@ pub struct Founding {
 }
 
 impl Cluster {
-    /// Resumes the cluster recorded in `directory`, or founds a one-node cluster. Returns once the
-    /// map is known. The returned receiver is for [`liveness`](crate::liveness).
+    /// Resumes the cluster recorded in `directory`, or creates a one-node cluster. Returns once the
+    /// cluster map is known. Pass the returned receiver to [`liveness`](crate::liveness).
     ///
     /// # Errors
     /// When the directory cannot be used.
@@ -264,7 +265,8 @@ impl Cluster {
         Ok((this, gone))
     }
 
-    /// Founds a cluster with this node as its first member, unless it already has one.
+    /// Bootstraps a cluster with this node as its first member, unless the node already belongs to
+    /// a cluster.
     async fn found(
         &self,
         cluster: ClusterId,
@@ -280,7 +282,7 @@ impl Cluster {
             let location = self.location.clone();
             let map = ClusterMap::new(cluster, n, size, hash, name, card, location);
             match self.propose(MapEvent::Founded(Box::new(map))).await {
-                // `NotTheBeginning` is not a failure. It means that the log already had a founding
+                // `NotTheBeginning` is not a failure. It means that the log already had a `Founded`
                 // event, which had not been applied when the map was checked above.
                 Ok(_) | Err(ProposeError::Refused(MapError::NotTheBeginning)) => {}
                 Err(error) => return Err(error.into()),
@@ -313,9 +315,9 @@ impl Cluster {
         }));
     }
 
-    /// Adopts a map, unless it is older than the current map or than this node's join. Older maps
-    /// appear while a node with an empty log replays the history, and may assign it partitions that
-    /// it no longer owns.
+    /// Adopts a cluster map, unless it is older than the current map or predates this node's join.
+    /// A node with an empty log sees such old maps while it replays the Raft log. They may assign
+    /// it partitions that it no longer owns.
     pub(crate) fn learn(&self, map: Arc<ClusterMap>) {
         let since = self.standing().now().since;
         self.maps.send_if_modified(|known| {
@@ -330,7 +332,7 @@ impl Cluster {
         });
     }
 
-    /// Watches the cluster map, which is known once the cluster is open.
+    /// Subscribes to the cluster map. The map is always `Some` once [`Cluster::open`] has returned.
     pub fn maps(&self) -> MapReader {
         self.maps.subscribe()
     }

@@ -36,7 +36,7 @@ pub(crate) const FILLING: &str =
 /// Delay after a round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Fills and retires replicas for as long as the node runs.
+/// Fills aliases with rows and turns redundant replicas into aliases, for as long as the node runs.
 pub async fn run(handoff: Arc<HandoffManager>) {
     let mut changes = handoff.runtime.replica_state.changes();
     loop {
@@ -67,8 +67,8 @@ impl HandoffManager {
     }
 }
 
-/// The partitions of a service whose rows are about to be copied to other replicas after a join, or
-/// removed as redundant.
+/// The partitions of a service that still have local work pending: their rows must be copied to
+/// other replicas after a join, or removed as redundant.
 pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
     // Read the replica states in the order in which a replica goes through them, so that a replica
     // that changes state concurrently is never missed.
@@ -108,8 +108,8 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     }
 }
 
-/// The partitions whose vnodes have a stale list of their idle aliases, the replicas that store no
-/// rows of their own.
+/// The partitions whose vnode has an outdated list of idle aliases (replicas that store no rows of
+/// their own).
 fn outdated(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
     let view = runtime.view();
     let is_outdated = |partition: &PartitionId| {
@@ -211,8 +211,8 @@ fn has_each_command(service: &Service) -> bool {
     })
 }
 
-/// Copies to the alias replicas any rows that `Each` commands wrote while the aliases were being
-/// filled. Those commands ran only on the backing replica.
+/// Copies to the aliases any rows that `Each` commands wrote during the fill. Those commands ran
+/// only on the backing replica.
 async fn catch_up(
     runtime: &Runtime,
     service: &Arc<Service>,

@@ -76,8 +76,8 @@ async fn convert(
     if !map.transfers().is_empty() || map.resize().is_some() {
         return Err("partitions are moving".into());
     }
-    // Once every member has applied this map, no node commits further commands of the service. The
-    // survey of the members below then checks that no hints remain.
+    // Once every member has applied this cluster map, no node commits further commands for the
+    // service. The survey below then checks that no member still holds hints.
     let request = Rpc::Applied(service.name().to_owned(), map.epoch());
     for node in view.nodes().iter().filter(|node| *node != view.me()) {
         let applied: Option<Result<(), String>> =

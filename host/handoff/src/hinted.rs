@@ -219,7 +219,7 @@ async fn remove(
     Ok(())
 }
 
-/// Returns the subset of `rows` that the owner does not have on disk in the same version.
+/// Returns the `rows` that are missing from the owner's disk or have a different version there.
 async fn lacking(
     handoff: &HandoffManager,
     hint: &Hint,

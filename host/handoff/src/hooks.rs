@@ -49,7 +49,7 @@ pub(crate) async fn request_handoff(
     Ok(())
 }
 
-/// Calls a hook that cannot veto on all guests of a partition.
+/// Calls a notification hook on all guests of a partition. The guests cannot veto it.
 pub(crate) async fn notify_guests(runtime: &Arc<Runtime>, partition: PartitionId, hook: &Hook) {
     for service in runtime.causal_services() {
         if service.has_lifecycle() {
@@ -72,8 +72,8 @@ pub(crate) fn finish_handoff_soon(runtime: &Arc<Runtime>, number: usize) {
     }
 }
 
-/// Calls the hook that gives a guest its partition's new owner, if that call is still pending.
-/// Waits while the guest's vnode is busy.
+/// Notifies a guest of its partition's new owner, if that notification is still pending. Waits
+/// while the guest's vnode is busy.
 pub(crate) async fn finish_handoff(runtime: &Arc<Runtime>, number: usize) {
     loop {
         let here = Arc::clone(runtime);

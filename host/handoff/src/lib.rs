@@ -1,10 +1,13 @@
-//! Moves rows between nodes and between rings while they are served.
+//! Moves rows between nodes and between rings while the cluster keeps serving commands.
 //!
-//! [`ownership`] hands a partition to its next owner, [`hinted`] returns rows that were held for
-//! another node, [`repair`] and [`refill`] copy rows from other replicas, and [`resize`] moves them
-//! to a ring of another size. [`transfers`] admits and tracks all of them. [`convert`] makes a
-//! causal service strong, [`aliases`] copies rows within one node, and `substitute` restores the
-//! replicas of dead members.
+//! - [`ownership`] hands a partition to its next owner.
+//! - [`hinted`] returns rows that were held for another node.
+//! - [`repair`] and [`refill`] copy rows from other replicas.
+//! - [`resize`] moves rows to a ring of another size.
+//! - [`transfers`] limits and tracks all of the above.
+//! - [`convert`] converts a causal service to a strong one.
+//! - [`aliases`] copies rows within one node.
+//! - `substitute` restores the replicas of dead members.
 
 pub mod aliases;
 pub mod convert;
@@ -78,7 +81,7 @@ impl HandoffManager {
         self.partition_copied.notified().await;
     }
 
-    /// The number of partitions of dead members whose rows this node has yet to copy.
+    /// How many of the dead members' partitions this node still has to copy as their substitute.
     #[doc(hidden)]
     pub fn unfilled_substitutes(&self) -> usize {
         self.unfilled.load(Ordering::Relaxed)

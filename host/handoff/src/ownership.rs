@@ -46,9 +46,9 @@ const MANIFEST_RETRY: Duration = Duration::from_millis(2);
 /// Progress of this node's outgoing ownership handoffs.
 #[derive(Debug, Default)]
 pub(crate) struct HandoffProgress {
-    /// Maps each partition that has been copied, except for recent writes, to its next owner.
+    /// The next owner of each partition that has been copied. Recent writes may not be copied yet.
     copied: BTreeMap<PartitionId, NodeName>,
-    /// Maps each partition whose guests have agreed to a handoff to its next owner.
+    /// The next owner of each partition whose guests have agreed to the handoff.
     agreed: BTreeMap<PartitionId, NodeName>,
 }
 
@@ -395,7 +395,7 @@ impl HandoffManager {
     }
 }
 
-/// The ranges of which a partition has a replica.
+/// The ranges that `partition` replicates.
 pub(crate) fn ranges_of(
     runtime: &Runtime,
     service: &Service,

@@ -90,8 +90,8 @@ pub fn has_strong_rows(runtime: &Runtime) -> bool {
         let number = runtime.scheduler.cell(cell.service, cell.partition);
         let held = cells.with(number, vnode::Vnode::holds_uncounted);
         runtime.scheduler.wake(number);
-        // A busy vnode cannot be inspected, so use its number of pending tasks from the timer
-        // schedule.
+        // A busy vnode cannot be inspected, so check the timer schedule for its pending tasks
+        // instead.
         held.or_else(|| Some(service.agenda.backlog(cell.partition) != Default::default()))
     };
     copies().any(|cell| cell.figures.store.live > 0 && strong(cell.service).is_some())

@@ -1,8 +1,9 @@
 //! Refills incomplete replicas from the other replicas of their ranges.
 //!
-//! A round surveys the members, copies what they have, waits until that is durable, and surveys
-//! them again. Replicas are marked complete only if no member restarted in between. Copying is
-//! merging, so an interrupted round is simply repeated.
+//! Each round collects replica reports from the members, copies their rows, waits until the rows
+//! are durable, and collects the reports again. Replicas are marked complete only if no member
+//! restarted in between. Copied rows are merged, which is idempotent, so an interrupted round is
+//! simply repeated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::{HandoffManager, restore};
 
 /// Delay after a round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Time limit for a refill round. After this time the round starts no further partitions, provided
-/// that it has refilled at least one replica.
+/// Time limit for a refill round. After this time the round stops before the next partition, unless
+/// it has not refilled any replica yet.
 const ROUND_MAX: Duration = Duration::from_millis(500);
 
 type Replicas<'a> = Vec<(&'a Arc<Service>, ReplicaId)>;

@@ -1,5 +1,5 @@
-//! Repair: merges into a partition the rows of the other replicas of its ranges, on an operator's
-//! request or for a [`refill`](crate::refill).
+//! Repairs a partition by merging in the rows from the other replicas of its ranges. A repair is
+//! started by an operator or by a [`refill`](crate::refill).
 //!
 //! Anti-entropy eventually does the same. A repair starts immediately, for one partition, and reads
 //! one source after another within the transfer limits (like Riak's `riak_core_repair`). It never
@@ -107,7 +107,7 @@ pub fn start_here(handoff: &Arc<HandoffManager>, partition: PartitionId) -> Resu
             "cannot repair partition {partition}: no other replica is up"
         ));
     };
-    // Register the transfer even if a limit refuses it now: the task below retries.
+    // Register the transfer even if a limit keeps it from starting now. The task below retries it.
     let parties = (&first.node, me);
     let begun = handoff.transfers().begin(
         which,

@@ -51,8 +51,8 @@ pub struct Resizing {
     copied: BTreeSet<usize>,
     /// Whether all local rows of the discarded ring have been removed.
     cleaned: bool,
-    /// The ring size at the last check that found no local rows left over from another ring. The
-    /// check runs only while no resize is in progress.
+    /// The ring size for which a check last confirmed that no local rows are left over from another
+    /// ring. The check runs only while no resize is in progress.
     settled: Option<RingSize>,
     /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
@@ -127,7 +127,7 @@ pub struct Resizer {
 }
 
 impl Resizer {
-    /// A resizer that records the ring's size in the data directory with `keep_ring`.
+    /// Creates a resizer. It calls `keep_ring` to record the ring size in the data directory.
     pub fn new(handoff: Arc<HandoffManager>, keep_ring: KeepRing) -> Resizer {
         Resizer {
             runtime: Arc::clone(&handoff.runtime),
@@ -301,7 +301,7 @@ impl Resizer {
         };
     }
 
-    /// Copies the rows that are not copied yet, and the changes since the last copy.
+    /// Copies to the resize targets all rows not copied yet, including changes since the last copy.
     async fn fill(&self, resize: &Resize, split: &Split) -> Result<(), Failure> {
         placement::place_vnodes(&self.runtime, resize.to)?;
         for source in resize.from.partitions() {
@@ -318,7 +318,7 @@ impl Resizer {
         Ok(())
     }
 
-    /// Whether `resize` is still the current resize and still filling.
+    /// Whether `resize` is still the current resize and is still in its filling stage.
     fn is_wanted(&self, resize: &Resize) -> bool {
         let view = self.runtime.view();
         let now = view.map().resize();

@@ -1,9 +1,9 @@
 //! Removes deleted keys from a data directory that was restored from an older copy.
 //!
-//! The cluster has removed tombstones since the copy was made, so nothing else would stop those
-//! keys from spreading again. The node is quarantined meanwhile: it exchanges no rows. Each row
-//! that is old enough is compared with a complete replica, the *witness*, and dropped unless the
-//! witness has the same version. The refill that follows fetches the current versions.
+//! The cluster has garbage-collected tombstones since the copy was made, so those keys would
+//! otherwise be resurrected. During the purge the node is quarantined: it exchanges no rows. Each
+//! row old enough to be affected is compared with a complete replica, the *witness*. The row is
+//! dropped unless the witness has the same version. A refill then fetches the current versions.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::HandoffManager;
 use crate::rows::{discard, group_by_range, make_durable};
 use crate::survey::survey;
 
-/// Checks all rows of this node, hints included, and lifts the quarantine.
+/// Removes this node's outdated rows, including hints, and then lifts the quarantine.
 pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
     let era = handoff.runtime.replica_state.era();
     let Some(before_ms) = handoff.runtime.replica_state.suspect_before_ms() else {
@@ -108,8 +108,8 @@ impl Purge<'_> {
         }
     }
 
-    /// Returns the `rows` that a complete replica of the range does not have in the same version.
-    /// Returns no rows if there is no such replica to compare with.
+    /// Returns the `rows` that are missing or different on a complete replica of the range. Returns
+    /// no rows if there is no complete replica to compare with.
     async fn outdated(&self, range: PartitionId, rows: &Batch) -> Result<Batch, String> {
         let (name, mut outdated) = (self.service.storage_name(), Batch::new());
         let witness = self
@@ -146,8 +146,8 @@ fn parse<'a>(change: &Change<'a>) -> Option<ObjectRef<'a>> {
     ObjectRef::parse(change.object?).ok()
 }
 
-/// Answers a restored node's query whether this node has each of the given rows. Returns `None`
-/// unless the local replica is complete and readable.
+/// Tells a restored node which of the given rows this node has. Returns `None` unless the local
+/// replica is complete and readable.
 pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bool>> {
     let Verify {
         partition, range, ..

@@ -1,4 +1,4 @@
-//! Operations on the rows of local vnodes that background tasks share.
+//! Helpers that background tasks use to operate on the rows of local vnodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! An outgoing transfer in progress. It is registered on both nodes, obeys both nodes' limits, and
-//! releases its slots however it ends.
+//! An outgoing transfer in progress. It is registered on both nodes and obeys both nodes' limits.
+//! It releases its slots whether it succeeds, fails or is cancelled.
 //!
 //! The sender requests a slot from the receiver before the first row. The slot is a lease of a few
 //! seconds, renewed while rows flow, so that a dead sender does not block other transfers.

@@ -1,4 +1,4 @@
-//! The status of the cluster's transfers for operators, as reported by the node that runs each.
+//! Transfer status for operators. Each node reports the transfers that it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
@@ -161,7 +161,7 @@ pub struct TransferReport<'a> {
 }
 
 impl<'a> TransferReport<'a> {
-    /// A report on the node that `resizer` belongs to.
+    /// Creates a report for the node that owns `resizer`.
     pub fn new(resizer: &'a Resizer) -> TransferReport<'a> {
         TransferReport {
             runtime: &resizer.runtime,
@@ -280,7 +280,7 @@ impl<'a> TransferReport<'a> {
         all
     }
 
-    /// The status of the local vnodes that hold more ranges than their service's `n`.
+    /// The transfer status of each local vnode that has surplus rows to remove.
     fn trim_status(&self, view: &View) -> impl Iterator<Item = TransferStatus> {
         trim::pending(self.handoff)
             .into_iter()

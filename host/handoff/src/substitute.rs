@@ -27,7 +27,8 @@ const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// The ranges for which one partition acts as a substitute, as pairs of service index and range.
 type Ranges = BTreeSet<(u16, PartitionId)>;
 
-/// Fills this node's substitutes for as long as it runs.
+/// Copies the rows of dead members' ranges for which this node is the substitute. Runs until the
+/// node stops.
 pub async fn fill(handoff: Arc<HandoffManager>) {
     let mut views = handoff.runtime.router.views();
     let mut filled = BTreeMap::<PartitionId, Ranges>::new();

@@ -31,7 +31,8 @@ pub async fn survey(handoff: &HandoffManager) -> Result<Survey, String> {
     Ok(Survey { view, reports })
 }
 
-/// The report of one member; `None` if its release does not support reports.
+/// Fetches one member's replica report; `None` if the member's host version does not support
+/// reports.
 pub(crate) async fn report_of(
     handoff: &HandoffManager,
     member: &NodeName,

@@ -1,8 +1,8 @@
 //! The table of this node's transfers: progress, rate, limits and reasons for waiting.
 //!
-//! Pure state. Tasks that move rows acquire slots and record progress here, and status reports read
-//! it. It does no I/O and reads no clock: callers pass the time in milliseconds of a monotonic
-//! clock.
+//! Tasks that move rows acquire slots and record their progress in the table, and status reports
+//! read it. The table does no I/O and reads no clock: callers pass the time in milliseconds of a
+//! monotonic clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,7 +66,8 @@ pub struct Transfer {
     pub total: Amount,
     /// The rows and bytes delivered so far.
     pub moved: Amount,
-    /// Where the copy of each service resumes; `None` once that service is done.
+    /// The cursor at which copying resumes, by service index; `None` once that service is fully
+    /// copied.
     pub cursors: BTreeMap<u16, Option<Vec<u8>>>,
     /// Why the transfer is waiting, if it is.
     pub reason: Option<String>,
@@ -197,7 +198,8 @@ impl Transfers {
         }
     }
 
-    /// If transfers are paused, a message that says where and how to resume them.
+    /// If transfers are paused, a message that gives the scope of the pause and the command to
+    /// resume.
     pub fn paused(&self) -> Option<&'static str> {
         match (self.own.paused, self.cluster.paused) {
             (_, true) => {
@@ -377,7 +379,8 @@ impl Transfers {
         Ok(Duration::from_millis(self.throttle.owes(per_second, now)))
     }
 
-    /// Where the copy of a service starts or resumes; `None` if it is complete.
+    /// The cursor at which copying a service's rows starts or resumes; `None` if the copy is
+    /// complete.
     pub fn cursor(&self, which: TransferKey, service: u16) -> Option<Vec<u8>> {
         let transfer = self.all.get(&which)?;
         let cursor = transfer.cursors.get(&service);
@@ -391,7 +394,7 @@ impl Transfers {
         }
     }
 
-    /// Marks a transfer as held back by a limit, and schedules a prompt retry.
+    /// Marks a transfer as waiting because of a limit, and schedules a retry after a short delay.
     pub fn hold(&mut self, which: TransferKey, why: String, now: u64) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.enter(Phase::Waiting, now);
@@ -447,7 +450,7 @@ impl Transfers {
         self.all.retain(|which, _| which.kind != kind);
     }
 
-    /// Forgets all transfers of partitions of other rings.
+    /// Removes the transfers whose partition does not exist in a ring of `size` partitions.
     pub fn forget_all_but(&mut self, size: RingSize) {
         self.all.retain(|which, _| size.contains(which.partition));
         self.incoming

@@ -56,7 +56,8 @@ fn has_surplus(runtime: &Runtime, service: &Service, partition: PartitionId) -> 
     cell.is_some_and(|cell| cell.has_surplus())
 }
 
-/// The transfer key of a trim, which operators see as a hinted transfer.
+/// The transfer key for removing a vnode's surplus rows. Operators see this removal as a hinted
+/// handoff.
 pub(crate) fn transfer(service: &Service, partition: PartitionId) -> TransferKey {
     TransferKey {
         kind: Kind::Hinted,
@@ -122,8 +123,9 @@ async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     }
 }
 
-/// Removes a partition's rows of ranges for which it is only an idle alias. If `is_agreed`, also
-/// removes the rows of ranges for which it is not among the first `n` replicas.
+/// Removes surplus rows from a partition. Always removes the ranges for which the partition is only
+/// an idle alias. If `is_agreed`, also removes the ranges for which it is not among the first `n`
+/// replicas.
 async fn trim(
     handoff: &HandoffManager,
     (view, is_agreed): (&View, bool),

@@ -65,7 +65,8 @@ impl Unserved {
         &self.0
     }
 
-    /// Why `node` cannot move its rows, if it cannot.
+    /// The error message that explains why `node` cannot move its rows; `None` if it has no
+    /// unserved service.
     pub(crate) fn obstacle(&self, node: &NodeName) -> Option<String> {
         let service = self.0.first()?;
         Some(format!(
@@ -75,9 +76,9 @@ impl Unserved {
     }
 }
 
-/// The reason to reject a plan, if it would move the rows of a member that stores a service which
-/// it does not run. Members that do not reply are skipped, since each node checks again before its
-/// own transfers.
+/// Returns a reason to reject `plan` if it would move rows off a member that has an unserved
+/// service. Members that do not reply are skipped, since each node checks again before its own
+/// transfers.
 pub async fn objection(handoff: &HandoffManager, plan: &Plan) -> Option<String> {
     let view = handoff.runtime.view();
     let resizes = plan

@@ -1,4 +1,4 @@
-//! A node's part in strong services. The replication protocol itself runs in their vnodes.
+//! Node-level support for strong services. The replication protocol itself runs in the vnodes.
 //!
 //! - [`Controller`] turns each view into the layouts of the services.
 //! - [`control`] is the task that drives the timers of busy vnodes and commits their proposals.
@@ -45,8 +45,8 @@ pub struct Controller {
 
 #[derive(Clone, Default)]
 struct State {
-    /// The node's identity in the strong protocol. It is set once the node has registered its start
-    /// in the cluster map.
+    /// The node's identity in the strong replication protocol. It is set once the node has recorded
+    /// its startup in the cluster map.
     identity: Option<Identity>,
     is_stopping: bool,
     is_unhealthy: bool,
@@ -68,11 +68,11 @@ impl Controller {
         })
     }
 
-    /// Whether the node's strong replicas have caught up, as far as the state of the cluster
-    /// allows.
+    /// Whether the node's strong replicas have caught up. Also true if the cluster has no strong
+    /// services, or if no majority of the nodes is up.
     ///
-    /// While no majority of the nodes is up, the node cannot catch up. It still counts as ready
-    /// then, because an orchestrator may wait for it to be ready before starting the next node.
+    /// Without a majority, the node cannot catch up. It still counts as ready, because an
+    /// orchestrator may wait for it to be ready before starting the next node.
     pub fn is_ready(&self, view: &View) -> bool {
         let up = view.nodes().iter().filter(|node| view.is_up(node)).count();
         self.has_caught_up.load(Ordering::Relaxed)
@@ -196,8 +196,8 @@ pub fn notify(runtime: &Runtime, service: &Service, range: PartitionId, event: &
     );
 }
 
-/// Fails the commands whose replies a strong vnode has not released yet. Call this before its cell
-/// is removed.
+/// Fails the commands whose replies a strong vnode is still withholding. Call this before removing
+/// the vnode's cell.
 pub fn retire(runtime: &Runtime, cell: usize, vnode: &mut vnode::Vnode) {
     let mut replies = Replies::default();
     vnode.retire_copy(&mut replies);
@@ -211,7 +211,7 @@ pub fn deliver(runtime: &Runtime, cell: usize, replies: Replies) {
         .send(cell, Message::Returned(cell, replies));
 }
 
-/// [`retire`] for a vnode that is still in its cell.
+/// Calls [`retire`] on a vnode that is still in its cell.
 ///
 /// # Errors
 /// The node is stopping.

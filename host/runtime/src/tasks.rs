@@ -42,7 +42,8 @@ const RETRY_AFTER_MS: u64 = 100;
 /// The longest sleep while a task is pending, in case the wall clock jumps.
 const SLEEP_MAX_MS: u64 = 1_000;
 
-/// How many tasks of one kind and service a node tries at once, and how long each is leased for.
+/// The limits for one kind of task: the maximum concurrent attempts per node and service, and the
+/// lease duration in milliseconds.
 fn limits_of(kind: Kind) -> (usize, u64) {
     match kind {
         Kind::Timer | Kind::Message => (256, 5_000),
@@ -95,7 +96,7 @@ async fn record_use((runtime, service): (Arc<Runtime>, Arc<Service>)) {
     }
 }
 
-/// Wakes the commands on all nodes that wait for a tag of this service.
+/// Broadcasts this service's changed tags to all nodes, to wake the commands blocked on those tags.
 async fn announce_changes((runtime, service): (Arc<Runtime>, Arc<Service>)) {
     loop {
         let hashes = service.agenda.changed_tags().await;
@@ -180,7 +181,7 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
     }
 }
 
-/// Starts an attempt for the next due tasks of a range, and schedules its next poll.
+/// Starts an attempt for each of a range's next due tasks, and schedules the range's next poll.
 async fn poll(
     (runtime, service): (Arc<Runtime>, Arc<Service>),
     (range, kind): (PartitionId, Kind),
@@ -238,7 +239,7 @@ async fn request_listing(
     listing_of(&request(runtime, service, range, &[&encode(what)]).await?)
 }
 
-/// Sends a request to the vnode that runs a range's commands, on whichever node.
+/// Sends a task request to the vnode that runs a range's commands, whether local or remote.
 async fn request(
     runtime: &Runtime,
     service: &Service,

@@ -165,8 +165,8 @@ impl Resizer {
         split: &Split,
     ) -> Result<(), Failure> {
         if self.is_strong(number) {
-            // No sync is needed. The journal records the resize targets' log positions before this
-            // removal, so a crash cannot persist the removal alone.
+            // No fsync is needed. The journal records the resize targets' log positions before this
+            // removal, so the removal cannot survive a crash without them.
             vnode_runtime::strong::retire_in_place(&self.runtime, number).await?;
             return self.remove_vnode(number, source).await;
         }

@@ -1,10 +1,10 @@
-//! Resizes the ranges of strong services. Each strong vnode stores one range, and copied pages
+//! Resizes the ranges of strong services. Each strong vnode stores one range. Copied pages
 //! overwrite the rows of a resize target instead of being merged.
 //!
-//! Every range is sealed against writes before the switch to the new ring. If a node's copies of
-//! the old ranges are at the log positions where they were sealed, its copy of the new range starts
-//! with a log position. On any other node the new copy has no position, and is overwritten if
-//! needed.
+//! Every range is sealed against writes before the switch to the new ring. A node's copy of a new
+//! range gets an initial log position only if its copies of the old ranges have reached the
+//! positions at which they were sealed. Otherwise the new copy has no log position, and is
+//! overwritten if needed.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Stops guest instances that have been idle. The next command starts another one.
+//! Stops idle guest instances. A vnode starts a new instance for its next command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use vnode::Vnode;
 use crate::Runtime;
 use crate::blocking::run_blocking;
 
-/// Stops each instance once it has been idle for one to two times `timeout`. A `timeout` of 0
-/// disables this.
+/// Stops each guest instance that has been idle for `timeout`. Checks run once per `timeout`, so
+/// this can take up to twice as long. A `timeout` of 0 disables the checks.
 pub async fn stop_idle(runtime: Arc<Runtime>, timeout: Duration) {
     while !timeout.is_zero() {
         tokio::time::sleep(timeout).await;

@@ -23,25 +23,27 @@ pub enum Message {
     Connect(Detached),
     /// Take over this client from another executor.
     Move(Box<Moving>),
-    /// Serve this link from another node, whose handshake is done.
+    /// Serve this inbound peer link. Its handshake is already complete.
     Peer(Box<Arriving>),
     /// Route this request to its vnode, on this node or another.
     Request(Box<Request>),
-    /// Send this request to the given node's vnode, whichever node owns the partition.
+    /// Send this request to the vnode on the given node, even if that node does not own the
+    /// partition.
     Send(NodeName, Box<Request>),
-    /// Run this request on the local vnode, whichever node owns the partition.
+    /// Run this request on the local vnode, even if this node does not own the partition.
     Here(Box<Request>),
     /// Check this cell, which may have new work.
     Look(usize),
     /// Replies for this executor's connections and links.
     Replies(ReplyBatch),
-    /// The vnode of a cell has run on another thread, with these replies.
+    /// Deliver these replies, which the given cell's vnode produced on another thread, and schedule
+    /// the vnode again.
     Returned(usize, Replies),
-    /// A page of a coverage command for the vnode of a cell.
+    /// Queue this request for one page of a coverage command's results on the given cell's vnode.
     Page(usize, Box<PageRequest>),
     /// Run this closure on the executor's thread.
     Inspect(Box<dyn FnOnce(&mut Executor) + Send>),
-    /// Stop reading requests, finish those in flight, and then signal the sender.
+    /// Stop reading requests, finish those in flight, and then signal completion on the channel.
     Drain(oneshot::Sender<()>),
     /// Terminate the guests and stop the thread.
     End,
@@ -190,12 +192,12 @@ impl Inbox {
     }
 }
 
-/// The recipient of a reply on another executor.
+/// Identifies who on another executor is waiting for a reply.
 #[derive(Clone, Copy)]
 pub(crate) enum Waiter {
     /// A client's command, by connection id and reply sequence number.
     Client(u64, u32),
-    /// A command of another node, by link id and command id.
+    /// A command from another node, by link id and command id.
     Peer(u64, u64),
     /// A forwarded command, by the id of the outgoing link and the command id.
     SentOn(u64, u64),

@@ -1,20 +1,22 @@
 //! Balances clients and incoming data links across the executors.
 //!
-//! A pass costs the same for one client as for fifty, and a thread that sleeps often has to be
-//! woken often. So new clients go to the first executor that is not saturated. A saturated one
-//! gives half of its clients to another, provided that the machine has an idle core: a third busy
-//! thread on two full cores only slows the others. Measured on two cores with 50 unpipelined
-//! clients: 3-12 % more commands per second than with the clients spread from the start.
+//! A pass has the same overhead for one client as for fifty, and a lightly loaded thread must be
+//! woken often. New clients therefore go to the first executor that is not saturated. A saturated
+//! executor moves half of its clients to another executor, but only if the machine has an idle
+//! core: a third busy thread on two saturated cores only slows the others. Measured on two cores
+//! with 50 unpipelined clients: 3-12 % more commands per second than with the clients spread from
+//! the start.
 //!
-//! Links from other nodes are balanced too. Each carries the commands of many clients, which form
-//! smaller batches on two threads. An executor that serves only links keeps them for longer,
-//! because the sending node may rebalance its clients at the same moment, which fills the machine.
-//! Measured on two cores with pipelines of 16: 4 to 8 % more commands through a forwarding node,
-//! and a tenth less CPU time per command with three replicas on three nodes.
+//! Links from other nodes are balanced too. Each link carries the commands of many clients, so
+//! spreading the links over two threads makes the batches smaller. An executor that serves only
+//! links waits longer before it moves them. The sending node may be rebalancing its clients at the
+//! same moment, which can use up the machine's idle cores. Measured on two cores with pipelines of
+//! 16: 4 to 8 % more commands through a forwarding node, and a tenth less CPU time per command with
+//! three replicas on three nodes.
 //!
-//! Time spent waiting for a core counts as busy. Threads that are busy in turn may share one core
-//! for a long time while another is nearly idle, since Linux does not migrate threads that have
-//! just run; more threads fill both cores.
+//! Time spent waiting for a core counts as busy. Linux does not migrate threads that have just run,
+//! so threads that run alternately may share one core for a long time while another core is nearly
+//! idle. Using more threads then puts both cores to work.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -33,8 +35,7 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(60);
 const FRESH: Duration = Duration::from_millis(300);
 /// The load, in thousandths, at which an executor counts as saturated.
 const SATURATED: u32 = 900;
-/// How much of a core, in thousandths, must be idle before load is spread to another executor
-/// thread.
+/// The minimum idle CPU capacity, in thousandths of a core, for spreading load to another executor.
 const IDLE: u32 = 330;
 /// After this many consecutive saturated samples, an executor moves both clients and peer links to
 /// another executor. Before that, it moves only one of the two kinds.
@@ -154,8 +155,9 @@ pub(crate) struct Rebalance {
 }
 
 impl Rebalance {
-    /// Decides what to move, given the consecutive saturated samples and the numbers of clients and
-    /// links. If there are both, links move first, so that the clients stay together.
+    /// Decides whether to move clients, links or both, given the number of consecutive saturated
+    /// samples. An executor with clients and several links moves links first, so that its clients
+    /// stay together.
     pub(crate) fn of(saturated_samples: u32, clients: usize, links: usize) -> Rebalance {
         let both = clients > 0 && links > 1;
         let (needs_help, long) = (
@@ -169,7 +171,7 @@ impl Rebalance {
     }
 }
 
-/// The least loaded executor other than `but`, if its load is below one half.
+/// The least loaded executor other than the one at index `but`, if its load is below 50 %.
 pub(crate) fn underloaded_executor(inboxes: &[Arc<Inbox>], but: usize) -> Option<usize> {
     let now = monotonic_now();
     let others = inboxes
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn saturated_executor_moves_peer_links_before_clients_but_waits_longer_if_it_has_no_clients() {
+    fn saturated_executor_moves_links_first_but_waits_longer_if_it_has_only_links() {
         let gives = |saturated_samples, clients, links| {
             let rebalance = Rebalance::of(saturated_samples, clients, links);
             (rebalance.clients, rebalance.links)

@@ -161,9 +161,8 @@ impl Executor {
         self.members = members;
     }
 
-    /// Runs more of a vnode's commands that cannot share a guest call: those that use the typed
-    /// interface, and those that read one key. Running them back to back lets their writes reach
-    /// the other replicas in one request.
+    /// Runs more of a vnode's commands that cannot share a guest call: typed-interface commands and
+    /// single-key reads. Running them consecutively lets their writes be replicated in one request.
     fn finish_turn(&mut self, member: &mut BatchMember, stats: &[CommandStats]) {
         if member.mailbox.is_empty() {
             return;

@@ -14,7 +14,7 @@ pub(crate) struct Staged {
     pub(crate) scheduled: bool,
 }
 
-/// The staged commands of all vnodes, by ring. Grows as cells are added.
+/// The staged commands of all vnodes, indexed by ring and then by cell. Grows as cells are added.
 #[derive(Default)]
 pub(crate) struct StagedForAll {
     rings: Vec<Vec<Staged>>,

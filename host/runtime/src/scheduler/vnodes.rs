@@ -44,9 +44,9 @@ pub async fn with_vnode<T>(
     }
 }
 
-/// Creates the vnode of a partition on a ring of that size. Its guest starts with the first
-/// command, or at once if the node owns the partition and `--vnode` names the service. If its guest
-/// version is not on this node, the vnode serves nothing.
+/// Creates the vnode for `partition` on a ring of `size` partitions. The guest starts with the
+/// first command, or immediately if the node owns the partition and `--vnode` names the service. If
+/// the assigned guest version is not on this node, the vnode serves no commands.
 ///
 /// # Errors
 /// The store cannot provide the vnode's actor id.
@@ -162,7 +162,8 @@ pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String
     ))
 }
 
-/// Marks the cells of the partitions that this node owns at its start. They have no vnodes yet.
+/// Marks the cells of the partitions that this node owns at startup as owned. The cells have no
+/// vnodes yet.
 pub(crate) fn take_up_ownership(runtime: &Runtime) {
     let view = runtime.view();
     let resize = view.map().resize();

@@ -167,10 +167,10 @@ fn check_restored_rows(runtime: &Runtime) {
 /// Takes the node out of the in-sync sets while its store cannot keep up.
 #[derive(Default)]
 struct DiskWatch {
-    /// A commit that is not durable yet, and for how many ticks it has been pending.
+    /// A commit that is not durable yet, and the number of ticks it has been pending.
     awaited: Option<(Commit, u16)>,
     unhealthy_until: Option<Instant>,
-    /// The time since which the store has been full while the node was missing from an in-sync set.
+    /// When the node began to have a full store while also missing from an in-sync set.
     excluded_since: Option<Instant>,
 }
 
@@ -238,7 +238,7 @@ async fn propose(runtime: &Runtime, proposed: &tokio::sync::Notify) {
     }
 }
 
-/// Registers the node's start in the cluster map, or commits the reconfigurations that the vnodes
+/// Records the node's startup in the cluster map, or commits the reconfigurations that the vnodes
 /// have proposed. Returns `None` if there is nothing to do.
 async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     let view = runtime.view();
@@ -249,7 +249,7 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
         return None;
     }
     sleep(COLLECT_FOR).await;
-    // A node that is joining still has the view of the cluster that it left.
+    // A joining node may still have the view of its previous cluster.
     let is_current = || runtime.cluster.me().cluster() == Some(view.map().cluster());
     if !is_current() || runtime.replica_state.is_quarantined() {
         return Some(Err("this node is still joining or is quarantined".into()));

@@ -1,4 +1,5 @@
-//! Keeps strong ranges serving deletes, and other writes where possible, when stores are full.
+//! Chooses primaries while stores are full, so that strong ranges can still serve deletes and,
+//! where possible, other writes.
 //!
 //! A full node stays in its in-sync sets, because it would otherwise miss the deletes that free its
 //! space. Normally it stops being the primary. If a range cannot continue without the full node's
@@ -40,8 +41,8 @@ fn full_members(runtime: &Runtime, view: &View) -> Vec<MemberId> {
     members.map(|member| member.card.number).collect()
 }
 
-/// Reorders the nodes on which a range is placed; the first node is the preferred primary. Full
-/// nodes go last if the range can continue without them, and first otherwise.
+/// Reorders a range's assigned nodes; the first node is the preferred primary. Nodes with a full
+/// store go last if the range can continue without them, and first otherwise.
 pub(super) fn prefer(wanted: &mut [MemberId], full: &[MemberId], down: &[MemberId]) {
     let has_room = |id: &&MemberId| !full.contains(id) && !down.contains(id);
     let can_do_without = wanted.iter().filter(has_room).count() >= ENOUGH;

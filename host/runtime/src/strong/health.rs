@@ -11,18 +11,18 @@ pub struct RangeCounts {
     pub total: usize,
     /// The number of ranges that refuse commands, because too few of their members are up.
     pub unavailable: usize,
-    /// The number of ranges whose in-sync set lacks a node on which the range is placed.
+    /// The number of ranges that have an assigned node missing from their in-sync set.
     pub degraded: usize,
     /// The number of ranges that are being reconfigured: a node that is up is being added, a node
     /// is being removed, or the preferred primary is about to take over again.
     pub moving: usize,
-    /// The number of ranges of which this node is the primary.
+    /// The number of ranges whose primary is this node.
     pub primary_here: usize,
     /// The number of ranges whose in-sync set includes this node.
     pub in_sync_here: usize,
 }
 
-/// The counts of each strong service, by its name.
+/// The range counts of each strong service, by service name.
 pub fn counts(view: &View) -> Vec<(&str, RangeCounts)> {
     let (map, down, me) = (view.map(), super::down(view), member_number(view));
     let services = map.groups().iter().map(|(name, groups)| {
@@ -35,8 +35,8 @@ pub fn counts(view: &View) -> Vec<(&str, RangeCounts)> {
             let up = group.members.iter().filter(|id| !down.contains(id)).count();
             let is_missing = |id| !group.members.contains(id) && !down.contains(id);
             let has_extra = group.has_all(&wanted) && group.members.len() > wanted.len();
-            // The preferred primary takes over again only if all members are up and every node on
-            // which the range is placed is in sync.
+            // The preferred primary takes over again only if all members are up and all of the
+            // range's assigned nodes are in sync.
             let is_returning = up == group.members.len()
                 && group.has_all(&wanted)
                 && group.primary() != wanted.first().copied();

@@ -1,5 +1,5 @@
-//! An executor's part in strong services: it routes commands to their range's primary, and carries
-//! the messages between a primary and its followers.
+//! Executor-level routing for strong services. Routes commands to their range's primary, and relays
+//! messages between a primary and its followers.
 //!
 //! A command whose primary cannot be reached has not run, so it waits here until the range has a
 //! new primary.
@@ -23,7 +23,7 @@ use crate::scheduler::executor::Executor;
 /// may still need its response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// The strong commands and answers that wait on one executor.
+/// One executor's queues of strong commands and replication responses.
 #[derive(Default)]
 pub(crate) struct Waiting {
     /// Commands without a primary, by service and range.
@@ -72,7 +72,7 @@ impl Executor {
         service.is_some_and(|service| service.mode() != Mode::Causal) && request.work.runs()
     }
 
-    /// The view index of the primary of a command's range; `None` if the primary is down.
+    /// The index in the view's node list of the command's primary; `None` if the primary is down.
     fn primary_of(&self, request: &Request) -> Option<usize> {
         let service = self.runtime.service_at(request.service.into())?;
         let group = self

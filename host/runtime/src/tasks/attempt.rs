@@ -177,7 +177,7 @@ fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed>
     service.ok_or_else(|| Failure::NotActive(format!("this node has not loaded {name} yet")).into())
 }
 
-/// Runs a command, which must be a write to the tag with this hash.
+/// Runs a task's command. Rejects it unless it is a write command whose key's tag hashes to `hash`.
 async fn invoke(
     runtime: &Runtime,
     service: &Service,

@@ -93,7 +93,8 @@ pub fn stranded(runtime: &Runtime, owner: &Service, census: &Census) -> Vec<Stra
     })
 }
 
-/// The tasks of all services that could not run if `service` had this guest.
+/// The pending tasks, across all services, that could no longer run if `service` switched to
+/// `guest`.
 pub async fn stranded_by(
     runtime: &Runtime,
     service: &Service,

@@ -36,7 +36,7 @@ pub async fn list(
     Ok(found)
 }
 
-/// Revives or discards a dead letter. Returns false if there is none with this id.
+/// Requeues or discards a dead letter. Returns false if there is none with this id.
 pub async fn settle(
     runtime: &Runtime,
     service: &Service,

@@ -44,7 +44,8 @@ fn exchange(
     idempotency_key: &str,
     now_ms: u64,
 ) -> Result<Response, ureq::Error> {
-    // A redirect or a proxy could send the request to an endpoint that is not on the allowlist.
+    // Disable redirects and proxies, which could send the request to an endpoint that is not on the
+    // allowlist.
     let ring = rustls::crypto::ring::default_provider().into();
     let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(ring);
     let config = Agent::config_builder()
@@ -75,7 +76,8 @@ fn exchange(
     })
 }
 
-/// Reads `Retry-After`: seconds, or a date by the endpoint's clock (RFC 9110, 10.2.3).
+/// Parses `Retry-After` into a delay. The header holds either seconds or a date (RFC 9110, 10.2.3).
+/// A date is compared with the response's `Date` header, or else with `now_ms`.
 fn retry_after_ms(headers: &HeaderMap, now_ms: u64) -> Option<u64> {
     let text = |name| Some(headers.get(name)?.to_str().ok()?.trim());
     let date_ms = |text| {

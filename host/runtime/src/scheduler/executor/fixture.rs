@@ -167,7 +167,7 @@ pub(crate) fn socket_pair() -> (TcpStream, TcpStream) {
     (client, accepted)
 }
 
-/// A command whose key the local vnode has looked up and not found.
+/// Builds the lookup result for a command whose key is not in the local vnode.
 pub(crate) fn not_found(request: Box<Request>) -> Looked {
     let hash = request.hash;
     let held = [Held { hash, digest: 0 }].into();

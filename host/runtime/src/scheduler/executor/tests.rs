@@ -77,8 +77,8 @@ fn client_moved_between_executors_loses_no_requests() {
     node.drain();
 }
 
-/// Sends these commands over a link, and starts moving the link to the other executor while the
-/// last one is half sent. Returns once the link has moved.
+/// Sends one `INCR` for each of `numbers` over a peer link. Starts moving the link to the other
+/// executor while the last command is half sent. Returns once the link has moved.
 fn send_and_move(
     node: &TestNode,
     link: &mut TcpStream,
@@ -171,7 +171,7 @@ fn ready_replies_are_sent_while_a_later_command_is_blocked() {
 }
 
 #[test]
-fn request_split_among_vnodes_fails_with_noreplicas_if_they_miss_its_deadline() {
+fn multi_vnode_request_fails_with_noreplicas_if_the_vnodes_miss_its_deadline() {
     let node = TestNode::in_memory();
     let (to, mut answer) = oneshot::channel();
     let is_idle = node.inspect(0, |executor| {
@@ -201,7 +201,7 @@ fn reply_waits_until_the_data_it_read_is_on_disk() {
         words: CommandArgs::copy([b"COUNT".as_slice(), b"k"]),
         ..*read
     });
-    // A store that is never written never syncs, so its handle simulates a stalled disk.
+    // An unused store never syncs, so its acknowledgement handle simulates a stalled disk.
     let folder = tempfile::tempdir().expect("create a temporary directory");
     let settings = DiskSettings {
         durability: Durability::Always,
@@ -249,14 +249,14 @@ fn quorum_read_shared_by_several_commands_uses_the_latest_of_their_deadlines() {
 }
 
 #[test]
-fn writes_batched_in_one_guest_call_are_replicated_with_the_latest_of_their_deadlines() {
+fn batched_writes_are_replicated_with_the_latest_of_their_deadlines() {
     let node = TestNode::in_memory();
     let runtime = &node.runtime;
     let (request, answer) = node.incr("k");
     let range = request.range;
     node.inspect(0, |executor| executor.submit(request));
     answer.blocking_recv().expect("receive the warm-up reply");
-    // One of three replicas does not answer for now.
+    // Freeze one of the three replicas, so that it does not answer.
     let behind = runtime.ring_size().after(range, 1);
     runtime.scheduler.set_frozen(behind, true);
     let over = Instant::now() + Duration::from_millis(50);
@@ -377,7 +377,7 @@ fn replica_write_to_an_unreachable_node_is_retried_with_a_fresh_timeout() {
 }
 
 #[test]
-fn command_that_times_out_while_queued_is_excluded_from_the_guests_command_and_trap_counts() {
+fn queued_command_that_times_out_is_not_counted_as_a_guest_command_or_trap() {
     let node = TestNode::in_memory();
     let (request, answer) = node.incr("k");
     let (number, arrived) = (request.command, request.arrived - 2 * WITHIN);
