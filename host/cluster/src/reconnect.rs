@@ -225,7 +225,8 @@ impl ReconnectLoop {
         }
     }
 
-    /// Exponential backoff with jitter, so that all nodes do not dial a returning node at once.
+    /// Returns an exponential backoff with jitter. The jitter keeps nodes from all redialling a
+    /// recovered peer at the same time.
     fn pause(&mut self, failures: u32) -> Duration {
         let doubled = BACKOFF_FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16));
         doubled

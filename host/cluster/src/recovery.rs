@@ -11,9 +11,9 @@ use crate::raft::Peer;
 use crate::raft::recover::{RecoverError, Recovered as Voter, force_new_cluster};
 use crate::standing::{Standing, StandingError, StandingFile};
 
-/// The minimum amount by which a forced recovery raises the recovery epoch, which matters if the
-/// wall clock is behind. It is larger than the number of map changes expected between two
-/// recoveries.
+/// The minimum increase of the recovery epoch in a forced recovery. The epoch is normally set to
+/// the wall-clock time, so this applies only if the clock is behind. It exceeds the number of map
+/// changes expected between two recoveries.
 const LEAP_MIN: u64 = 1_000_000;
 
 /// Why the recovery failed.
@@ -43,7 +43,7 @@ pub enum Recovered {
     Alone,
 }
 
-/// Makes a stopped node the only voter, with its latest map. `directory` is the cluster
+/// Makes a stopped node the only voter, keeping its latest cluster map. `directory` is the cluster
 /// subdirectory of its data directory. The epoch jumps to the wall-clock time `now_ms`, so that the
 /// later of two independent recoveries wins.
 ///

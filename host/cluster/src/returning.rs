@@ -1,5 +1,5 @@
-//! Lets a returning member learn from its peers what Raft would not tell it, such as its own
-//! removal.
+//! Lets a member that was offline query its peers for changes that Raft does not deliver to it,
+//! such as its own removal.
 
 use std::sync::Arc;
 
@@ -58,11 +58,11 @@ impl Cluster {
         None
     }
 
-    /// Asks the peers whether this node, whose latest map is `map`, has been removed from the
-    /// cluster. This is needed because a node that is removed while cut off is never notified.
+    /// Asks the peers whether this node has been removed from the cluster, since a node that is
+    /// removed while unreachable is never notified. `map` is this node's latest map.
     ///
-    /// If the node is still a member, it adopts the peer's map if that is newer, since the link
-    /// from the claimant may be cut.
+    /// If the node is still a member, it adopts the peer's map if that is newer, because its link
+    /// to the Raft leader may be down.
     pub async fn was_removed(&self, map: &ClusterMap) -> bool {
         let number = self.consensus().number();
         let standing = self.standing().now().clone();

@@ -25,16 +25,17 @@ pub(crate) enum ControlRequest {
     About,
     /// A request for the vnodes, opaque to this crate.
     Vnodes(Vec<u8>),
-    /// A proposal from a node that cannot reach the leader. The receiver forwards it, at most one
-    /// hop.
+    /// A proposal from a node that cannot reach the leader. The receiver forwards it to the leader.
+    /// A proposal is forwarded at most once.
     PassOn(Box<Proposal>),
     /// Requests the node's host version and feature levels. Host 0.1.0 answers `Failed`.
     Version,
     /// A probe by a node that is looking for its cluster, or for members that have moved.
     Introduce(Introduction),
-    /// Lets the caller, which has lost its data directory, replace the member with its name.
+    /// Asks that the caller replace the existing member of the same name. A node sends this after
+    /// it has lost its data directory.
     Replace(Replacement),
-    /// An encoded request to join a cluster that has users.
+    /// Credentials and an encoded join request, for a cluster that requires authentication.
     WithCredentials(JoinCredentials, Vec<u8>),
     /// Exchanges the progress counters by which a node detects that it was restored from an older
     /// copy. Hosts before 0.1.2 answer `Failed`.

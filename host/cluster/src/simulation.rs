@@ -1,7 +1,7 @@
 //! Reports whether the code runs in the simulator, which has one thread and its own network.
 //!
-//! Test builds have the feature `sim` and decide at run time, so that simulations and real nodes
-//! share one build. Without the feature the answer is a constant.
+//! Test builds enable the `sim` feature and check at run time, so that simulations and real nodes
+//! share one build. Without the feature, [`is_active`] is always false.
 
 #[cfg(feature = "sim")]
 static ENTERED: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);

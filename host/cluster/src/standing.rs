@@ -50,7 +50,8 @@ pub(crate) struct Standing {
     /// Addresses of members from which to fetch the cluster map, until this node's own Raft log has
     /// caught up.
     pub contacts: Vec<String>,
-    /// Partitions offered to their next owners, each with its transfer's attempt number.
+    /// The partitions that this node has offered to hand off to their next owners, and the attempt
+    /// number of each transfer.
     pub offered: BTreeMap<PartitionId, u64>,
     /// The incarnation of the node's last run.
     pub incarnation: u64,
@@ -99,8 +100,8 @@ impl Standing {
         }
     }
 
-    /// Records in this new state which cluster the node has left. That cluster may still list the
-    /// node and dial it. The record keeps the node from mistaking such a connection for an
+    /// Records that the node has left the cluster of `old`. That cluster may still list the node
+    /// and dial it. Without this record, the node would mistake such a connection for a sign of an
     /// interrupted join or a lost data directory.
     pub(crate) fn after_leaving(mut self, old: &Standing) -> Standing {
         self.rows_from.extend(&old.rows_from);

@@ -184,7 +184,8 @@ fn or_would_block<T>(polled: Poll<io::Result<T>>) -> io::Result<T> {
     }
 }
 
-/// Maps `WouldBlock` to `Pending`. The socket was polled last, so it will wake the task.
+/// Maps `WouldBlock` to `Pending`. `WouldBlock` comes from polling the socket, so the task's waker
+/// is already registered.
 fn or_pending<T>(done: io::Result<T>) -> Poll<io::Result<T>> {
     match done {
         Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
@@ -325,8 +326,8 @@ pub(crate) fn is_tls(head: [u8; HEAD_BYTES]) -> bool {
     matches!(head, [0x15 | 0x16, 3, 1..=4, _])
 }
 
-/// Performs a TLS handshake. On failure any alert has been sent, and the socket is only useful for
-/// a plaintext explanation.
+/// Performs a TLS handshake. If it fails, any TLS alert has already been sent, and the socket can
+/// only be used to send a plaintext error message.
 pub(crate) async fn tls_handshake(
     socket: &mut TcpStream,
     mut tls: Connection,

@@ -5,7 +5,7 @@ use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
 
-/// Runs a task that the node cannot serve without, and stops the process if it panics.
+/// Runs a task that is essential to the node, and aborts the process if the task panics.
 pub async fn essential(name: &'static str, task: impl Future<Output = ()>) {
     if let Err(panic) = catch_panic(task).await {
         tracing::error!(

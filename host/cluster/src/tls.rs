@@ -1,10 +1,11 @@
 //! A node's certificates, and the verification of its peers' certificates.
 //!
 //! A directory holds three PEM files: the cluster's CAs, the node's certificate and its key. Both
-//! sides of every connection present a certificate signed by one of the CAs. A certificate names
-//! nodes, not hosts: as a `vnode:NAME` URI, or as a DNS name if the node's name is one. The name in
-//! a [`hello`](crate::hello) must be among them, because addresses are never trusted. `vnode:*`
-//! matches every node of the cluster.
+//! sides of every connection present a certificate signed by one of the CAs.
+//!
+//! A certificate identifies nodes by node name, not by host. Each name is a `vnode:NAME` URI, or a
+//! DNS name if the node name is a valid one. `vnode:*` matches every node of the cluster. Addresses
+//! are never trusted, so the name in a peer's [`hello`](crate::hello) must match its certificate.
 //!
 //! [`ClientTls`] is the separate certificate for RESP and HTTP clients. Both can be
 //! [reloaded](Reload).
@@ -247,10 +248,10 @@ fn names(certificate: &CertificateDer<'_>) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Checks that a certificate names `node`.
+/// Checks that a certificate was issued for `node`.
 ///
 /// # Errors
-/// The names that the certificate has instead.
+/// Returns the names that the certificate was issued for instead.
 pub(crate) fn is_for(certificate: &CertificateDer<'_>, node: &NodeName) -> Result<(), String> {
     let names = names(certificate);
     let named = |name: &String| name == ANY_NODE || name == node.as_str();
@@ -297,7 +298,7 @@ impl Files {
     }
 }
 
-/// Accepts any certificate signed by one of the cluster's CAs, whatever the address.
+/// Accepts any certificate signed by one of the cluster's CAs. The peer's address is not checked.
 #[derive(Debug)]
 struct Trust {
     roots: Arc<RootCertStore>,

@@ -2,8 +2,8 @@
 //!
 //! A frame is a length (`u32`, little endian) followed by that many bytes: one message in bincode's
 //! standard configuration. Anything else is an error: an unknown variant, trailing bytes, or an
-//! oversized or truncated frame. Decoding never panics, and never allocates for a length that was
-//! only claimed.
+//! oversized or truncated frame. Decoding never panics, and an untrusted length prefix cannot cause
+//! a large allocation.
 
 use std::io;
 
@@ -21,7 +21,7 @@ use super::liveness::Identity;
 /// further level adds one, and the handshake negotiates upwards from this number.
 pub const PROTOCOL: u16 = 3;
 
-/// The longest frame of a hello or its answer, in bytes.
+/// The maximum frame size, in bytes, of a [`Hello`] or its [`Answer`].
 pub const HELLO_BYTES_MAX: usize = 2 * 1024;
 
 /// The longest frame on a control connection, in bytes.
@@ -34,13 +34,13 @@ pub const BODY_BYTES_MAX: usize = CONTROL_BYTES_MAX - 64;
 /// The longest packet of the liveness protocol, in bytes. Holds 64 members with the longest names.
 pub const LIVENESS_BYTES_MAX: usize = 16 * 1024;
 
-/// The most memory reserved for a frame before its bytes have arrived.
+/// The maximum number of bytes preallocated for a frame before its contents arrive.
 const FRAME_BYTES_FIRST: usize = 16 * 1024;
 
 /// Why a frame could not be read or written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// A frame claims to be longer than its purpose allows.
+    /// A frame's length prefix exceeds the limit for this kind of frame.
     #[error(
         "frame of {found} bytes, at most {max} are allowed here; the sender does not speak the \
          node protocol"
@@ -166,11 +166,11 @@ fn as_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Erro
     serializer.serialize_bytes(bytes)
 }
 
-/// Appends a hello as one frame.
+/// Appends a [`Hello`] to `out` as one frame.
 ///
 /// # Errors
-/// Only if it does not fit into a frame, which names of legal length never cause. `out` is
-/// unchanged then.
+/// The message does not fit into a frame, which cannot happen with valid node names. `out` is then
+/// unchanged.
 pub fn put_hello(hello: &Hello, out: &mut Vec<u8>) -> Result<(), WireError> {
     put(hello, HELLO_BYTES_MAX, out)
 }
@@ -183,8 +183,8 @@ pub fn put_answer(answer: &Answer, out: &mut Vec<u8>) -> Result<(), WireError> {
     put(answer, HELLO_BYTES_MAX, out)
 }
 
-/// Appends a frame with a protocol number, which either offers a higher protocol or accepts such an
-/// offer. [`protocol_of`] decodes it.
+/// Appends a frame that contains only a protocol number. The handshake uses it to offer a higher
+/// protocol version, or to accept such an offer. [`protocol_of`] decodes it.
 pub(crate) fn put_offer(protocol: u16, out: &mut Vec<u8>) -> Result<(), WireError> {
     put(&protocol, HELLO_BYTES_MAX, out)
 }
@@ -294,12 +294,13 @@ fn broken(error: io::Error) -> WireError {
 }
 
 /// The encoding of all messages: little endian, with variable-length integers. A decoded message
-/// borrows its body from the frame, so a claimed length allocates nothing.
+/// borrows its body from the frame, so an untrusted body length causes no allocation.
 fn standard() -> impl Config {
     bincode::config::standard()
 }
 
-/// The encoding for hellos, whose strings are allocated and so are limited to the size of a hello.
+/// The encoding for a [`Hello`]. Decoding allocates its strings, so the size is limited to
+/// [`HELLO_BYTES_MAX`].
 fn standard_hello() -> impl Config {
     bincode::config::standard().with_limit::<HELLO_BYTES_MAX>()
 }

@@ -1,4 +1,4 @@
-//! Separates the Raft group after a forced recovery from the one before it.
+//! Isolates the Raft group that a forced recovery creates from the group that it replaces.
 //!
 //! A recovery breaks Raft's rule that committed entries are never lost: the abandoned voters have a
 //! different log, and would form a majority again if they returned. Each request therefore carries
@@ -22,7 +22,7 @@ pub(crate) struct Era {
     pub(crate) address: String,
 }
 
-/// Filters this node's Raft traffic, keeping out other recovery epochs.
+/// Rejects Raft messages from nodes that are in a different recovery epoch.
 #[derive(Debug, Default)]
 pub struct Fence {
     pub(crate) own: Era,

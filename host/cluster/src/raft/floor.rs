@@ -14,10 +14,11 @@ use openraft::raft::VoteRequest;
 pub(super) struct Floor(AtomicU64);
 
 impl Floor {
-    /// Raises the lower bound on the committed index. The map at epoch `known` is committed, and
-    /// the log up to `index` yields at most epoch `applied`. At least `known - applied` more
-    /// entries are therefore committed, since an entry raises the epoch by at most one, except in a
-    /// recovery.
+    /// Raises the lower bound on the committed index.
+    ///
+    /// The map at epoch `known` is committed. Applying the log up to `index` produces an epoch of
+    /// at most `applied`. Except in a recovery, each entry raises the epoch by at most one, so at
+    /// least `known - applied` entries after `index` are committed.
     pub(super) fn raise(&self, (index, applied): (u64, u64), known: u64) {
         let floor = index + known.saturating_sub(applied);
         self.0.fetch_max(floor, Ordering::Relaxed);

@@ -186,8 +186,8 @@ impl Frames {
     }
 }
 
-/// Reads a file that was written atomically, for which a missing end means corruption rather than a
-/// torn append. Returns `None` if there is no file.
+/// Reads a file that was written atomically. Such a file cannot have a torn append, so a truncated
+/// one is reported as corrupt. Returns `None` if there is no file.
 pub(crate) fn read_whole(path: &Path) -> Result<Option<Payloads>, FrameError> {
     let Some(bytes) = read(path)? else {
         return Ok(None);

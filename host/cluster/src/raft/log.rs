@@ -178,7 +178,8 @@ impl Log {
         self.lock().content.purged
     }
 
-    /// The vote and the last log id, and the voter sets of the log's last membership entry, if any.
+    /// Returns the vote and the last log id. Also returns the voter sets if the log has a
+    /// membership entry, using the latest one.
     pub(crate) fn progress(&self) -> (Progress, Option<Vec<BTreeSet<u64>>>) {
         let content = &self.lock().content;
         let progress = Progress {
@@ -205,8 +206,9 @@ impl Log {
         self.lock().replace(content)
     }
 
-    /// If the log ends before `included`, the snapshot's last entry, empties the log so that it
-    /// continues after that entry. This happens if the node stopped while installing a snapshot.
+    /// Empties the log if it ends before `included`, the snapshot's last entry. The log then
+    /// continues after that entry. The log can lag the snapshot if the node stopped while
+    /// installing the snapshot.
     pub(crate) fn catch_up(&self, included: LogId) -> Result<(), LogError> {
         let mut content = self.content();
         match content.catch_up(included) {
@@ -329,7 +331,8 @@ impl RaftLogReader<TypeConfig> for Log {
         &mut self,
         range: R,
     ) -> Result<Vec<Entry>, StorageError> {
-        // `span` handles a range that ends before it starts, on which a `BTreeMap` would panic.
+        // `BTreeMap::range` panics if the range ends before it starts, so `span` filters out that
+        // case.
         let open = self.lock();
         let within = |(_, entry): (&u64, &Entry)| entry.clone();
         Ok(match span(&range) {
@@ -411,10 +414,11 @@ impl RaftLogStorage<TypeConfig> for Log {
             .map_err(|error| failed(ErrorSubject::Log(from), &error))
     }
 
-    /// Purges entries in memory only; the next write removes them from the file. When openraft
-    /// installs the leader's snapshot, it purges the log before the snapshot is on disk, and writes
-    /// nothing else until it is. If the node crashes in between, the log file must still have the
-    /// entries.
+    /// Purges entries in memory only; the next write removes them from the file.
+    ///
+    /// When openraft installs the leader's snapshot, it purges the log first, and makes no other
+    /// write until the snapshot is on disk. If the node crashes in between, the log file must still
+    /// have the entries.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let mut open = self.lock();
         open.content.entries.retain(|index, _| *index > upto.index);

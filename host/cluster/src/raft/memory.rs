@@ -88,7 +88,7 @@ pub(crate) struct Report {
     raft: RaftState,
 }
 
-/// The in-memory state by which a running node detects that its data directory was restored.
+/// The in-memory state that a node uses to detect that it was restored from an older copy.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     record: Record,
@@ -99,7 +99,8 @@ pub(crate) struct Memory {
     /// The highest value of this node's progress counter that any peer remembers from an earlier
     /// run.
     furthest: u64,
-    /// The latest report of each peer; `None` for an old host that sends none.
+    /// Each peer's member number and latest report. The report is `None` if the peer runs an older
+    /// host version that sends no reports.
     reports: BTreeMap<NodeName, (u64, Option<Report>)>,
     /// Peers that refuse this node's Raft requests until they have received its progress counter.
     refusing: BTreeSet<NodeName>,
@@ -160,7 +161,7 @@ impl Memory {
         is_news
     }
 
-    /// Records that member `number` runs an old host, which sends no progress counters.
+    /// Records that member `number` runs an older host version that sends no progress counters.
     pub(crate) fn hear_nothing(&mut self, peer: &NodeName, number: u64) {
         self.reports.insert(peer.clone(), (number, None));
     }
@@ -184,7 +185,8 @@ impl Memory {
         self.reports.contains_key(peer) || self.found.is_none()
     }
 
-    /// Whether the node is known to be restored and has had no report from any peer since.
+    /// Whether this node's log is known to be restored from an older copy, and no peer has sent a
+    /// report yet.
     pub(crate) fn is_restored_and_alone(&self) -> bool {
         self.record.log_is_restored && self.reports.is_empty()
     }

@@ -32,13 +32,14 @@ pub(super) enum Request {
     InstallSnapshot(InstallSnapshotRequest<TypeConfig>),
 }
 
-/// The refusal sent by a possibly restored node. Peers compare this text, so it must not change.
+/// The error that a node returns when its log may have been restored from an older copy. Peers
+/// compare this text, so it must not change.
 pub(crate) const MAY_BE_RESTORED: &str = "the node's log may be an older copy";
 
 impl Request {
-    /// Keeps a node that was restored from an older copy from contradicting the votes and entries
-    /// that it may have lost. Returns the request to pass to Raft, possibly modified, or the
-    /// refusal to send.
+    /// Checks a request against the votes and entries that this node may have lost in a restore
+    /// from an older copy. Returns the request to pass to Raft, possibly modified, or the rejection
+    /// to send.
     fn screen(self, fence: &Fence) -> Result<Request, Answer> {
         let memory = fence.memory.lock();
         // If this node may have cast a higher vote before it was restored, reply with that vote.

@@ -38,11 +38,11 @@ pub struct Recovered {
     pub uncertain: u64,
 }
 
-/// Makes the node the only voter of a new Raft group, with its latest map. The node must be
-/// stopped.
+/// Makes the node the only voter of a new Raft group, which starts from the node's latest cluster
+/// map. The node must be stopped.
 ///
-/// Entries that the lost voters committed and this node never received are lost. The epoch jumps
-/// past all of them, to the new [recovery epoch](super::era).
+/// Committed entries that this node never received are lost. The map epoch advances to the new
+/// [recovery epoch](super::era), which is higher than the epoch of any lost entry.
 ///
 /// # Errors
 /// The log is missing or damaged. The change is atomic, so a failed write can be retried.

@@ -1,8 +1,8 @@
-//! The tokio runtime as openraft sees it, with randomness that a simulator can seed.
+//! Adapts the tokio runtime to openraft, with a random number generator that a simulator can seed.
 //!
-//! Election timeouts are random. Under simulation a run must be a function of its seed, so the
-//! thread that simulates seeds its generator; every other thread uses real randomness. Instants and
-//! timers are tokio's, which the simulator drives.
+//! Election timeouts are random. A simulation must be reproducible from its seed, so the
+//! simulator's thread seeds its generator; every other thread uses real randomness. Instants and
+//! timers come from tokio, whose clock the simulator controls.
 
 use super::{RPC_TIMEOUT_MIN, supervisor};
 use openraft::{AsyncRuntime, OptionalSend, TokioInstant, TokioRuntime};

@@ -1,5 +1,5 @@
-//! The snapshots of the replicated state on disk. The newest three are kept, each a file of one
-//! frame.
+//! Stores snapshots of the replicated state on disk. Each snapshot is a file with one frame, and
+//! the newest three are kept.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -76,9 +76,9 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Finds the newest readable snapshot. Newer, unreadable snapshots are renamed and skipped,
-    /// provided that the log, which starts after `purged`, has all entries that follow the readable
-    /// one.
+    /// Finds the newest readable snapshot. Any newer snapshots are unreadable, and are renamed and
+    /// skipped. Fails if the log, which starts after `purged`, lacks entries that follow the
+    /// readable snapshot.
     pub(super) fn open(directory: &Path, purged: Option<LogId>) -> Result<Self, SnapshotError> {
         let mut unreadable = Vec::new();
         let mut newest = None;

@@ -1,8 +1,9 @@
 //! Detects a panic in any task of one Raft instance.
 //!
-//! Openraft reports storage errors in its metrics, but not panics: after one in its core, timer,
-//! state machine or a replication stream, the node would look healthy and make no progress. All of
-//! these are spawned through our runtime, where each inherits the supervisor of its parent.
+//! Openraft reports storage errors in its metrics, but not panics. If its core, timer, state
+//! machine or replication task panicked, the node would look healthy but make no progress. Openraft
+//! spawns all of these tasks through our runtime, which gives each task the supervisor of its
+//! parent.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! Chooses the Raft voters. Pure: a function from the known state to the next membership change.
+//! Chooses the Raft voters. The next membership change is computed from the known state, without
+//! side effects.
 //!
 //! Up to five valid members vote, spread over the locations; all others are learners. Voters are
 //! changed only when necessary, one at a time, and only if a majority is reachable both before and
@@ -74,7 +75,8 @@ pub fn next_change(seats: &Seats, members: &BTreeMap<u64, Member>) -> Option<Cha
     next_change_without(seats, members, &[])
 }
 
-/// Like [`next_change`], but the `dead` members lose their votes at once.
+/// Like [`next_change`], but replaces or removes the `dead` voters without waiting for
+/// [`VOTER_UNREACHABLE_MAX`].
 pub(crate) fn next_change_without(
     seats: &Seats,
     members: &BTreeMap<u64, Member>,
@@ -194,8 +196,8 @@ impl View<'_> {
             .map(Change::Forget)
     }
 
-    /// The learner to promote once `leaving` has stopped voting: an up-to-date one in the location
-    /// with the fewest voters.
+    /// Picks an up-to-date learner to promote, from the location with the fewest voters. The voter
+    /// `leaving` is not counted.
     fn candidate(&self, leaving: Option<u64>) -> Option<u64> {
         let ready = |id: &&u64| self.may_vote(**id) && self.contact(**id) == Some(Contact::Current);
         let order = |id: &u64| (self.votes_at(*id, leaving), *id);

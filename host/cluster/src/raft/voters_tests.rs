@@ -57,7 +57,7 @@ fn new_member_becomes_a_learner_and_then_a_voter() {
 }
 
 #[test]
-fn dead_voter_is_replaced_or_else_removed_if_at_least_three_voters_remain() {
+fn dead_voter_is_replaced_if_possible_and_otherwise_removed_if_three_voters_remain() {
     let lost = member(MemberStatus::Valid, "", SHORT);
     for (count, voters, learners, expected) in [
         (6, &[1, 2, 3, 4, 5][..], &[6][..], votes(&[1, 3, 4, 5, 6])),
@@ -214,8 +214,8 @@ fn any_member() -> impl Strategy<Value = Member> {
 }
 
 prop_compose! {
-    /// Generates members, some of them voters or learners, and Raft nodes that are no longer
-    /// members.
+    /// Generates a cluster in which some members are voters or learners. Raft may also list nodes
+    /// that are no longer members.
     fn any_cluster()(
         members in prop::collection::btree_map(0_u64..12, any_member(), 1..10),
         roles in prop::collection::btree_map(0_u64..14, prop::bool::weighted(0.6), 1..12),

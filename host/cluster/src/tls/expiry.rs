@@ -1,4 +1,4 @@
-//! When the certificates in use expire.
+//! The expiry times of the certificates in use.
 
 use std::path::PathBuf;
 

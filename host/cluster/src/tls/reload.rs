@@ -1,4 +1,4 @@
-//! Replaces certificates while a node runs. Open connections keep the ones that they began with.
+//! Reloads certificates while a node runs. Open connections keep using the old certificates.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use super::{Expiry, TlsError};
 
 /// Certificates that can be read again from their directory.
 pub trait Reload: Send + Sync {
-    /// Reads the files if they differ from those in use, or if `force` is set. Returns whether it
-    /// did. Blocks on the file system.
+    /// Reloads the certificates if their files have changed, or if `force` is set. Returns whether
+    /// they were reloaded. Performs blocking file I/O.
     ///
     /// # Errors
     /// The files are unusable. The previous certificates stay in use.

@@ -1,4 +1,5 @@
-//! Nodes with certificates: the name in a hello must be one that the certificate lists.
+//! Tests of TLS between nodes. The node name in the handshake must be listed in the node's
+//! certificate.
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ async fn rpcs_between_nodes_succeed_over_tls() {
 }
 
 #[tokio::test]
-async fn node_whose_name_differs_from_its_certificate_is_rejected_as_client_and_as_server() {
+async fn node_is_rejected_as_client_and_server_if_its_certificate_names_another_node() {
     let ca = Ca::new();
     let b = peers("b", ca.tls("b"));
     let served = serve_at("127.0.0.1:0", &b, &MockHandler::new()).await;

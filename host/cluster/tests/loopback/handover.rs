@@ -1,5 +1,5 @@
-//! Tests a partition that moves to another node and back before the local vnodes' view shows either
-//! change.
+//! Tests a partition that is handed off to another node and back while the local vnodes still have
+//! the view from before both handoffs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -59,7 +59,7 @@ impl Vnodes for LaggingVnodes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_handed_off_and_back_before_the_view_updates_resumes_serving() {
+async fn partition_is_served_again_if_it_is_handed_off_and_back_before_the_view_updates() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = open(directory.path(), "a", "127.0.0.1:1").await;
     let joins = MapEvent::JoinStaged {

@@ -172,7 +172,7 @@ async fn join_can_be_repeated_after_its_response_was_lost() {
 }
 
 #[test]
-fn join_to_an_unreachable_cluster_can_be_cancelled_while_the_node_is_running_or_stopped() {
+fn running_or_stopped_node_can_cancel_its_join_to_an_unreachable_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let (theirs, ours) = (Runtime::new().unwrap(), Runtime::new().unwrap());
     let (_member, address) = theirs.block_on(member(directory.path()));

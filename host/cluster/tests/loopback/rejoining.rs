@@ -16,7 +16,7 @@ use vnode_ring::{Addresses, HashId, RingSize};
 
 use crate::nodes::{name, peers_in, until};
 
-/// One run of a node with its failure detector. Dropping it stops the node.
+/// A running node with its failure detector. Dropping it stops the node.
 struct Run {
     peers: Arc<Peers>,
     liveness: Arc<Liveness>,
@@ -81,7 +81,8 @@ async fn until_all_see_all(runs: &BTreeMap<&str, Run>) {
     .await;
 }
 
-/// Nodes a and b, which remember that c ran with `incarnation` and then left.
+/// Starts nodes a, b and c, with c at `incarnation`, and then makes c leave. Returns a and b, which
+/// remember c's incarnation.
 async fn peers_remembering(incarnation: u64) -> BTreeMap<&'static str, Run> {
     let mut runs = BTreeMap::new();
     for (node, incarnation) in [("a", 7), ("b", 7), ("c", incarnation)] {

@@ -49,7 +49,8 @@ pub(crate) struct Board {
     epochs: BTreeMap<(&'static str, ClusterId, u64), u64>,
     /// Force-removed nodes, which may keep serving until they learn of their removal.
     pub(crate) forced: BTreeSet<&'static str>,
-    /// Nodes that have stopped because they left their cluster or were stranded while joining.
+    /// Nodes that have stopped because they left their cluster, or because all their contacts left
+    /// while they were joining.
     pub(crate) gone: BTreeSet<&'static str>,
     plans: Vec<(ClusterId, u64, Plan)>,
     starts: BTreeMap<&'static str, u64>,
@@ -96,7 +97,7 @@ impl Board {
         self.epochs.retain(|(other, ..), _| *other != node);
     }
 
-    /// Records that a node has left its cluster and exits.
+    /// Records that a node has left its cluster and is exiting.
     pub(crate) fn is_gone(&mut self, node: &'static str) {
         self.note(node, "is gone");
         self.count("gone");
@@ -240,7 +241,7 @@ impl Board {
         }
     }
 
-    /// Checks that no partition is served by two nodes of a cluster, whatever maps they have.
+    /// Checks that no two nodes of a cluster serve the same partition, even if their maps differ.
     fn check_single_server(&mut self) {
         let version = self.live.values().map(|live| live.vnodes.version()).sum();
         if version == self.served_at {

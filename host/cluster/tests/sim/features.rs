@@ -20,7 +20,7 @@ fn all_at(world: &World, level: FeatureLevel) -> bool {
 }
 
 #[test]
-fn new_cluster_has_the_latest_feature_level_and_a_node_restarted_alone_keeps_it() {
+fn new_cluster_has_the_latest_feature_level_even_if_only_one_node_restarts() {
     let mut world = World::formed(1, 3);
     assert!(all_at(&world, FeatureLevel::LATEST));
     for node in world.nodes.clone() {

@@ -1,9 +1,9 @@
-//! Real control planes on a simulated network. Under any fault the cluster map's invariants must
-//! hold, and the cluster must converge afterwards.
+//! Runs the real control plane on a simulated network. Under any fault the cluster map's invariants
+//! must hold, and the cluster must converge afterwards.
 //!
-//! `board` checks the invariants after every step, and `world` defines convergence. Each run is a
-//! function of its seed: `SIM_SEEDS` sets the number of seeds and `SIM_FROM` the first. Seeds that
-//! once failed are in `seeds.txt`, and run first unless `SIM_FROM` is set.
+//! `board` checks the invariants after every step, and `world` defines convergence. Each run is
+//! determined by its seed: `SIM_SEEDS` sets the number of seeds and `SIM_FROM` the first. Seeds
+//! that once failed are in `seeds.txt`, and run first unless `SIM_FROM` is set.
 #![allow(
     clippy::unwrap_used,
     clippy::panic,

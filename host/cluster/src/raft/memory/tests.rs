@@ -53,7 +53,7 @@ fn restore_is_detected_when_a_peer_has_seen_a_higher_progress_counter() {
 }
 
 #[test]
-fn restored_voter_rejects_lower_votes_and_shorter_logs_than_its_peers_have() {
+fn restored_voter_rejects_votes_and_logs_that_are_behind_those_of_its_peers() {
     let (own, mut node) = (state(3, 1, 5), member(2, true));
     node.hear(&name(3), member(3, false).report(state(3, 1, 6)), &own);
     node.settle(&own);
@@ -80,7 +80,7 @@ fn restored_node_waits_for_reports_from_the_voters_listed_in_the_longest_raft_lo
 }
 
 #[test]
-fn node_counts_as_restored_if_its_restore_detection_file_is_copied_or_damaged_but_not_moved() {
+fn copied_or_damaged_record_file_indicates_a_restore_but_a_moved_one_does_not() {
     let [original, copy, moved] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let marks = |directory: &tempfile::TempDir| directory.path().join("marks");
     assert!(!file::read(original.path(), 2).log_is_restored);
@@ -94,8 +94,9 @@ fn node_counts_as_restored_if_its_restore_detection_file_is_copied_or_damaged_bu
 }
 
 proptest! {
-    /// Entry 9 is committed on a majority. A random subset of the voters is restored to entry 5,
-    /// and a random subset reports to the restored node under test.
+    /// Entry 9 is committed on a majority. A random subset of the voters is then rolled back to
+    /// entry 5. Another random subset sends reports to the node under test, which was also rolled
+    /// back.
     #[test]
     fn restored_voter_never_votes_for_a_log_that_lacks_a_surviving_committed_entry(
         voters in prop::collection::vec(any::<(bool, bool, bool)>(), 1..5),

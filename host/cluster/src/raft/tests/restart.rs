@@ -77,7 +77,7 @@ async fn node_does_not_start_if_no_snapshot_covers_the_purged_entries() {
 }
 
 #[tokio::test]
-async fn node_does_not_start_if_its_log_file_with_the_vote_is_missing() {
+async fn node_does_not_start_if_its_raft_log_file_is_missing() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     fs::remove_file(directory.path().join(LOG_FILE)).unwrap();
@@ -125,8 +125,8 @@ async fn single_raft_voter_writes_snapshots_and_restarts_from_them() {
     assert_eq!(snapshots(directory.path()).len(), 1);
 }
 
-/// Openraft purges the log before the leader's snapshot is on disk, and the node may stop in
-/// between.
+/// Openraft purges the log before the leader's snapshot is on disk. The node may stop after the
+/// purge, before the snapshot is written.
 #[tokio::test]
 async fn node_stopped_during_a_raft_snapshot_install_keeps_its_previous_state() {
     let directory = tempdir().unwrap();

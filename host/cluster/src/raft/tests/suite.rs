@@ -1,4 +1,4 @@
-//! Openraft's own tests of a log and a state machine.
+//! Runs openraft's storage test suite against our log and state machine.
 
 use crate::raft::log::Log;
 use crate::raft::machine::{self, Machine};

@@ -1,4 +1,4 @@
-//! A panic inside openraft is reported, and Raft restarts from its log.
+//! Tests that a panic inside openraft is reported, and that Raft then restarts from its log.
 
 use std::time::Duration;
 
