@@ -1,7 +1,7 @@
 //! Cluster members and their statuses.
 //!
-//! Defines the statuses and their legal transitions (`riak_core_claimant`,
-//! `riak_core_ring:member_status`). Liveness is not tracked here: only an operator sets `Down`.
+//! Defines the statuses and their legal transitions, modelled on Riak's `riak_core_claimant` and
+//! `riak_core_ring:member_status`. Liveness is not tracked here: only an operator sets `Down`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ pub const WEIGHT: u16 = 100;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberStatus {
-    /// The node has asked to join and owns nothing until a commit admits it.
+    /// The node has asked to join. It owns no partitions until a plan with its join is committed.
     Joining,
     /// The node may own partitions.
     Valid,
@@ -23,8 +23,8 @@ pub enum MemberStatus {
     Leaving,
     /// The node has handed off all its partitions and may shut down.
     Exiting,
-    /// An operator has marked the node as not returning soon. Nothing waits for the node any more,
-    /// except transfers to or from it.
+    /// An operator has marked the node as down for an extended time. Only transfers to or from the
+    /// node still wait for it.
     Down,
 }
 
@@ -49,8 +49,8 @@ impl MemberStatus {
         )
     }
 
-    /// Whether the ring claim assigns partitions to such a member. As in riak, this includes down
-    /// members, which are expected to return.
+    /// Whether the ring claim assigns partitions to a member with this status. As in Riak, this
+    /// includes down members, which are expected to return.
     #[must_use]
     pub fn claims(self) -> bool {
         matches!(self, MemberStatus::Valid | MemberStatus::Down)
@@ -69,7 +69,7 @@ impl fmt::Display for MemberStatus {
     }
 }
 
-/// Where a node can be reached, each as `host:port`.
+/// A node's listener addresses, each in the form `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Addresses {
     /// The RESP listener, for Redis clients.
@@ -92,7 +92,8 @@ pub struct GuestCard {
 /// A node's self-description, sent when it joins and at every start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Card {
-    /// The node's Raft voter id. Each membership gets a new one, so that nodes are never confused.
+    /// The node's Raft voter id. A node gets a new id each time it joins a cluster, so it is never
+    /// mistaken for an earlier member.
     pub number: u64,
     /// The node's listener addresses.
     pub addresses: Addresses,

@@ -119,8 +119,7 @@ pub struct Version {
     pub dot: Dot,
     /// The write's timestamp, used only to order siblings.
     pub hlc: Hlc,
-    /// The schema of the value's bytes, as the guest numbers them; [`FIRST_SCHEMA`] for a
-    /// tombstone.
+    /// The guest's version number for the format of the value; [`FIRST_SCHEMA`] for a tombstone.
     pub schema: u32,
     /// The value, or `None` for a tombstone.
     pub value: Option<Vec<u8>>,
@@ -338,11 +337,11 @@ impl Object {
         encoded::encode(self, out);
     }
 
-    /// Reads bytes made by [`Object::encode`] or [`encode_successor`].
+    /// Decodes bytes written by [`Object::encode`] or [`encode_successor`].
     ///
     /// # Errors
-    /// Refuses everything else: damage, other formats, and content that breaks an object's
-    /// invariants. Nothing is allocated beyond the size of `bytes`.
+    /// Fails if the bytes are damaged, have another format, or violate an object's invariants.
+    /// Decoding never allocates more than the size of `bytes`.
     pub fn decode(bytes: &[u8]) -> Result<Object, ObjectError> {
         ObjectRef::parse(bytes).map(|object| object.to_object())
     }

@@ -43,7 +43,8 @@ impl ReplicaKind {
     }
 }
 
-/// The owners of the `n` partitions from the key's first replica on, up or not, in ring order.
+/// Returns the owners of the key's `n` replica partitions in ring order, including owners that are
+/// down.
 ///
 /// `n` is clamped between 1 and the ring size.
 #[must_use]
@@ -80,7 +81,7 @@ pub fn preflist(
     preflist_from(ring, up, ring.size().first_replica(hash), n)
 }
 
-/// The active preference list of all keys whose first replica is that of partition `first`. See
+/// The active preference list of the keys whose first replica is on partition `first`. See
 /// [`preflist`].
 #[must_use]
 pub fn preflist_from(
@@ -179,7 +180,8 @@ mod tests {
         Ring::new(size, HashId::V1, owners.collect(), 1).unwrap()
     }
 
-    /// The list as text, such as `2c 0d(a)`: node d stands in for a on partition 0.
+    /// Formats the preference list as text. In `2c 0d(a)`, node c owns partition 2, and node d is
+    /// the fallback for node a on partition 0.
     fn listed(ring: &Ring, up: &str, hash: &KeyHash, n: u16) -> String {
         let list = preflist(ring, &|node| up.contains(node.as_str()), hash, n);
         let entries = list.iter().map(|replica| match &replica.kind {

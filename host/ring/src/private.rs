@@ -1,6 +1,7 @@
 //! Keys of private rows: extra rows that a guest stores alongside an arbitrary user key.
 //!
-//! A private key embeds its placement hash, after a marker that no other key has by accident.
+//! The key of a private row starts with a marker, followed by the row's placement hash. The marker
+//! is long enough that no other key starts with it by accident.
 
 /// The prefix of every private row's key. It must never change, because it is part of stored keys.
 const MARKER: &[u8] = b"\xff\x1c\xa7\x5e\x93\x0b\xd4\x68\xe2\x71\x8f\xc6";

@@ -161,8 +161,8 @@ pub struct Shortage {
     pub got: u8,
 }
 
-/// Counts the answers to one quorum request. Replicas are identified by their index in the holder
-/// list.
+/// Counts the answers to one quorum request. Replicas are identified by their index in the
+/// preference list.
 ///
 /// A replica may answer twice: first that it applied a write, then that the write is durable (or
 /// never will be). It counts once for each requirement, and other repeats are ignored. Answers
@@ -470,7 +470,8 @@ mod tests {
     #[test]
     fn quorum_request_succeeds_or_fails_as_soon_as_its_outcome_is_certain() {
         let table = [
-            // n, r or w, pr or pw, dw, node_confirms; holders; answers; outcomes
+            // Columns: `[n, r or w, pr or pw, dw, node_confirms]`, preference list, answers,
+            // expected outcomes.
             ([3, 2, 0, 0, 0], "ABC", "0a 1a 2f", "wwEE"),
             ([3, 2, 0, 0, 0], "ABC", "0f 1a 2f", "wwwI"),
             ([3, 2, 0, 0, 0], "ABC", "0f 1f 2a", "wwII"),
@@ -498,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_collector_reports_an_unreachable_requirement_before_a_pending_one() {
+    fn quorum_collector_reports_an_unsatisfiable_requirement_before_a_pending_one() {
         let mut collector = Collector::new(quorum([3, 3, 2, 0, 0]), &holders("ABc"));
         let shortage = |requirement, wanted, got| {
             Some(Shortage {

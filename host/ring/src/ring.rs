@@ -51,10 +51,11 @@ pub enum RingError {
     },
 }
 
-/// A node's identity, such as `a@10.0.0.1:7100`; not its address, even when it looks like one.
+/// The name that identifies a node, such as `a@10.0.0.1:7100`. The name may look like an address,
+/// but it is not used as one.
 ///
-/// 1 to 128 characters of visible ASCII, without slashes, backslashes and quotes. Clones share the
-/// text.
+/// A name has 1 to 128 visible ASCII characters, excluding slashes, backslashes and quotes. Clones
+/// share the text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeName(Arc<str>);
@@ -143,10 +144,10 @@ impl Ring {
         }
     }
 
-    /// A ring with the given owners, one for each partition in ring order.
+    /// Creates a ring with the given owners, one for each partition in ring order.
     ///
     /// # Errors
-    /// Refuses any other number of owners than the ring size.
+    /// Fails if the number of owners differs from the ring size.
     pub fn new(
         size: RingSize,
         hash: HashId,
@@ -192,7 +193,7 @@ impl Ring {
     /// The owner of a partition.
     ///
     /// # Panics
-    /// When the partition is not on this ring. Check ids from outside with [`RingSize::partition`].
+    /// If the partition is not on this ring. Validate untrusted ids with [`RingSize::partition`].
     #[must_use]
     pub fn owner(&self, partition: PartitionId) -> &NodeName {
         let owner = self.owners.get(usize::from(partition.number()));
@@ -241,8 +242,8 @@ impl Ring {
         self.owners.iter().collect()
     }
 
-    /// A short name for each owning node, for drawing the ring: a to z, then aa, ab and on, in the
-    /// order of the names.
+    /// Assigns each owning node a short label for drawing the ring. The nodes are sorted by name
+    /// and labelled a to z, then aa, ab and so on.
     #[must_use]
     pub fn letters(&self) -> BTreeMap<NodeName, String> {
         let nodes = self.nodes().into_iter().cloned();

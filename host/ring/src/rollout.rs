@@ -2,12 +2,17 @@
 //!
 //! Defines the stages, the version that each partition runs in each stage, and when a rollout may
 //! advance. This state is part of the cluster map (`map.rs`), so all nodes agree on it. [`gate`]
-//! judges the new version's health; nothing is executed here.
+//! evaluates the new version's health. This module runs no guest code.
 //!
-//! Partitions move in an order that is fixed when the rollout begins: first the canaries, at most
-//! one per preference list and per node; then as many as leave a quorum of every preference list on
-//! the old version; then all others. A stage is a position in that order, so a partition stays on
-//! the new version unless the whole rollout is rolled back.
+//! Partitions switch to the new version in an order that is fixed when the rollout begins:
+//!
+//! 1. The canaries, at most one per preference list and per node.
+//! 2. As many more partitions as possible, while every preference list keeps a quorum on the old
+//!    version.
+//! 3. All remaining partitions.
+//!
+//! Each stage covers a prefix of that order, so a partition stays on the new version unless the
+//! whole rollout is rolled back.
 
 pub mod gate;
 pub mod guard;
@@ -44,8 +49,8 @@ pub struct Release {
     pub schema_reads_from: u32,
     /// The schema that the guest writes, which is also the newest that it reads.
     pub schema_writes: u32,
-    /// The oldest schema in which the guest can store its writes, by migrating them down. Equals
-    /// `schema_writes` if the guest has no such migration.
+    /// The oldest schema to which the guest can downgrade the values that it writes. Equals
+    /// `schema_writes` if the guest has no downgrade migration.
     pub schema_stores_from: u32,
     /// The size of the component, in bytes.
     pub bytes: u64,
@@ -63,7 +68,7 @@ pub struct RolloutOptions {
     pub canary_percent: u8,
     /// Whether all partitions switch to the new version at once, without canaries or waves.
     pub all_at_once: bool,
-    /// How long each stage is observed before the next, in milliseconds.
+    /// How long each stage is observed before the rollout advances, in milliseconds.
     pub soak_ms: u64,
     /// The operator accepts that one of the two versions cannot read what the other writes.
     pub forced: bool,

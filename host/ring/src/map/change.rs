@@ -46,7 +46,7 @@ pub enum Change {
     },
 }
 
-/// The category of a change; staging one replaces another of the same category.
+/// The category of a change. A newly staged change replaces a staged change of the same category.
 #[derive(PartialEq, Eq)]
 enum Kind {
     Membership,

@@ -17,7 +17,7 @@ use super::{ClusterMap, MapError, MapEvent, resize};
 use crate::rollout::Versions;
 use crate::service::{Mode, Restoration, ServiceError, ServiceEvent, serving_name};
 
-/// The leases of a cluster, by the ids that their holders have chosen.
+/// The leases of a cluster, keyed by lease id. Each holder chooses the id of its lease.
 pub type Leases = BTreeMap<u64, Lease>;
 
 /// The exclusive right of one restore or import to change some services.
@@ -32,7 +32,7 @@ pub struct Lease {
     pub renewals: u64,
 }
 
-/// The purpose of a lease. Variant order is wire format.
+/// The purpose of a lease. The variant order is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Purpose {
@@ -62,7 +62,7 @@ pub enum LeaseEvent {
     Import(u64, String),
     /// The holder renews the lease with this id. Ignored if the lease has ended.
     Renew(u64),
-    /// The holder gives the lease up.
+    /// The holder releases the lease.
     End(u64),
     /// Expires a lease, given its id and the renewal count that the proposer saw. Ignored if the
     /// lease has been renewed since.
@@ -258,7 +258,8 @@ impl ClusterMap {
     }
 
     fn promote(&mut self, name: &str, purpose: Purpose) -> Result<(), ServiceError> {
-        // A service left behind by an earlier release's interrupted restore may always be replaced.
+        // An interrupted restore by an earlier release may have left a service behind. Any restore
+        // may replace such a service.
         let old = self.services.get(name);
         if purpose != Purpose::Replace
             && old.is_some_and(|old| old.is_hosted() && old.restore.is_none())

@@ -1,4 +1,4 @@
-//! Cluster-wide transfer limits, which operators set on top of each node's settings.
+//! Cluster-wide transfer limits, which operators set to override each node's settings.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ pub struct TransferLimits {
 }
 
 impl TransferLimits {
-    /// Fills unset limits from `others`. The result is paused if either is paused.
+    /// Fills unset limits from `others`. The result is paused if `self` or `others` is paused.
     #[must_use]
     pub fn or(self, others: TransferLimits) -> TransferLimits {
         TransferLimits {

@@ -1,9 +1,10 @@
 //! Plans: the effect that committing the staged changes would have, computed in advance.
 //!
-//! This module derives the committed map from the staged changes (`riak_core_claimant`). The new
-//! owners are chosen once, for the plan, and the commit event carries them, so no node has to run
-//! the ring claim again, even when it replays its log after an upgrade. Everything else is derived
-//! from the map; if that has changed, the plan is stale.
+//! This module derives the committed map from the staged changes, like Riak's `riak_core_claimant`.
+//! The new owners are chosen once, when the plan is made, and the commit event contains them. No
+//! node therefore has to run the ring claim again, even when it replays its log after an upgrade.
+//! The rest of the plan is derived from the map. If that result has changed by the time of the
+//! commit, the plan is stale.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -257,8 +258,8 @@ pub(super) fn reassign(
     moves
 }
 
-/// Computes a plan's id from what operators decide: members, owners, transfers and ring size.
-/// Addresses and the epoch are excluded.
+/// Computes a plan's id by hashing the parts of the map that operators control: members, owners,
+/// transfers and ring size. Addresses and the epoch are excluded.
 pub(super) fn name(after: &ClusterMap) -> PlanId {
     let mut hash = Sha1::new();
     let mut text = |part: &str| {
@@ -294,7 +295,7 @@ mod tests {
     use crate::map::ClusterId;
     use crate::member::Card;
 
-    /// A map on which `b` is to join `a`.
+    /// Builds a map with the single member `a` and a staged join of `b`.
     fn joining() -> ClusterMap {
         let (a, b) = (NodeName::new("a").unwrap(), NodeName::new("b").unwrap());
         let (size, hash) = (RingSize::new(8).unwrap(), HashId::V1);

@@ -55,10 +55,10 @@ pub enum ResizeStage {
         /// The members that have copied their rows.
         filled: BTreeSet<NodeName>,
     },
-    /// The new ring has taken over, or the resize was aborted. Members are deleting the rows of the
-    /// ring that is not in use.
+    /// The new ring has replaced the old one, or the resize was aborted. Members are deleting the
+    /// rows that are stored under the unused ring's partitions.
     Cleaning {
-        /// The members that may still have rows of the ring that is not in use.
+        /// The members that may still store rows under the unused ring's partitions.
         left: BTreeSet<NodeName>,
     },
 }
@@ -89,7 +89,7 @@ pub enum ResizeEvent {
         /// The resize.
         id: u64,
     },
-    /// A member has deleted all its rows of the ring that is not in use.
+    /// A member has deleted all the rows that it stored under the unused ring's partitions.
     Cleaned {
         /// The resize.
         id: u64,
@@ -269,14 +269,15 @@ impl Resize {
         matches!(&self.stage, ResizeStage::Filling { filled, .. } if filled.contains(node))
     }
 
-    /// Whether a member has yet to clean up its rows of the ring that is not in use.
+    /// Whether a member still has to delete the rows stored under the unused ring's partitions.
     #[must_use]
     pub fn is_left(&self, node: &NodeName) -> bool {
         matches!(&self.stage, ResizeStage::Cleaning { left } if left.contains(node))
     }
 }
 
-/// Validates `partitions` as the next ring size. `None` means aborting the resize in progress.
+/// Validates `partitions` as the next ring size. Returns `None` if the request aborts the resize in
+/// progress.
 fn wanted(map: &ClusterMap, partitions: u16) -> Result<Option<RingSize>, ResizeError> {
     let from = map.ring.size();
     let is_same_size = partitions == from.get();
@@ -430,7 +431,7 @@ pub(super) fn apply_event(map: &mut ClusterMap, event: &ResizeEvent) -> Result<(
             left.remove(node);
         }
         (ResizeEvent::Flipped { .. }, ResizeStage::Filling { .. }) => flip(map)?,
-        // Ignore the event, because the resize has already completed the stage that it reports.
+        // Ignore this late event: the resize is already past the stage that the event belongs to.
         (ResizeEvent::Filled { .. } | ResizeEvent::Flipped { .. }, _) => {}
         (ResizeEvent::Cleaned { .. }, _) => return Err(ResizeError::None.into()),
     }

@@ -1,5 +1,5 @@
-//! Maintains the in-sync sets of strong services in the map, and computes where their ranges
-//! belong.
+//! Maintains the in-sync sets of strong services in the map, and computes which nodes should store
+//! each range.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,8 +37,9 @@ impl ClusterMap {
     }
 
     /// Returns, for each range in ring order, the nodes that should store it for a strong service
-    /// with `n` replicas. They are the first `n` distinct owners from the range's partition on, as
-    /// of the end of all transfers. Dead members are used only if there are too few others.
+    /// with `n` replicas. They are the first `n` distinct owners found by walking the ring from the
+    /// range's partition. The walk uses the owners that the ring will have once all transfers have
+    /// finished. Dead members are used only if there are too few others.
     #[must_use]
     pub fn placement(&self, n: u16) -> Vec<Vec<MemberId>> {
         let owners = self.future_owners();
@@ -136,7 +137,8 @@ impl ClusterMap {
         self.groups.insert(name.to_owned(), Arc::new(groups));
     }
 
-    /// Maps the in-sync sets from the old ring size `from` to the ring that has just replaced it.
+    /// Converts the in-sync sets from the old ring size `from` to the current ring size, right
+    /// after a resize has switched rings.
     pub(super) fn resize_groups(&mut self, from: RingSize) {
         let (to, term) = (self.ring.size(), self.epoch() + 1);
         if let Some(split) = Split::of_ranges(from, to) {

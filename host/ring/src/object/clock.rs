@@ -55,7 +55,7 @@ mod tests {
     fn hybrid_logical_clock_timestamps_always_increase() {
         let full_counter = Hlc((7 << 16) | 0xffff);
         let table = [
-            // last, wall clock, next
+            // Columns: last timestamp, wall-clock time, expected next timestamp.
             (Hlc(0), 5, Hlc(5 << 16)),
             (Hlc(5 << 16), 5, Hlc((5 << 16) | 1)),
             (Hlc(5 << 16), 4, Hlc((5 << 16) | 1)),

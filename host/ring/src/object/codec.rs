@@ -1,8 +1,8 @@
 //! Encoding primitives shared by objects and context tokens.
 //!
-//! All integers, lengths and options are bincode 2 with its standard configuration (little endian,
-//! variable-length integers); only this file calls bincode. Reading borrows and never allocates, so
-//! a forged length costs nothing.
+//! All integers, lengths and options use bincode 2 with its standard configuration (little endian,
+//! variable-length integers). Only this file calls bincode. The decoder borrows from its input and
+//! never allocates, so a forged length cannot cause a large allocation.
 
 use bincode::BorrowDecode;
 use bincode::config::{self, Configuration};

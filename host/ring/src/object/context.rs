@@ -1,7 +1,7 @@
 //! Dots and causal contexts: which writes a reader or a replica has seen.
 //!
-//! Defines the comparison of contexts and the opaque token in which clients carry one. Each vnode
-//! assigns its own dots. Values are in the parent module.
+//! Defines how contexts are compared, and the opaque token that encodes a context for clients. Each
+//! vnode assigns its own dots. The parent module defines the stored values.
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ const TOKEN_FORMAT: u8 = 1;
 const TOKEN_FORMAT_OWN: u8 = 2;
 const TOKEN_CHECKSUM_BYTES: usize = 4;
 
-/// One incarnation of one vnode: the source of dots.
+/// The id under which one incarnation of a vnode creates dots.
 ///
 /// A vnode that lost its store, or was restored from a backup, must take a new random actor.
 /// Otherwise it would reuse dots that other replicas have already seen (riak_kv issue 679).
@@ -74,7 +74,8 @@ impl Context {
             .map(|entry| entry.1)
     }
 
-    /// Adds one write, and with it all earlier ones of the same actor.
+    /// Marks the write `dot` as seen. The context then also covers all earlier writes of the same
+    /// actor.
     pub fn insert(&mut self, dot: Dot) {
         match self
             .entries
@@ -172,11 +173,12 @@ impl ClientContext {
 
     /// Decodes a token made by [`ClientContext::to_token`].
     ///
+    /// This function does not limit the number of actors, because a valid token has as many actors
+    /// as its object. [`Object::put`](super::Object::put) enforces the limit.
+    ///
     /// # Errors
     /// Fails if the token is damaged, belongs to another key or has an unknown format. The client
-    /// should then read the key again for a new token. The number of actors is not limited here,
-    /// because an object with many actors yields tokens with as many;
-    /// [`Object::put`](super::Object::put) checks it.
+    /// should then read the key again for a new token.
     pub fn from_token(token: &[u8], key: &[u8]) -> Result<ClientContext, ObjectError> {
         let body_bytes = token.len().saturating_sub(TOKEN_CHECKSUM_BYTES);
         let (body, checksum) = token.split_at(body_bytes);
@@ -218,7 +220,7 @@ impl FromIterator<Dot> for Context {
     }
 }
 
-/// The first bytes of the SHA-1 of body and key.
+/// Computes a token's checksum: the first bytes of the SHA-1 hash of `body` followed by `key`.
 fn token_checksum(body: &[u8], key: &[u8]) -> [u8; TOKEN_CHECKSUM_BYTES] {
     let sha1 = Sha1::new().chain_update(body).chain_update(key);
     let [a, b, c, d, ..]: [u8; 20] = sha1.finalize().into();

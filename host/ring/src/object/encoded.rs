@@ -77,8 +77,8 @@ impl<'a> ObjectRef<'a> {
         (versions.left == 0).then_some(first)
     }
 
-    /// The timestamp of the latest version, tombstones included; zero without versions. The next
-    /// write's timestamp must exceed it.
+    /// The timestamp of the latest version, tombstones included, or zero if the object has no
+    /// versions. The next write's timestamp must exceed it.
     #[must_use]
     pub fn hlc(&self) -> Hlc {
         self.versions

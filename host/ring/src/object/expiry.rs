@@ -1,15 +1,16 @@
 //! Values with a deadline, and what a reader sees of an object at a given time.
 //!
-//! A deadline is fixed for its dot, so merges and digests ignore it and never read a clock. It is
-//! stored in front of the value, under a schema number that is reserved for this:
+//! The deadline of a write never changes, so merges and digests ignore it and never read a clock.
+//! The deadline is stored in front of the value, and a reserved schema number marks this layout:
 //!
 //! ```text
 //! deadline:u64  0:u8  schema:u32  value     (big-endian)
 //! deadline:u64  1:u8                        (emptied after the deadline)
 //! ```
 //!
-//! Of two forms of one write, a merge keeps the larger bytes: the emptied form, or else the later
-//! schema. An emptied version is its own tombstone, and still hides older siblings.
+//! If two replicas store the same write with different bytes, a merge keeps the bytes that sort
+//! higher. The emptied form therefore wins, and otherwise the later schema wins. An emptied version
+//! acts as a tombstone, and still hides older siblings.
 
 use std::borrow::Cow;
 
@@ -24,7 +25,7 @@ const EMPTIED: u8 = 1;
 /// A version's decoded content: schema, value and deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Content<'a> {
-    /// The schema of the value, as the guest numbers it.
+    /// The guest's version number for the format of the value.
     pub schema: u32,
     /// The value; `None` for a tombstone, or if the value has expired and its bytes were freed.
     pub value: Option<&'a [u8]>,
@@ -226,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn freeing_expired_values_changes_no_digest_or_read_and_is_not_undone_by_a_merge(
+        fn freeing_expired_values_leaves_digests_and_reads_unchanged_and_survives_a_merge(
             deadlines in prop::collection::vec(prop::option::of(0..9_u64), 0..4),
             swept_ms in 0..9_u64,
             later_ms in 0..9_u64,

@@ -211,8 +211,8 @@ mod tests {
                 },
                 hlc: Hlc(1),
                 schema,
-                // The later schema's bytes sort first, to show that the schema decides and not the
-                // bytes.
+                // The value of the later schema sorts lower. This shows that the merge picks the
+                // winner by schema, not by value.
                 value: Some(if schema == 1 { b"one" } else { b"int" }),
             };
             let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! Scenarios that have broken other stores, reproduced with one or two replicas.
+//! Tests of scenarios that have caused bugs in other databases, using one or two replicas.
 
 use super::*;
 
@@ -105,7 +105,7 @@ fn a_deletion_concurrent_with_a_write_does_not_hide_the_value() {
 }
 
 #[test]
-fn last_write_merge_keeps_a_value_if_the_key_was_never_deleted() {
+fn last_write_wins_merge_keeps_a_value_if_the_key_was_never_deleted() {
     let alone = |by: (Actor, u64), seen: &Context, stamp: u64, value: &str| {
         let mut object = Object::default();
         let value = (FIRST_SCHEMA, Some(value.as_bytes().to_vec()));
@@ -165,8 +165,8 @@ fn tombstone_gc_on_one_replica_does_not_lose_later_writes() {
     let seen = here.context().clone();
     delete(&mut here, &seen, (A, 8));
     let not_collected = here;
-    // The sequence is vnode-wide, so a write after tombstone GC gets a dot that the old tombstone
-    // does not cover.
+    // Sequence numbers are counted across the whole vnode, so a write after tombstone GC gets a dot
+    // that the old tombstone does not cover.
     let mut fresh = Object::default();
     write(&mut fresh, &Context::default(), (A, 9), "again");
     for both in [
@@ -188,7 +188,7 @@ fn replicas_converge_on_two_writes_with_the_same_dot() {
 }
 
 #[test]
-fn a_write_is_refused_above_the_sibling_limit_but_a_merge_is_not() {
+fn sibling_limit_applies_to_writes_but_not_to_merges() {
     let (mut object, mut elsewhere) = (Object::default(), Object::default());
     for seq in 1..=100 {
         write(&mut object, &Context::default(), (A, seq), "v");

@@ -1,8 +1,10 @@
-//! The gate after each rollout stage, which decides whether the next stage may begin.
+//! The health check (*gate*) after each rollout stage, which decides whether the next stage may
+//! begin.
 //!
-//! A pure comparison of the vnodes on the new version with those on the old version over the same
-//! period. After the last wave no vnode runs the old version. Errors are then compared with its
-//! earlier counts, and durations are not compared, because they depend on the machine's other load.
+//! The check compares the vnodes on the new version with those on the old version over the same
+//! period, and does no I/O. After the last wave no vnode runs the old version, so errors are
+//! compared with the old version's earlier counts. Durations are then not compared, because they
+//! depend on the machine's other load.
 
 use std::collections::BTreeMap;
 
@@ -71,8 +73,8 @@ impl Sample {
         }
     }
 
-    /// An upper bound on the p99 duration, in microseconds; `None` without commands or beyond the
-    /// last bound.
+    /// An upper bound on the p99 duration, in microseconds. `None` if there are no commands, or if
+    /// the p99 is in the overflow bucket.
     #[must_use]
     pub fn p99_us(&self) -> Option<u64> {
         DURATION_BUCKETS_US.get(self.p99_bucket()?).copied()
@@ -144,13 +146,12 @@ impl Baseline {
 pub struct Thresholds {
     /// The minimum number of commands that the new version must run before the rollout can advance.
     pub commands_min: u64,
-    /// The number of traps per thousand commands by which the new version may exceed the old one.
-    /// If the old version has ever trapped, a rollback also requires the new version's trap count
-    /// to exceed, by more than ten, twice the count expected at the old version's rate.
+    /// The allowed increase in traps per thousand commands, relative to the old version. If the old
+    /// version has ever trapped, a rollback also requires more than `2 * expected + 10` traps,
+    /// where `expected` is the count at the old version's trap rate.
     pub traps_per_mille: u64,
-    /// The number of errors allowed per thousand commands. A rollback also requires the new
-    /// version's error count to exceed, by more than ten, twice the count expected at the old
-    /// version's rate.
+    /// The number of errors allowed per thousand commands. A rollback also requires more than
+    /// `2 * expected + 10` errors, where `expected` is the count at the old version's error rate.
     pub errors_per_mille: u64,
     /// The allowed p99 duration, in percent of the old version's p99. The limit is compared with
     /// the lower bound of the histogram bucket that contains the new version's p99. A p99 of up to
@@ -181,9 +182,9 @@ pub enum Verdict {
 /// The minimum number of commands that each version must run before errors and durations are
 /// compared, regardless of the thresholds.
 const JUDGED_MIN: u64 = 20;
-/// The new version may have this many errors or traps, on top of twice the old version's rate,
-/// without causing a rollback. The margin absorbs random noise: each stage is checked hundreds of
-/// times, and one failed check rolls the rollout back.
+/// The number of errors or traps that is tolerated in addition to twice the count expected at the
+/// old version's rate. The margin absorbs random noise: each stage is checked hundreds of times,
+/// and one failed check causes a rollback.
 const NOISE_MARGIN: u64 = 10;
 /// A p99 below this many microseconds never causes a rollback, because the lower histogram buckets
 /// are too narrow for small samples.
@@ -243,8 +244,8 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     Verdict::Good
 }
 
-/// Whether the new version's count exceeds, by more than `NOISE_MARGIN`, twice the count expected
-/// at the old version's rate.
+/// Whether the new version's count is greater than `2 * expected + NOISE_MARGIN`, where `expected`
+/// is the count at the old version's rate.
 fn has_more(new: &Sample, old: &Sample, of: fn(&Sample) -> u64) -> bool {
     let certain = u128::from(of(new).saturating_sub(NOISE_MARGIN));
     certain * u128::from(old.commands) > 2 * u128::from(of(old)) * u128::from(new.commands)

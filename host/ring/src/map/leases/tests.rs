@@ -169,7 +169,7 @@ fn restore_cannot_complete_after_its_lease_expires_for_lack_of_renewal() {
 }
 
 #[test]
-fn a_restore_that_could_not_complete_is_rejected_before_it_starts() {
+fn restore_with_conflicting_service_names_is_rejected_before_it_starts() {
     for refused in [
         restore(1, &["a"], false),
         restore(1, &["A"], true),
@@ -201,7 +201,7 @@ fn admin_operations_on_the_same_service_cannot_overlap() {
             );
             map.clone().apply(&beside).unwrap();
         }
-        // A purge is allowed during a conversion or a rollout, as the way to abort it.
+        // A purge is allowed during a conversion or a rollout, because it is how they are aborted.
         assert_eq!(map.clone().apply(&purge("a")).is_ok(), nth >= 2);
     }
 }
@@ -254,7 +254,7 @@ proptest! {
 }
 
 #[test]
-fn restore_keeps_or_sets_a_services_paused_effects_flag_and_purge_clears_it() {
+fn paused_effects_flag_survives_a_restore_can_be_set_by_one_and_is_cleared_by_purge() {
     let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);
