@@ -30,7 +30,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use tokio::sync::watch;
 use vnode_ring::{RingSize, View};
 
-/// Owns the view that commands are routed by, and admits and counts commands.
+/// Holds the cluster view used for routing. Also assigns command ids, counts running commands, and
+/// tracks whether the node is draining.
 pub struct Router {
     views: watch::Sender<Arc<View>>,
     next_id: AtomicU64,
@@ -53,7 +54,7 @@ impl Router {
         Arc::clone(&self.views.borrow())
     }
 
-    /// Subscribes to every later view.
+    /// Subscribes to view changes.
     pub fn views(&self) -> watch::Receiver<Arc<View>> {
         self.views.subscribe()
     }

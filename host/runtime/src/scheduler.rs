@@ -35,8 +35,8 @@ use self::inbox::{Inbox, Message};
 /// How often a task checks whether a vnode is back in its cell.
 pub(crate) const BACK_POLL: Duration = Duration::from_millis(1);
 
-/// The partitions that are frozen for a handoff. The view does not show this, so the cells of a
-/// newly installed service take their initial state from here.
+/// The partitions that are frozen for a handoff. The cluster view does not record this, so the
+/// cells of a newly installed service read their initial frozen state from here.
 #[derive(Default)]
 pub struct Topology {
     frozen: BTreeSet<PartitionId>,
@@ -147,7 +147,7 @@ impl Scheduler {
         self.any_cell(partition, VnodeCell::serves)
     }
 
-    /// Whether a partition still waits for rows from the ring before a resize.
+    /// Whether a partition is still receiving rows from the old ring's partitions after a resize.
     pub fn is_filling(&self, partition: PartitionId) -> bool {
         self.any_cell(partition, VnodeCell::is_filling)
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 /// The time constant of the moving average, in milliseconds.
 const TIME_CONSTANT_MS: f64 = 3_000.0;
-/// The burst that an idle sender may use, in milliseconds at the full rate.
+/// The token bucket's capacity: an idle sender may send this many milliseconds' worth of bytes at
+/// once.
 const BURST_MS: u64 = 100;
 
 /// A transfer rate in bytes per second, as an exponentially weighted moving average.
@@ -49,7 +50,8 @@ fn decay(ms: u64) -> f64 {
     (-(ms as f64) / TIME_CONSTANT_MS).exp()
 }
 
-/// Limits the bytes sent per second: a token bucket that may go into debt for one page.
+/// A token bucket that limits the bytes sent per second. Sending one page may make its balance
+/// negative.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Throttle {
     /// The time, in milliseconds, at which the token bucket is out of debt again.
@@ -84,7 +86,8 @@ impl Throttle {
     }
 }
 
-/// Shorter pauses are accumulated, since timers fire up to a millisecond late.
+/// The minimum sleep. Shorter pauses are added up until they reach it, because timers fire up to a
+/// millisecond late.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 /// The longest pause that one step can cause.
 const PAUSE_MAX: Duration = Duration::from_millis(20);

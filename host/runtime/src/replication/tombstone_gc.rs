@@ -38,7 +38,8 @@ use crate::{Runtime, join_all};
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// Maximum time between two tombstone GC passes over the same range.
 const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
-/// How soon a change of a service's grace period is noticed.
+/// The maximum interval between checks of whether a GC pass is due. Each check rereads the
+/// services' grace periods.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Maximum tombstones that are checked in one request.
 const PER_REQUEST: usize = 512;
@@ -155,12 +156,14 @@ impl Pass<'_> {
         }
     }
 
-    /// Filters these tombstones to those that all replicas hold and no other vnode does.
+    /// Returns the tombstones in `keys` that all replicas hold, and whose keys no other vnode
+    /// stores.
     async fn agree(&self, range: PartitionId, keys: &Digests) -> Result<Digests, Failure> {
         let service = self.service;
         let candidate_vnodes = candidate_vnodes(&self.view, range, service.n());
         let words = words(keys);
-        // The answers must be durable: a crash could lose a tombstone and bring its value back.
+        // Each vnode must report durable state. Otherwise a crash could lose its tombstone and
+        // resurrect the deleted value.
         let calls = candidate_vnodes
             .iter()
             .map(|(to, _)| replicas::confirm(self.runtime, service, range, *to, words.clone()));

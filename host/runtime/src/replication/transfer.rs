@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use vnode_ring::PartitionId;
 
-/// Why rows move.
+/// The reason for a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
@@ -32,7 +32,8 @@ impl Kind {
     }
 }
 
-/// Identifies a transfer on its node. Ownership and repair cover all services of a partition.
+/// Identifies a transfer within a node. An ownership handoff or a repair covers all services of a
+/// partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TransferKey {
     /// The kind of transfer.
@@ -43,7 +44,7 @@ pub struct TransferKey {
     pub service: Option<u16>,
 }
 
-/// The released name of [`TransferKey`].
+/// The former name of [`TransferKey`], kept for compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `TransferKey`")]
 pub type Which = TransferKey;
 
@@ -58,7 +59,7 @@ impl TransferKey {
     }
 }
 
-/// An amount of rows.
+/// A row count and the total size of those rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amount {
     /// The number of rows.

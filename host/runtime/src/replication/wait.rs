@@ -1,4 +1,4 @@
-//! `WAIT`: brings a connection's writes to more replicas, and counts the replicas that have them.
+//! `WAIT`: copies a connection's writes to more replicas, and counts the replicas that have them.
 //!
 //! A write records only its range and the vnode that runs it. `WAIT` then runs an anti-entropy
 //! exchange between that vnode and each other owner of the range. After an exchange, the owner has
@@ -31,7 +31,7 @@ const RETRY_EVERY: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(crate) struct WriteSet {
     ranges: BTreeMap<(u16, PartitionId), RangeWrites>,
-    /// Some write went to a service without replicas.
+    /// Whether any write went to a service with `n = 1`.
     unreplicated: bool,
     /// The smallest number of followers that any write to a strong service went to.
     followers: Option<usize>,
@@ -98,7 +98,8 @@ impl WriteSet {
         nodes.unwrap_or(0).saturating_sub(1)
     }
 
-    /// Returns once [`Self::replicas`] is at least `wanted`. Progress is kept if it is cancelled.
+    /// Replicates the writes until [`Self::replicas`] is at least `wanted`. Cancelling the future
+    /// does not lose the progress made.
     pub(crate) async fn replicate(&mut self, runtime: &Runtime, wanted: usize) {
         let mut reached = self.replicas(runtime);
         // Add one replica at a time, so that a stalled replica does not hide those that answer.
@@ -207,8 +208,8 @@ impl Replicas<'_> {
         .await;
     }
 
-    /// Brings all the connection's writes to this range onto one owner, and returns that owner.
-    /// Usually one owner ran all the writes, so nothing has to be sent.
+    /// Collects on one owner all writes that the connection made to this range, and returns that
+    /// owner. Usually one owner ran all the writes, so nothing has to be sent.
     async fn gather(&self, writes: &RangeWrites) -> Option<Holder> {
         let sources = writes.sources(&self.up, self.service.n().into())?;
         let (first, others) = sources.split_first()?;

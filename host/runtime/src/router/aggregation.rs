@@ -95,7 +95,7 @@ impl<'a> Aggregation<'a> {
         }
     }
 
-    /// Adds one page of a vnode.
+    /// Adds one page of coverage results from a vnode.
     pub(crate) fn add_page(&mut self, page: &CoveragePage) -> Result<(), Failure> {
         match self.aggregate {
             Aggregate::Concat | Aggregate::Cursor => self.append(&page.items, page.count),

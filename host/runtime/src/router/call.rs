@@ -170,7 +170,7 @@ async fn dispatch(
         }
     }
     match route {
-        // A trace shows a single run, so a traced command never blocks.
+        // A traced command never blocks and retries, because a trace can record only one execution.
         Route::One { partition, hash }
             if command_table.may_wait(target) && call.recorder.is_none() =>
         {
@@ -196,7 +196,7 @@ async fn dispatch(
     }
 }
 
-/// A command that has passed the checks.
+/// A validated command that is being executed.
 struct Running<'a> {
     runtime: &'a Arc<Runtime>,
     command_table: &'a CommandTable,
@@ -331,7 +331,8 @@ impl Running<'_> {
         }
     }
 
-    /// Runs the nth part of the command.
+    /// Runs the command on one vnode. If the command was split by key, `nth` is the index of this
+    /// part.
     async fn on_vnode(
         &self,
         (partition, hash): (PartitionId, u64),

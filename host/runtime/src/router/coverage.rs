@@ -81,7 +81,7 @@ pub struct Part {
     pub version: String,
 }
 
-/// Runs a coverage command and joins what the vnodes answer.
+/// Runs a coverage command and combines the vnodes' replies.
 pub(crate) async fn run(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -263,8 +263,8 @@ fn replica_for(
     let view = runtime.view();
     let service = runtime.service_at(target.service)?;
     if service.is_strong() {
-        // While a strong range has no primary, any vnode will do: it refuses the page, which is
-        // then retried.
+        // If a range of a strong service has no primary, use the local vnode. It rejects the page
+        // request, which is then retried.
         let primary = replicas::holders(&view, service, range).first().copied();
         let here = Holder {
             partition: range,
@@ -295,7 +295,7 @@ fn covered_after(runtime: &Arc<Runtime>, target: GuestCommand, tried: &Covered) 
     Covered::new(&view, tried.range, later.chain(primaries).next()?)
 }
 
-/// Which ranges a command may leave out.
+/// Which ranges a coverage command may skip.
 #[derive(Clone, Copy, Default)]
 struct Extent {
     /// Skip the ranges that have no replica up.
@@ -594,7 +594,7 @@ fn uncovered(ranges: &[PartitionId]) -> Failure {
     ))
 }
 
-/// Reads the pages of a range from whichever vnode currently answers for it.
+/// Reads the pages of a range from the vnode that currently serves it.
 struct Reader<'a> {
     runtime: &'a Arc<Runtime>,
     target: GuestCommand,

@@ -34,7 +34,7 @@ pub(crate) struct HeldCommand {
     request: Box<Request>,
 }
 
-/// Tracks the changes after which a key's commands may go to another node than before.
+/// Counts the events that may change which node a key's commands are routed to.
 pub(crate) struct Routes {
     pub(crate) version: u64,
     pub(crate) changed_at: Instant,
@@ -99,8 +99,8 @@ impl Executor {
         }
     }
 
-    /// Records that the command was routed around the owner of each replica that it skips. A
-    /// graceful restart of that owner waits for such commands.
+    /// Records which owners the command skipped in its preference list. A graceful restart of such
+    /// an owner waits for the commands that skipped it.
     fn begin_detours(&mut self, request: &mut Request) {
         let (ring, range, chosen) = (self.view.ring(), request.range, request.partition);
         let replicas = (0..request.consistency.n).map(|nth| ring.size().after(range, nth.into()));
@@ -121,8 +121,8 @@ impl Executor {
         first.or_else(|| self.view.coordinator(range, n))
     }
 
-    /// Whether a range is being handed off or resized. During that time, a command may be forwarded
-    /// after a later command has already run.
+    /// Whether a range is being handed off or resized. During that time, forwarding may reorder
+    /// commands.
     pub(crate) fn is_moving(&self, range: PartitionId, n: u16) -> bool {
         let map = self.view.map();
         let moves = |holder: &Holder| map.transfers().contains_key(&holder.partition);
@@ -216,8 +216,8 @@ impl Executor {
             .fail(request.reply_to, &Failure::Unreachable { node });
     }
 
-    /// Stores a merge that cannot be delivered to a remote replica as a local hint. It does not
-    /// count towards the quorum, since this node may already hold another replica.
+    /// If a merge request cannot be delivered to a remote replica, stores it locally as a hint. The
+    /// hint does not count towards the quorum, since this node may already hold another replica.
     fn keep_hint(&mut self, request: &Request) {
         let known = self.view.ring().size().contains(request.partition);
         let foreign = !self.view.owns(request.partition);
@@ -330,7 +330,7 @@ impl Executor {
         }
         request.tries = request.tries.saturating_add(1);
         if request.work == Work::Merge {
-            // Restart the timeout, so that the merge's next target gets all of it.
+            // Restart the timeout, so that the retry on the next node gets the full time.
             request.arrived = Instant::now();
         }
         let now_at = self.holder_of(&request).map(|holder| holder.node);
@@ -463,13 +463,14 @@ impl Executor {
         })
     }
 
-    /// This node's service and command names, by which peers translate its indexes.
+    /// This node's service and command names. Peers use them to translate this node's service and
+    /// command indexes to their own.
     pub(crate) fn service_names(&self) -> &[ServiceNames] {
         &self.service_names
     }
 }
 
-/// The services of a node with their commands, by position.
+/// Lists this node's service names, each with its command names, in index order.
 pub(crate) fn service_names(runtime: &Runtime) -> Vec<ServiceNames> {
     let names = runtime.registry.all().map(|service| {
         let commands = service.commands().into_iter();

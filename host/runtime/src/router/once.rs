@@ -1,7 +1,8 @@
 //! Idempotency tokens: a command that is sent again with the same token is applied once.
 //!
-//! The command's reply is stored with its writes. Before that, the token is reserved for the
-//! command in the token's own range, so that its use for any other command or key is noticed.
+//! The command's reply is stored with its writes. Before the command runs, a reservation is stored
+//! in the range that the token hashes to. The reservation detects reuse of the token for another
+//! command or key.
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;

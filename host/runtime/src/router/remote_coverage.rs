@@ -1,4 +1,4 @@
-//! Fetches pages of coverage commands from vnodes on other nodes.
+//! Fetches pages of coverage results from vnodes on other nodes.
 //!
 //! The RPCs use the control links, since they are few and long-running. This module defines their
 //! payloads.
@@ -82,7 +82,7 @@ impl PageRpc {
         Duration::from_millis(self.within_ms)
     }
 
-    /// The command as a vnode runs it.
+    /// Converts the request into the command that the vnode runs.
     pub(crate) fn command(&self) -> TypedCommand {
         TypedCommand {
             name: self.name.clone(),

@@ -19,8 +19,8 @@ use crate::router::route::{self, Route};
 use crate::scheduler::executor::Executor;
 
 impl Executor {
-    /// Whether a request names partitions of this executor's ring. On a mismatch, adopts the newest
-    /// view first.
+    /// Whether the request's partition numbers belong to this executor's current ring. If the range
+    /// number does not, adopts the newest view and checks again.
     pub(crate) fn is_numbered(&mut self, request: &Request) -> bool {
         if !self.view.ring().size().contains(request.range) {
             self.adopt_newest();
@@ -29,7 +29,7 @@ impl Executor {
         size.contains(request.range) && size.contains(request.partition)
     }
 
-    /// Reroutes a request that names partitions of another ring, or refuses it.
+    /// Reroutes or refuses a request whose partition numbers belong to another ring.
     pub(crate) fn renumber(&mut self, request: Box<Request>) {
         let size = self.view.ring().size();
         match request.work {
@@ -174,7 +174,7 @@ fn rows_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, Comma
         .collect()
 }
 
-/// The keys of a fetch, by their ranges.
+/// Groups the keys of a fetch request by range.
 fn keys_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, CommandArgs)> {
     let mut parts: BTreeMap<PartitionId, Vec<&[u8]>> = BTreeMap::new();
     let words: Vec<&[u8]> = words.iter().collect();

@@ -45,8 +45,8 @@ fn had_no_effect(kind: CommandKind, error: &[u8]) -> bool {
     let refused_up_front = error.ends_with(b"; nothing was written\r\n");
     match kind {
         CommandKind::Read | CommandKind::Coverage | CommandKind::Any => true,
-        // A write runs on one vnode after its read quorum is met. The only error that can follow
-        // the write is a missed write quorum.
+        // A write runs on one vnode after its read quorum is met. Once it is applied, it can only
+        // fail by not reaching its write quorum.
         CommandKind::Write => {
             refused_up_front
                 || error.starts_with(b"-NOREPLICAS wanted r=")

@@ -21,7 +21,7 @@ pub enum Route {
     One {
         /// The vnode's partition.
         partition: PartitionId,
-        /// Hash prefix of the first key as it is stored.
+        /// The hash prefix of the stored form of the command's first key.
         hash: u64,
     },
     /// The command runs on one vnode for each key, and the replies are combined.
@@ -47,7 +47,8 @@ pub fn locate(
     Ok(route)
 }
 
-/// Refuses commands on a node that has lost its membership, or may have only old rows.
+/// Refuses commands if this node has lost its cluster membership, or was restored from an older
+/// copy and may have only stale rows.
 #[inline]
 pub(crate) fn check_membership(runtime: &Runtime) -> Result<(), Failure> {
     if runtime.cluster.is_orphaned() {
@@ -131,7 +132,7 @@ pub(crate) fn keys<'a>(
     positions.map(|position| words.get(position))
 }
 
-/// Refuses a key that no client may name.
+/// Rejects a key that is too long or is reserved for a guest's private row.
 #[inline]
 pub(crate) fn check_key(guest_version: &GuestVersion, key: &[u8]) -> Result<(), Failure> {
     let (bytes, max) = (key.len(), guest_version.guest.limits().key_bytes_max);
@@ -148,7 +149,7 @@ pub(crate) fn check_key(guest_version: &GuestVersion, key: &[u8]) -> Result<(), 
     }
 }
 
-/// The error for keys that must change atomically and cannot.
+/// The `CROSSSLOT` error, for an atomic operation whose keys have different tags.
 pub(crate) fn cross_slot(of: &str) -> Failure {
     Failure::Refused {
         code: "CROSSSLOT".into(),

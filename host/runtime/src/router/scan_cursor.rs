@@ -9,7 +9,7 @@ use vnode_replica::cursor::PAGE_ALIGNMENT;
 /// Cursors below this value have the short form.
 const LONG_MIN: u64 = u64::MAX / PAGE_ALIGNMENT + 1;
 
-/// The hash that a cursor names.
+/// Converts a cursor to the hash at which its page starts.
 pub(super) fn decode(cursor: u64) -> u64 {
     if cursor < LONG_MIN {
         cursor * PAGE_ALIGNMENT

@@ -30,7 +30,8 @@ pub(crate) type Command = (GuestCommand, CommandArgs);
 pub(crate) struct Watch {
     service: usize,
     pub(crate) key: Vec<u8>,
-    /// The vnode's reply with the watch version. An error never matches, so the key looks changed.
+    /// The vnode's reply, which holds the watch version. If the reply is an error, the key counts
+    /// as changed.
     stamp: Vec<u8>,
 }
 

@@ -1,8 +1,8 @@
-//! Runs a blocking command, such as `BLPOP`, which waits for its tag to change.
+//! Runs a blocking command, such as `BLPOP`, which waits until a key with the same tag changes.
 //!
-//! The wait happens on the receiving node. The vnode only remembers to announce the tag's next
-//! change. A failover or a resize therefore has no waiters to move, and no data is consumed for a
-//! client that has disconnected.
+//! The command waits on the node that the client is connected to. The vnode only records that it
+//! must send a notification on the tag's next change. So a failover or a resize does not have to
+//! move waiting commands, and no data is consumed for a client that has disconnected.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -16,7 +16,8 @@ use vnode::origin::{Origin, timeout_of_wait};
 use super::{reply, retry};
 use crate::Runtime;
 
-/// The command is rerun at this interval in any case, since a change notice can be lost.
+/// The command is rerun at this interval even without a change notification, because notifications
+/// can be lost.
 const RECHECK_EVERY: Duration = Duration::from_secs(5);
 const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
 /// The pause before retrying an error that a failover may have caused.

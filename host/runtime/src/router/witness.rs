@@ -1,8 +1,8 @@
-//! Lets the node that forwards a command be the second replica of its read quorum.
+//! Lets the node that forwards a command count as the second replica in the command's read quorum.
 //!
-//! If that node has a complete replica of the key, it sends its digest along. This *forwarded
-//! digest* is called a witness in the code. A coordinating replica with the same digest would learn
-//! nothing from a fetch, so it runs the command at once. Otherwise it ignores the digest.
+//! If that node has a complete replica of the key, it sends the key's digest with the command. The
+//! code calls this *forwarded digest* a witness. If the coordinating replica has the same digest,
+//! it skips the fetch and runs the command at once. Otherwise it ignores the digest.
 
 use vnode::request::{Request, Work};
 use vnode_ring::{Holder, PartitionId};

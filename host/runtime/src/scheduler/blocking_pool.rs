@@ -28,7 +28,7 @@ use crate::scheduler::inbox::Message;
 
 /// A job stops after this long, so that its replies are sent and other jobs get a turn.
 const LOAN_FOR: Duration = Duration::from_millis(20);
-/// How long a job takes in the simulator, where guests take no time.
+/// The simulated duration of a job. Guest calls take no virtual time in the simulator.
 const SIMULATED_LOAN: Duration = Duration::from_millis(2);
 
 /// Minimum number of threads for jobs that wait for the disk.
@@ -69,7 +69,7 @@ pub struct PoolJob {
     pub work: Work,
 }
 
-/// The released name of [`PoolJob`].
+/// The former name of [`PoolJob`], kept for compatibility.
 #[deprecated(since = "0.1.2", note = "renamed to `PoolJob`")]
 pub type Loan = PoolJob;
 

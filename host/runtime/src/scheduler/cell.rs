@@ -57,8 +57,7 @@ pub struct VnodeCell {
     frozen: bool,
     /// Whether the vnode must not be scheduled, because its guest version is being swapped.
     held: bool,
-    /// The time until which the vnode keeps its rows as a safeguard, after handing them all off to
-    /// a new owner.
+    /// After a handoff, the vnode keeps a safety copy of its rows until this time.
     kept_until: Option<Instant>,
     /// The partition's new owner, until the guest has been notified.
     unannounced_owner: Option<NodeName>,
@@ -72,9 +71,9 @@ pub struct VnodeCell {
     idle_positions: u8,
     /// The state of the vnode's rollout guard, recorded when the vnode last returned to the cell.
     guard: GuardState,
-    /// The vnode's strong status when it last returned to the cell; `None` for a causal vnode. A
-    /// strong range is placed independently of the partition's owner, so the cell then ignores
-    /// ownership.
+    /// For a strong service, the vnode's status when it last returned to the cell; `None` for a
+    /// causal service. If it is set, the cell ignores partition ownership, because ownership does
+    /// not determine which nodes serve a strong service's range.
     strong: Option<Status>,
 }
 
@@ -120,8 +119,8 @@ impl VnodeCell {
             commands.retain(|request| request.work != RequestWork::Forget);
         }
         if commands.iter().any(|request| request.work.brings()) {
-            // These requests add rows that the partition's owner lacks, so the vnode's rows no
-            // longer count as handed off.
+            // These requests add rows that the partition's owner lacks, so the vnode must hand off
+            // its rows again before it may drop them.
             self.kept_until = None;
         }
         if self.mailbox.is_empty() {
@@ -192,7 +191,8 @@ impl VnodeCell {
         self.placed && self.unannounced_owner.is_some()
     }
 
-    /// Stops serving coverage pages and commands that only an owner may run.
+    /// Marks the partition as not owned, unfreezes the cell, and fails the queued coverage page
+    /// requests.
     fn shut(&mut self) {
         self.owned = false;
         self.frozen = false;
@@ -301,19 +301,19 @@ impl VnodeCell {
         self.surplus
     }
 
-    /// The preference list positions at which the vnode was an idle alias when
-    /// [`has_surplus`](Self::has_surplus) was last computed, as a bit set.
+    /// A bit set of the preference list positions at which the vnode is an idle alias. It is
+    /// updated together with [`has_surplus`](Self::has_surplus).
     pub fn idle_positions(&self) -> u8 {
         self.idle_positions
     }
 
-    /// Whether the vnode ran the guest version and guard in `assignment` when it last returned to
-    /// the cell.
+    /// Whether the vnode's guest version and rollout guard state match `assignment`, as of the
+    /// vnode's last return to the cell.
     pub fn runs(&self, assignment: &Assignment) -> bool {
         self.figures.runs(&assignment.version) && self.guard == assignment.guard_state()
     }
 
-    /// Whether the vnode is here and [idle](Vnode::check_idle).
+    /// Whether the vnode is in the cell and [idle](Vnode::check_idle).
     pub(crate) fn check_idle(&mut self) -> bool {
         self.vnode.as_mut().is_some_and(|vnode| vnode.check_idle())
     }
@@ -449,7 +449,7 @@ impl VnodeCell {
         self.lent = false;
     }
 
-    /// Prefetches the rows that these commands need, if the vnode is here.
+    /// Prefetches the rows that these commands need, if the vnode is in the cell.
     pub(crate) fn expect(&self, commands: &VecDeque<Box<Request>>, ahead: Ahead) {
         if let Some(vnode) = &self.vnode {
             vnode.expect(commands, ahead);
@@ -679,7 +679,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn new_write_cancels_retention_of_handed_off_rows_and_an_owner_never_drops_its_rows() {
+    fn cell_does_not_drop_rows_if_it_owns_the_partition_or_gets_a_write_after_the_handoff() {
         let of = |work| {
             Box::new(Request {
                 work,

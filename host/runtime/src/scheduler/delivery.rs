@@ -65,8 +65,8 @@ impl Delivery<'_> {
         }
     }
 
-    /// Delivers a reply that arrived together with replicated rows to the client of a forwarded
-    /// command. Does nothing if that command is already answered.
+    /// Delivers the reply to a forwarded command to its client. The reply arrived piggybacked on
+    /// replicated rows. Does nothing if the command has already been answered.
     fn deliver_delegated(&mut self, entrusted: Entrusted) {
         let Entrusted { end, id, reply } = entrusted;
         match usize::from(end.executor) {

@@ -19,9 +19,9 @@ use crate::scheduler::inbox::Inbox;
 /// a request during a yield, which saves a wake-up. Measured: 10% more commands per second with 50
 /// unpipelined clients.
 const YIELDS: u32 = 3;
-/// How many times an executor thread yields before it sleeps while few clients are active (about 50
-/// us in total). Latency is then mostly wake-up time. With many clients, so many yields would
-/// shrink batches. The simulator wakes up instantly and does not use this.
+/// Replaces [`YIELDS`] while few clients are active, because wake-ups then dominate latency. These
+/// yields take about 50 us in total. With many clients, this many yields would shrink batches. The
+/// simulator wakes up instantly and does not use this.
 const YIELDS_FOR_FEW: u32 = 50;
 /// How often an executor checks for timed-out commands, while some command waits for another node.
 const OVERDUE_EVERY: Duration = Duration::from_millis(100);
@@ -29,9 +29,9 @@ const OVERDUE_EVERY: Duration = Duration::from_millis(100);
 const TICK_EVERY: Duration = Duration::from_millis(250);
 /// A thread that has not run for this long has stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
-/// For how long after a stall the thread may still read input that arrived during the stall.
+/// For this long after a stall, input that the thread reads may have arrived during the stall.
 const CATCHES_UP_FOR: Duration = Duration::from_secs(1);
-/// For how long after a stall the thread's links may still fail although their nodes are up.
+/// For this long after a stall, the thread's links may fail even though the peers are up.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Detects stalls of a thread, as when the process or the whole machine was suspended.
@@ -63,8 +63,9 @@ impl StallDetector {
         last.is_some_and(|(_, until)| now < until + RECONNECTS_WITHIN)
     }
 
-    /// The earliest time at which input that is read now may have arrived, on a connection that was
-    /// last read at `read`. The sender's timeout has been running since then.
+    /// Returns the earliest time at which the input read at `now` may have arrived. `read` is the
+    /// time of the connection's previous read. The sender's timeout may have been running since the
+    /// returned time.
     pub(crate) fn earliest_arrival(&mut self, now: Instant, read: Instant) -> Instant {
         self.note(now);
         match self.last {

@@ -59,7 +59,7 @@ const TERMINATE_WITHIN: Duration = Duration::from_secs(2);
 /// Maximum rounds of running vnodes in one pass. A round can create more work for local vnodes,
 /// such as a replica's merge or a command whose read quorum is now met.
 const ROUNDS: usize = 4;
-/// The threshold up to which a number of vnodes, clients or commands counts as light load.
+/// The maximum number of vnodes, clients or commands that counts as light load.
 const LIGHT_LOAD_MAX: usize = 4;
 /// How many command ids an executor reserves at once, to avoid contention on the shared counter.
 const IDS: u64 = 1024;
@@ -69,7 +69,7 @@ struct Parked {
     after: Commit,
     /// Wait for the disk, regardless of the `sync` setting.
     on_disk: bool,
-    /// Whether the command only read data that this commit wrote. If so, the reply is sent
+    /// Whether the command is a read that saw this commit's writes. If so, its reply is sent
     /// unchanged even if the commit fails.
     is_seen: bool,
     to: ReplyTo,
@@ -580,7 +580,8 @@ impl Executor {
         }
     }
 
-    /// Terminates the guests of this executor's share of the cells, within a time limit.
+    /// Terminates the guests in the cells that this executor is responsible for, within a time
+    /// limit.
     pub(super) fn terminate(&mut self) {
         let cells = self.runtime.scheduler.cells();
         let until = Instant::now() + TERMINATE_WITHIN;

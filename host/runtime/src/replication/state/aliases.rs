@@ -16,8 +16,9 @@ impl ReplicaState {
         replicas.map(Replicas::redundant).unwrap_or_default()
     }
 
-    /// Turns the `merged` replicas into aliases, if they are still redundant. Their backing
-    /// replicas must have received all their rows since the recovery epoch `era`.
+    /// Turns the `merged` replicas into aliases, if they are still redundant and the recovery epoch
+    /// is still `era`. The caller must have copied all their rows to their backing replicas during
+    /// that epoch.
     pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
         self.change(|state| {
             let (name, size) = (service.storage_name(), state.view.ring().size());
@@ -52,7 +53,7 @@ impl ReplicaState {
 }
 
 impl State {
-    /// The replicas of a service, if they may have aliases.
+    /// This node's replicas of a service, or `None` if aliases are not allowed.
     fn replicas<'a>(&'a self, service: &'a str, n: u16) -> Option<Replicas<'a>> {
         self.may_alias.then_some(Replicas {
             view: &self.view,

@@ -19,7 +19,7 @@ pub(crate) struct Positions(u8);
 const _: () = assert!(N_MAX as u32 <= u8::BITS);
 
 impl Positions {
-    /// The positions below `n`.
+    /// The set of all positions in `0..n`.
     pub(crate) fn all(n: u16) -> Positions {
         (0..n).fold(Positions::default(), Positions::with)
     }
@@ -45,8 +45,9 @@ pub(crate) struct Completeness {
 }
 
 impl Completeness {
-    /// Updates the record for the current view, and for the given services and their `n`. A replica
-    /// that stops receiving writes is no longer complete.
+    /// Drops the replicas that this node no longer owns in `view`, because they stop receiving
+    /// writes, and renumbers the rest after a ring resize. `services` maps each service to keep to
+    /// its `n`.
     pub(crate) fn follow(&mut self, view: &View, services: &BTreeMap<String, u16>) {
         if !self.is_of_cluster(view) {
             self.services.clear();

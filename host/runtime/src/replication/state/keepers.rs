@@ -1,4 +1,4 @@
-//! Which of a node's replicas need no rows of their own. Pure decisions.
+//! Decides which of a node's replicas do not need to store their own rows. No I/O.
 //!
 //! Where a node owns several replicas of a range, the first complete one is the *backing replica*
 //! (`keeper` in the code) of those after it. See `docs/internals/replication.md`.

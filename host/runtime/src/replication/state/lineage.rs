@@ -1,12 +1,12 @@
-//! Detects that a node's store went back in time, as after a restore from a copy. Pure state.
+//! Detects that a node's store was rolled back, for example by restoring an older copy. No I/O.
 //!
-//! A store cannot tell this by itself, so its peers remember how far it got. Each start of a node
-//! is a *run* with a random id, and a [`Checkpoint`] is a point in a run. A store whose own history
-//! lacks a checkpoint that a peer remembers of it has lost that part of its past. This is the idea
-//! of Redis's replication id and offset.
+//! A store cannot detect this alone, so its peers remember its latest checkpoint. Each start of a
+//! node is a *run* with a random id, and a [`Checkpoint`] is a point in a run. If a peer remembers
+//! a checkpoint that is missing from the store's own history, the store was rolled back. Redis uses
+//! its replication id and offset in the same way.
 //!
-//! All members take a checkpoint before tombstones are removed, so a copy that may hold keys whose
-//! tombstones are gone is always detected.
+//! All members take a checkpoint before tombstone GC. So a restored copy is always detected if it
+//! may contain deleted keys whose tombstones have been removed.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -38,15 +38,14 @@ pub(crate) enum Loss {
     Deletes { before_ms: u64 },
 }
 
-/// The checkpoint history of one store, and the latest checkpoints that it knows of the other
-/// members.
+/// One store's checkpoint history, and the latest checkpoint that it has received from each peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
     /// The last checkpoint of each run, the current run last.
     history: VecDeque<Checkpoint>,
     /// The latest known checkpoint of each other member, by its member number.
     peers: BTreeMap<u64, Checkpoint>,
-    /// Tombstones older than this may have been removed, milliseconds since 1970.
+    /// Tombstones older than this time (in milliseconds since 1970) may have been removed.
     reaped_before_ms: u64,
 }
 
@@ -142,7 +141,7 @@ mod tests {
 
     const NODES: usize = 4;
 
-    /// Members numbered by their index.
+    /// A simulated cluster. A node's member number is its index in `nodes`.
     #[derive(Default)]
     struct Cluster {
         nodes: [Lineage; NODES],

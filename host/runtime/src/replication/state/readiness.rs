@@ -19,7 +19,8 @@ pub(super) struct Readiness {
     /// Whether the node owns partitions and has caught up on missed writes. Reset whenever the node
     /// may have lost rows.
     caught_up: bool,
-    /// The peers that have not responded since this node became ready while no peer was reachable.
+    /// If this node became ready while no peer was reachable: the peers that have not yet
+    /// responded.
     unasked: BTreeSet<NodeName>,
 }
 
@@ -33,7 +34,7 @@ impl Readiness {
         has_hints.is_some_and(|has_hints| !has_hints || self.caught_up)
     }
 
-    /// Notes that the node may have lost rows.
+    /// Marks the node as not caught up, because it may have lost rows.
     pub(super) fn reset(&mut self) {
         self.caught_up = false;
     }

@@ -1,4 +1,5 @@
-//! The members' reports about their replicas, and the refill decisions based on them. Pure logic.
+//! Decides how to refill incomplete replicas, based on the members' reports about their replicas.
+//! No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +85,8 @@ impl Survey {
         Ok(())
     }
 
-    /// Whether no member can have lost rows between this survey and a later one.
+    /// Whether every reporting member still has the same recovery epoch in `later`. If so, none of
+    /// them has lost rows since this survey.
     pub fn still_holds(&self, later: &Survey) -> bool {
         self.reporting().all(|(node, report)| {
             later
@@ -148,7 +150,8 @@ impl Survey {
         let mut obstacle = None;
         for &((node, partition), state) in &primaries {
             let why = match self.reports.get(node) {
-                // Even a member that is marked down may return, and would accept the deleted keys.
+                // Wait even for a member that is marked down. It may come back, and the deleted
+                // keys would then be replicated to it.
                 None => "that node is down; start it, or force-remove it",
                 _ if state != Primary::Complete || node == self.view.me() => continue,
                 Some(None) => "that node runs an older release; upgrade it",

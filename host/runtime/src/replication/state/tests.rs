@@ -9,7 +9,7 @@ fn name(text: &str) -> NodeName {
     NodeName::new(text).unwrap()
 }
 
-/// A settled cluster of these nodes.
+/// The map of a cluster of these nodes, with no transfers pending.
 fn cluster(id: u8, size: RingSize, nodes: &[&str]) -> ClusterMap {
     let guest = GuestCard {
         version: String::new(),
@@ -69,7 +69,7 @@ fn all_complete(view: &View, n: u16) -> Completeness {
 }
 
 #[test]
-fn replica_that_a_node_stopped_hosting_is_incomplete_when_the_node_hosts_it_again() {
+fn replica_is_incomplete_after_it_moves_away_from_a_node_and_back() {
     let of = |id, size, nodes: &[&str]| view(&cluster(id, size, nodes), &name("a"));
     let alone = of(1, eight(), &["a"]);
     for (what, between, services, gaps) in [
@@ -266,7 +266,7 @@ fn restored_store_waits_if_the_only_complete_replica_is_too_outdated_to_verify_i
 }
 
 #[test]
-fn node_that_became_ready_alone_waits_for_a_peers_hints_when_that_peer_first_comes_up() {
+fn node_waits_for_hints_from_late_peers_if_it_became_ready_with_no_peer_up() {
     let map = Arc::new(cluster(1, eight(), &["a", "b", "c"]));
     let seeing = |up: &[&str]| {
         let up = up.iter().copied().map(name).collect();

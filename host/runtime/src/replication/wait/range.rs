@@ -8,9 +8,10 @@ use vnode_ring::{Holder, NodeName, PartitionId};
 /// The vnode that ran a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The current owner of this partition, since rows move with their partition.
+    /// An owner ran the write. It is identified by partition, not by node, because a handoff moves
+    /// the rows to the partition's new owner.
     Owner(PartitionId),
-    /// A fallback, while no owner was up.
+    /// A fallback ran the write, because no owner was up.
     Fallback(Box<(NodeName, PartitionId)>),
     /// A vnode of the ring before a resize.
     Unknown,
@@ -35,7 +36,7 @@ impl RangeWrites {
         }
     }
 
-    /// Adds the writes of a range of an earlier ring.
+    /// Adds the writes that were recorded for a range before the ring was resized.
     pub(crate) fn inherit(&mut self, earlier: &RangeWrites) {
         for (_, copies) in &earlier.origins {
             self.add(Origin::Unknown, *copies);
@@ -73,8 +74,9 @@ impl RangeWrites {
         })
     }
 
-    /// Owners that, together with the fallbacks, have all the writes. `up` lists those of the `n`
-    /// owners that are up. `None` if some write may exist only on owners that are down.
+    /// Returns a set of owners that, together with the fallbacks, have all the writes. Returns
+    /// `None` if some write may exist only on owners that are down. The range has `n` owners, and
+    /// `up` lists the reachable ones.
     pub(crate) fn sources(&self, up: &[Holder], n: usize) -> Option<Vec<Holder>> {
         if let Some(owner) = up.iter().find(|owner| self.is_confirmed(owner)) {
             return Some(vec![*owner]);
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_can_replicate_a_write_of_a_down_coordinator_only_if_a_live_owner_surely_has_it() {
+    fn wait_has_a_source_for_a_write_only_if_a_live_owner_is_guaranteed_to_have_it() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);

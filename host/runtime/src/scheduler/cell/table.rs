@@ -52,9 +52,9 @@ struct RingCells {
 
 type ServiceCells = Box<[Mutex<VnodeCell>]>;
 
-/// The cells of a node, by number. There is one for each partition of each service, and during a
-/// resize another set for the next ring. Numbers are never reused, so a message for a cell of
-/// another ring is detected.
+/// A node's cells, indexed by cell number. There is one cell for each partition of each service,
+/// plus a second set for the next ring during a resize. Cell numbers are never reused, so a message
+/// meant for another ring cannot reach the wrong cell.
 pub struct VnodeTable {
     services: AtomicUsize,
     /// Whether each service has been purged, by service index.
@@ -280,9 +280,9 @@ impl VnodeTable {
         })
     }
 
-    /// Notifies a guest once of the [new owner](VnodeCell::set_new_owner) of its partition, and
-    /// stops the guest. A later command would start it again. Returns false if the vnode is in use,
-    /// in which case the caller has to try again.
+    /// Notifies a guest of its partition's [new owner](VnodeCell::set_new_owner), at most once, and
+    /// then stops the guest. A later command restarts the guest. Returns false if the vnode is in
+    /// use; the caller must then retry.
     #[must_use = "false means that the guest was not notified; retry the call"]
     pub fn finish_handoff(&self, number: usize, budget: Duration) -> bool {
         let cell = self.lock(number);
