@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vnode_ring::access::{Denied, Grant, SecretHash, User, Users};
 
-/// A logged-in user, as of the time of the login.
+/// A snapshot of a user, taken when the user logged in.
 #[derive(Clone, Debug)]
 pub struct Caller {
     name: Arc<str>,

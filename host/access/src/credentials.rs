@@ -66,7 +66,7 @@ impl Credentials {
         format!("Basic {}", STANDARD.encode(pair))
     }
 
-    /// The claimed user name.
+    /// The user name that the client supplied. It has not been verified.
     pub fn user(&self) -> &str {
         &self.user
     }

@@ -96,8 +96,8 @@ impl AccessControl {
         self.users.subscribe()
     }
 
-    /// Completes once a caller's login is no longer valid. `None` stands for a client of a cluster
-    /// without users, whose access ends when a user is added.
+    /// Waits until the caller's login is no longer valid. If `caller` is `None` (an anonymous
+    /// client), waits until the cluster has at least one user.
     pub async fn revoked(&self, caller: Option<&Caller>) {
         let is_revoked = |users: &Users| match caller {
             Some(caller) => !caller.is_current(users),

@@ -22,7 +22,7 @@ pub enum LoginError {
     /// The user name, the password or the token is wrong. The error text is the same as in Redis.
     #[error("invalid username-password pair or user is disabled.")]
     Wrong,
-    /// The credentials were not checked, after too many failed logins.
+    /// The client has failed to log in too often, so its credentials were not checked.
     #[error("too many failed logins; retry in {seconds} s")]
     Throttled {
         /// Seconds until the next attempt will be checked.
@@ -145,8 +145,8 @@ impl State {
     }
 
     fn remember(&mut self, name: &str, hashes: (SecretHash, SecretHash)) {
-        // Clear the cache if it has more entries than there can be users, which means that some
-        // belong to removed users.
+        // Entries of removed users stay in the cache. Clear it once it exceeds the maximum number
+        // of users.
         if self.verified.len() > vnode_ring::access::USERS_MAX {
             self.verified.clear();
         }
@@ -167,8 +167,8 @@ impl Attempt<'_> {
             && secret::user_of_token(self.secret).is_none()
     }
 
-    /// Verifies the password with Argon2 on the blocking pool. The blocking task owns the `turn`
-    /// lock, so that the lock stays held even if the client disconnects.
+    /// Verifies the password with Argon2 on the blocking pool. The lock guard `turn` is moved into
+    /// the blocking task, so that the lock stays held even if the client disconnects.
     #[allow(clippy::disallowed_methods, reason = "never runs in the simulator")]
     async fn verify<T: Send + 'static>(&self, turn: T) -> (bool, Option<T>) {
         let (user, password) = (self.user.cloned(), self.secret.to_vec());

@@ -54,10 +54,10 @@ pub(crate) fn verify_password(password: &[u8], hash: &SecretHash) -> bool {
         .is_ok()
 }
 
-/// A new token for a user, and the hash to store.
+/// Generates a token for a user. Returns the token and the hash to store.
 ///
 /// # Errors
-/// When the system has no random numbers.
+/// Fails if the operating system's random number generator fails.
 pub fn new_token(user: &str) -> Result<(String, SecretHash), SecretError> {
     let token = format!("{TOKEN_PREFIX}{user}_{}", random_text()?);
     let hash = digest(&[token.as_bytes()]);
@@ -78,7 +78,7 @@ pub(crate) fn digest(parts: &[&[u8]]) -> SecretHash {
     SecretHash(URL_SAFE_NO_PAD.encode(hasher.finalize()))
 }
 
-/// An unguessable hexadecimal text.
+/// Generates a cryptographically random hexadecimal string.
 pub(crate) fn random_text() -> Result<String, SecretError> {
     let bytes = random::<RANDOM_BYTES>()?;
     Ok(bytes.map(|byte| format!("{byte:02x}")).concat())

@@ -12,7 +12,7 @@ use crate::secret::{self, SecretError};
 /// Maximum sessions per user. A new session beyond it evicts the oldest.
 const PER_USER_MAX: usize = 32;
 
-/// The open sessions, by the hashes of their ids, each with its deadline.
+/// The open sessions. Maps the hash of each session id to the session's user and expiry time.
 #[derive(Default)]
 pub struct Sessions(Mutex<BTreeMap<String, (Caller, Instant)>>);
 
@@ -23,7 +23,7 @@ impl Sessions {
     /// Starts a session and returns its id, which is a secret.
     ///
     /// # Errors
-    /// When the system has no random numbers.
+    /// Fails if the operating system's random number generator fails.
     pub fn open(&self, caller: Caller) -> Result<String, SecretError> {
         let (id, now) = (secret::random_text()?, Instant::now());
         let mut sessions = self.0.lock();

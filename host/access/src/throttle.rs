@@ -16,10 +16,11 @@ const PER_ADDRESS: (u32, Duration) = (100, Duration::from_millis(300));
 /// Maximum number of tracked clients. Beyond it, the entry that would expire first is evicted.
 const ENTRIES_MAX: usize = 4096;
 
-/// A client address, with a user name for the per-user limit.
+/// A rate limit key: the client address, plus the user name if the limit is per user.
 type Key = (IpAddr, Option<String>);
 
-/// For each key, the time at which all its failures are forgotten.
+/// A rate limiter for failed logins. Maps each key to the time when its failure count will have
+/// decayed to zero.
 #[derive(Default)]
 pub(crate) struct Throttle(BTreeMap<Key, Instant>);
 

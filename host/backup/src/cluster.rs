@@ -7,8 +7,8 @@ use vnode_api::backup::{Catalog, HoldRequest, LeaseRequest, LoadQuery, ReadQuery
 /// Why a request to the cluster failed, after any retries.
 pub type ClusterError = Box<dyn std::error::Error + Send + Sync>;
 
-/// A progress callback. It receives the current service and the bytes of rows so far, and may
-/// cancel the operation.
+/// A progress callback. It receives the current service's name and the number of row bytes
+/// transferred so far. It can cancel the operation.
 pub type Progress<'a> = dyn FnMut(&str, u64) -> ControlFlow<()> + 'a;
 
 /// A client for the HTTP routes under `/v1/backups`. Implementations retry requests where that is

@@ -3,7 +3,8 @@
 use crate::ClusterError;
 use crate::format::FormatError;
 
-/// Why a backup operation failed. A message may end in the CLI's `in:` and `next:` lines.
+/// Why a backup operation failed. A message may end with an `in:` line (the location) and a `next:`
+/// line (what to do), as CLI errors do.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The destination or its settings are invalid.

@@ -21,8 +21,9 @@ use vnode_store::{Change, Changes, KEY_BYTES_MAX, OBJECT_BYTES_MAX};
 
 /// The version of the backup format.
 pub const VERSION: u8 = 1;
-/// The manifest version of a backup whose timers and messages need feature level 3. It has the same
-/// layout as [`VERSION`]; the number stops older hosts from restoring rows that they would ignore.
+/// The manifest version used when a backup's timers and messages need feature level 3. The layout
+/// is the same as in [`VERSION`]. The higher number makes older hosts reject the backup, instead of
+/// restoring rows that they would ignore.
 pub(crate) const LEVEL_3_VERSION: u8 = 2;
 /// Size limit for a chunk's content, large enough for a full segment plus one row of the maximum
 /// size.
@@ -88,8 +89,8 @@ pub struct ServiceBackup {
     /// The service's rows, split into consecutive segments. Each segment is a list of chunks, in
     /// which later chunks override rows of earlier ones.
     pub segments: Vec<Vec<Chunk>>,
-    /// Changes made to the rows of large tags while the backup was reading those tags. A restore
-    /// loads them last, in order.
+    /// Rows that changed while the backup was reading a large tag (a group of keys that are stored
+    /// together). A restore loads these chunks last, in order.
     pub corrections: Vec<Chunk>,
 }
 
@@ -225,7 +226,7 @@ pub fn decode_chunk(file: &[u8], chunk: &Chunk) -> Result<Vec<u8>, FormatError> 
     }
 }
 
-/// Decodes the rows of a chunk or a page. A row without an object is a removal.
+/// Decodes the rows of a chunk or a page. A row without an object marks a deleted key.
 pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
     let (mut changes, mut rows) = (Changes::new(bytes), Vec::new());
     for change in changes.by_ref() {
@@ -247,7 +248,7 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
     }
 }
 
-/// A node's response to a read of rows.
+/// One page of rows that a node returns during a backup scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Page<'a> {
     /// The position of the next page; empty after the last.

@@ -9,8 +9,7 @@ use crate::error::random_id;
 use crate::lease::renewing;
 use crate::{Cluster, Error};
 
-/// Interval at which the pause of message delivery is renewed. It is a sixth of the time after
-/// which the pause expires.
+/// How often to renew the hold (the pause of message delivery). This is one sixth of its timeout.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs `work` while the delivery of these services' messages is paused. Fails if the pause lapsed

@@ -8,7 +8,7 @@ use vnode_api::backup::{LeaseRequest, LeaseStep};
 use crate::error::random_id;
 use crate::{Cluster, Error};
 
-/// The renewal interval: a third of the time after which another operation may take the lease.
+/// How often to renew the lease. This is one third of the lease timeout.
 const RENEW_EVERY: Duration = Duration::from_secs(2);
 
 /// Generates a lease id and passes it to `work`, which may use it to acquire the lease. The lease

@@ -1,5 +1,5 @@
-//! The client's side of backups: their format, their storage, and the order of the steps. The nodes
-//! only stream rows. See `docs/internals/backup.md`.
+//! The client side of backups: the file format, the storage, and the backup and restore procedures.
+//! The nodes only stream rows. See `docs/internals/backup.md`.
 //!
 //! - [`mod@format`] encodes and decodes manifests, chunks and pages, without I/O.
 //! - [`Repository`] stores them in a directory or in S3.

@@ -28,7 +28,7 @@ pub struct Header {
 pub enum Line {
     /// The first line.
     Header(Header),
-    /// A key, and an encoded object with its values.
+    /// A row: its key and its encoded object.
     Row(Vec<u8>, Vec<u8>),
     /// The last line.
     End,
@@ -57,7 +57,8 @@ struct Row {
     siblings: Vec<Row>,
 }
 
-/// Text if the bytes are UTF-8, and base64 otherwise.
+/// Returns `(text, base64)` for a JSON row. `text` is set if the bytes are UTF-8, and `base64`
+/// otherwise.
 fn to_fields(bytes: &[u8]) -> (Option<String>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.to_owned()), None),
@@ -186,7 +187,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn export_falls_back_from_an_expired_value_to_an_older_sibling_only_if_siblings_are_merged() {
+    fn older_sibling_of_an_expired_value_is_exported_only_if_the_service_merges_siblings() {
         let line = r#"{"key":"k","value":"b","expires_at_ms":9,"siblings":[{"value":"a"}]}"#;
         assert_eq!(again(line, 9, false), None);
         assert_eq!(again(line, 9, true).unwrap(), r#"{"key":"k","value":"a"}"#);

@@ -1,4 +1,4 @@
-//! The backups at one destination, and the chunks that they share.
+//! A backup repository, which stores backups and the chunks that they share.
 //!
 //! ```text
 //! backups/ID.unfinished     exists while a backup is taken, and stays if that fails
@@ -26,7 +26,7 @@ const UNFINISHED: &str = "unfinished";
 pub struct Repository {
     runtime: tokio::runtime::Runtime,
     store: Box<dyn ObjectStore>,
-    /// A second client of the bucket with few retries, so that a wrong address is reported at once.
+    /// A second S3 client that makes few retries, so that a wrong address is reported quickly.
     probe: Option<AmazonS3>,
     prefix: Path,
     name: String,
@@ -108,7 +108,8 @@ impl Repository {
         Ok(found.into_iter().map(listed).collect())
     }
 
-    /// The backup with this id, or else the last one that was finished.
+    /// Returns the manifest of the backup with this id, or of the newest finished backup if `id` is
+    /// `None`.
     pub fn find(&self, id: Option<&str>) -> Result<Manifest, Error> {
         let all = self.list()?;
         let found = all

@@ -14,7 +14,7 @@ use crate::{Error, Repository};
 /// times this size.
 const SEGMENT_BYTES: usize = 1024 * 1024;
 
-/// The rows of a segment, given the contents of its chunks.
+/// Merges the contents of a segment's chunks into its rows. Later chunks override earlier ones.
 pub(crate) fn fold(contents: &[Vec<u8>]) -> Batch {
     let changes = contents.iter().flat_map(|content| Changes::new(content));
     let mut latest = BTreeMap::new();
@@ -42,7 +42,8 @@ fn difference(old: &Batch, new: &Batch) -> Batch {
     changes
 }
 
-/// Adds a row that has been checked against the limits of a store.
+/// Appends a write to `batch`, or a deletion if `object` is `None`. The row must already have been
+/// checked against the store's size limits.
 fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) {
     match object {
         Some(object) => batch.pass_on(row, object),
@@ -69,7 +70,7 @@ pub(crate) struct Stored {
 
 pub(crate) struct SegmentWriter<'a> {
     repository: &'a Repository,
-    /// The segments of the previous backup that come after the one loaded in `earlier`.
+    /// The previous backup's segments that have not been loaded yet.
     ahead: &'a [Vec<Chunk>],
     earlier: Option<Earlier<'a>>,
     rows: Batch,

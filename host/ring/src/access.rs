@@ -44,7 +44,7 @@ pub struct User {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Users(Arc<BTreeMap<String, Arc<User>>>);
 
-/// A change to one user. Variant order is wire format.
+/// A change to one user. The variant order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum UserEvent {
     /// Creates the user.
@@ -115,7 +115,7 @@ impl Users {
         self.0.is_empty()
     }
 
-    /// The user of this name. Case matters.
+    /// Looks up a user by name, case-sensitively.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Arc<User>> {
         self.0.get(name)

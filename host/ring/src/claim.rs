@@ -1,20 +1,20 @@
 //! Ring claim: assigns partitions to nodes.
 //!
-//! This module chooses owners and reports how safe the choice is. It never changes a ring or moves
-//! data: its result becomes a plan, which an operator commits. Equal arguments give equal results
-//! on every node.
+//! This module chooses owners and reports how well they spread the replicas. It never changes a
+//! ring or moves data: its result becomes a plan, which an operator commits. It is deterministic,
+//! so every node computes the same result.
 //!
 //! Goals, most important first:
 //!
-//! 1. as few preference lists as possible with two replicas on one node,
-//! 2. as few as possible with replicas in fewer locations than are available,
-//! 3. as few as possible that would be bad after the loss of a node or a location,
-//! 4. shares proportional to weight, rounded, unless goals 1 and 2 require others,
-//! 5. few partition moves.
+//! 1. Minimise the preference lists that have two replicas on one node.
+//! 2. Minimise the preference lists that span fewer locations than they could.
+//! 3. Minimise the preference lists that would violate goal 1 or 2 if a node or a location failed.
+//! 4. Give each node a share proportional to its weight (rounded), unless goal 1 or 2 prevents it.
+//! 5. Move few partitions.
 //!
-//! Goal 3 may cost at most a fifth more moves than the minimum. See `claim/quotas.rs` for the
-//! number of partitions per node, `claim/keep.rs` for a ring close to the current one,
-//! `claim/layout.rs` for a ring from scratch and `claim/safety.rs` for the report.
+//! Goal 3 may add at most 20% to the minimum number of moves. `claim/quotas.rs` computes the number
+//! of partitions per node, `claim/keep.rs` adjusts the current ring, `claim/layout.rs` builds a
+//! ring from scratch, and `claim/safety.rs` makes the report.
 
 mod improve;
 mod keep;
@@ -49,8 +49,8 @@ pub struct Claimer {
     pub node: NodeName,
     /// The node's failure domain, such as a rack. A node without one is its own failure domain.
     pub location: Option<String>,
-    /// The node's share of the ring, relative to the other weights. 100 is usual; with 0 it owns
-    /// nothing.
+    /// The node's relative share of the ring. The usual weight is 100. A node with weight 0 owns no
+    /// partitions.
     pub weight: u16,
 }
 
@@ -74,8 +74,8 @@ pub enum ClaimError {
 /// Returns an owner for each partition, in ring order, so that each key's `n` replicas are on
 /// distinct nodes and locations where possible.
 ///
-/// `owners` has the current owners. Those that are not among the claimers, or have weight 0, lose
-/// all their partitions. The order of the claimers does not matter.
+/// `owners` lists the current owners. An owner that is missing from `claimers`, or has weight 0,
+/// loses all its partitions. The order of `claimers` does not matter.
 ///
 /// # Errors
 /// Fails if `n` is 0, a node is listed twice, or no claimer has a weight above 0.

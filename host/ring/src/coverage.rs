@@ -25,19 +25,19 @@ pub struct CoverageVnode {
     pub ranges: Vec<PartitionId>,
 }
 
-/// A coverage plan, which may omit the ranges that have no replica up.
+/// A coverage plan. It may be partial, omitting the ranges whose replicas are all down.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CoveragePlan {
     /// The vnodes to query. No vnode or range appears twice.
     pub vnodes: Vec<CoverageVnode>,
-    /// The ranges none of whose replicas is up, ascending.
+    /// The ranges whose replicas are all down, in ascending order.
     pub missing: Vec<PartitionId>,
 }
 
 /// Why no coverage plan can cover every key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CoverageError {
-    /// All owners of some ranges are down.
+    /// At least one range has no live replica.
     #[error(
         "all {n} replicas are down for the keys of {}; bring a node back or ask for partial \
          results",
@@ -75,11 +75,12 @@ pub fn coverage_plan(
     })
 }
 
-/// Like [`coverage_plan`], but lists the ranges that cannot be covered instead of failing.
+/// Like [`coverage_plan`], but does not fail if some ranges cannot be covered. It lists them in the
+/// plan instead.
 ///
 /// The algorithm walks the ring and greedily picks the furthest vnode that still holds the next
-/// range. The cover is minimal if the walk starts right after the last range of a vnode in some
-/// minimal cover. A vnode holds only `n` ranges, so it is enough to try `n + 1` consecutive starts
+/// range. The result is minimal if the walk starts at a boundary between two vnodes of an optimal
+/// plan. A vnode holds only `n` ranges, so it is enough to try `n + 1` consecutive starting points
 /// (Lee and Lee, "On a circle-cover minimization problem", 1984). As in riak, only owners are
 /// candidates, never fallbacks.
 #[must_use]
@@ -94,8 +95,8 @@ pub fn partial_coverage_plan(
     let available: Vec<bool> = ring.owners().iter().map(up).collect();
     let offset = u16::try_from(offset % u64::from(size.get())).unwrap_or_default();
     let first = size.at(offset);
-    // If several plans need equally few vnodes, the first one is chosen. Different offsets
-    // therefore give different plans.
+    // Among the plans with the fewest vnodes, the first one wins, so different offsets give
+    // different plans.
     let best = (0..=n)
         .map(|steps| Cover::from(size, &available, n, size.after(first, steps)))
         .min_by_key(|cover| cover.arcs.len())

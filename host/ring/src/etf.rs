@@ -1,9 +1,10 @@
 //! The parts of Erlang's external term format that are needed to place keys as riak_core does.
 //!
-//! Encodes binaries, and atoms as Erlang/OTP wrote them up to release 25 (tag 100, 16-bit length).
-//! Release 26 changed the atom encoding, which moved keys hashed over atoms. Atoms are only here to
-//! reproduce numbers printed by Erlang programs; [`crate::HashId::EtfSha1`] uses only binaries.
-//! There is no decoder. Layout: the ERTS user's guide, "External Term Format".
+//! This module encodes binaries and atoms, and has no decoder. Atoms use the encoding of Erlang/OTP
+//! 25 and earlier (tag 100, 16-bit length). OTP 26 changed that encoding, and with it the hash of
+//! any key that contains an atom. Atoms are supported only to reproduce the output of Erlang
+//! programs; [`crate::HashId::EtfSha1`] uses only binaries. The format is specified in the ERTS
+//! user's guide, "External Term Format".
 
 use sha1::{Digest, Sha1};
 

@@ -1,7 +1,8 @@
-//! The frozen hash functions by which keys are placed on the ring.
+//! The hash functions that place keys on the ring. Their output must never change.
 //!
-//! They hash explicit bytes only, never a runtime's encoding of a value: whatever changes that
-//! encoding would silently move every key. A hash id, once released, never changes meaning.
+//! They hash explicitly specified bytes, never a language runtime's encoding of a value. A change
+//! to such an encoding would silently move every key. A released hash id always refers to the same
+//! function.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,7 +17,7 @@ use crate::index::IndexError;
 /// The length of a SHA-1 hash, in bytes.
 pub(crate) const HASH_BYTES: usize = 20;
 
-/// The SHA-1 by which a key is placed on the ring.
+/// The SHA-1 hash that determines a key's position on the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyHash(pub [u8; HASH_BYTES]);
 
@@ -49,8 +50,8 @@ pub enum HashId {
     #[default]
     #[serde(rename = "v1")]
     V1,
-    /// SHA-1 over the Erlang external term format of `{Bucket, Key}` as binaries: where Erlang's
-    /// riak_core puts the key.
+    /// SHA-1 over `{Bucket, Key}`, encoded as binaries in Erlang's external term format. This
+    /// places keys exactly as riak_core does.
     #[serde(rename = "etf-sha1")]
     EtfSha1,
     /// Like [`V1`](Self::V1), but the first 12 bits depend only on the bucket, so all keys of a
@@ -171,7 +172,8 @@ fn sha1_of_block(parts: &[&[u8]]) -> Option<[u8; HASH_BYTES]> {
 
 /// The part of a key that determines its placement: Redis Cluster's hash tag rule.
 fn hash_tag(key: &[u8]) -> &[u8] {
-    // `contains` checks many bytes at once, whereas `position` goes byte by byte.
+    // Fast path for keys without a tag: `contains` is vectorised, whereas `position` scans byte by
+    // byte.
     if !key.contains(&b'{') {
         return key;
     }

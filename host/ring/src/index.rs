@@ -64,10 +64,10 @@ impl RingSize {
     /// The largest ring size.
     pub const MAX: u32 = 4096;
 
-    /// Checks a number of partitions.
+    /// Creates a ring size from a partition count.
     ///
     /// # Errors
-    /// Refuses all but the powers of two from [`RingSize::MIN`] to [`RingSize::MAX`].
+    /// Fails unless the count is a power of two from [`RingSize::MIN`] to [`RingSize::MAX`].
     pub fn new(partitions: u32) -> Result<RingSize, IndexError> {
         let refused = IndexError::RingSize { found: partitions };
         if !partitions.is_power_of_two() || !(Self::MIN..=Self::MAX).contains(&partitions) {
@@ -90,7 +90,8 @@ impl RingSize {
         RingSize::of_generation(partitions, self.generation + 1)
     }
 
-    /// The size of a ring that has been resized `generation` times, modulo 16.
+    /// Creates a ring size with the given generation (the number of resizes), which is taken modulo
+    /// 16.
     ///
     /// # Errors
     /// See [`RingSize::new`].
@@ -122,7 +123,7 @@ impl RingSize {
     /// The partition at position `number`, modulo the ring size.
     #[must_use]
     pub fn at(self, number: u16) -> PartitionId {
-        // The size is a power of two: the mask is the remainder.
+        // The size is a power of two, so masking is equivalent to modulo.
         let number = number & (self.partitions - 1);
         PartitionId(u16::from(self.generation) << NUMBER_BITS | number)
     }
@@ -174,7 +175,7 @@ impl RingSize {
         self.range_of(hash.prefix())
     }
 
-    /// The partition that holds the first replica of the keys with a hash prefix.
+    /// The partition that holds the first replica of every key whose hash starts with `prefix`.
     #[must_use]
     pub fn range_of(self, prefix: u64) -> PartitionId {
         let segment = prefix >> self.segment_bits();
@@ -183,11 +184,10 @@ impl RingSize {
         self.at(segment.wrapping_add(1))
     }
 
-    /// The first and the last hash prefix (both included) of the keys whose first replica is on
-    /// `partition`.
+    /// The inclusive range of hash prefixes for the keys whose first replica is on `partition`.
     ///
-    /// The range never wraps: partition 0, being the boundary after the top of the hash space,
-    /// takes the last segment.
+    /// The range never wraps around. Each partition gets the segment of the hash space just before
+    /// its own position, so partition 0 gets the last segment.
     #[must_use]
     pub fn hash_range(self, partition: PartitionId) -> (u64, u64) {
         let segment = u64::from(self.after(partition, self.partitions - 1).number());
@@ -261,8 +261,7 @@ impl fmt::Display for RingSize {
     }
 }
 
-/// Human-readable formats get the partition count; binary formats add the generation in the upper
-/// 16 bits.
+/// Serializes the partition count. Binary formats also store the generation, in the upper 16 bits.
 impl Serialize for RingSize {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let generation = match serializer.is_human_readable() {
@@ -300,8 +299,8 @@ impl PartitionId {
         PartitionId(id)
     }
 
-    /// The id including the generation, which is unique across this ring and the rings before and
-    /// after it.
+    /// The full id, which includes the ring generation. It differs from every id in the previous
+    /// and next generations.
     #[must_use]
     pub const fn id(self) -> u16 {
         self.0
@@ -327,7 +326,7 @@ impl fmt::Display for PartitionId {
     }
 }
 
-/// Human-readable formats get the position; binary formats get the whole id.
+/// Serializes only the position in human-readable formats, and the full id in binary formats.
 impl Serialize for PartitionId {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let id = match serializer.is_human_readable() {

@@ -64,7 +64,7 @@ pub struct Transfer {
 #[serde(try_from = "Parts", into = "Parts")]
 pub struct ClusterMap {
     cluster: ClusterId,
-    /// The replica count for which the ring claim keeps preference lists on distinct nodes.
+    /// The replica count that the ring claim assumes when it spreads replicas over distinct nodes.
     n: u16,
     /// The ring's epoch is also the map's epoch.
     ring: Ring,
@@ -80,7 +80,8 @@ pub struct ClusterMap {
     /// has deleted the rows of the ring size that is no longer used.
     resize: Option<Resize>,
     services: Services,
-    /// In-sync sets by the name of their strong service. Shared, since every event clones the map.
+    /// The in-sync sets of each strong service, by service name. They are in an `Arc` because every
+    /// event clones the map.
     groups: BTreeMap<String, Arc<Groups>>,
     users: Users,
     extended: Extended,
@@ -95,9 +96,9 @@ pub enum MapEvent {
     JoinStaged {
         /// The node's name.
         node: NodeName,
-        /// The node's self-description.
+        /// The node's Raft id, addresses and guests.
         card: Card,
-        /// The ring size under which the node stored its rows.
+        /// The ring size that the node used before joining.
         size: RingSize,
         /// The hash function with which the node placed its keys.
         hash: HashId,
@@ -108,7 +109,7 @@ pub enum MapEvent {
     ChangeStaged(Staged),
     /// An operator discards all staged changes, including pending joins.
     StagedCleared,
-    /// An operator commits a plan that was shown to them; see [`Plan::commit`].
+    /// An operator commits a plan after reviewing it; see [`Plan::commit`].
     PlanCommitted {
         /// The plan's id.
         plan: PlanId,
@@ -121,11 +122,11 @@ pub enum MapEvent {
     Returned {
         /// The node's name.
         node: NodeName,
-        /// The node's current self-description.
+        /// The node's current Raft id, addresses and guests.
         card: Card,
     },
-    /// These partitions have been handed off, each in the attempt with the given number. If any
-    /// attempt number is outdated, the whole event is rejected.
+    /// Records completed handoffs, as a map from partition to attempt number. The whole event is
+    /// rejected if any attempt number is outdated.
     HandedOver(BTreeMap<PartitionId, u64>),
     /// The current owner abandons these handoff attempts, and each transfer gets a new attempt
     /// number. Outdated attempts are ignored.
@@ -147,21 +148,22 @@ pub enum MapEvent {
     /// the handoff attempt numbers jump to this value, which exceeds any that the lost majority may
     /// have committed (like etcd's `--bump-revision`).
     Recovered(u64),
-    /// A node that has lost its data directory takes the place of the member with its name. The
-    /// first release cannot decode this event: propose it only once every member is upgraded.
+    /// A node that has lost its data directory rejoins, replacing the member of the same name. The
+    /// first release cannot decode this event, so propose it only after every member is upgraded.
     Replaced {
         /// The member's name.
         node: NodeName,
         /// The member number of the node being replaced.
         old_number: u64,
-        /// The new node's self-description, which has a new member number.
+        /// The new node's member number, addresses and guests. The number differs from
+        /// `old_number`.
         card: Card,
     },
     /// A change to the services. Release 0.1.0 cannot decode this event.
     Service(Box<ServiceEvent>),
     /// A node reconfigures ranges of strong services. Outdated changes are ignored.
     Reconfigured(Vec<Proposal>),
-    /// A change to the user of this name.
+    /// A change to the named user.
     User(String, Box<UserEvent>),
 }
 
@@ -224,7 +226,7 @@ impl ClusterMap {
         self.ring.epoch()
     }
 
-    /// The replica count for which the ring claim keeps preference lists on distinct nodes.
+    /// The replica count that the ring claim assumes when it spreads replicas over distinct nodes.
     #[must_use]
     pub fn n(&self) -> u16 {
         self.n
@@ -478,10 +480,10 @@ impl ClusterMap {
     }
 
     /// Checks that a node's ring size and hash function match the cluster's, so that the node can
-    /// join with its rows.
+    /// keep its existing rows when it joins.
     ///
     /// # Errors
-    /// When the size or the hash differs.
+    /// Fails if the ring size or the hash function differs.
     pub fn check_ring(
         &self,
         node: &NodeName,
@@ -502,7 +504,7 @@ impl ClusterMap {
         Ok(())
     }
 
-    /// Adds a joining member. A repeated request only updates the member's self-description.
+    /// Adds a joining member. A repeated join request only updates the member's `Card`.
     fn add_joining(&mut self, node: &NodeName, card: &Card, location: Option<&String>) {
         let member = self.members.entry(node.clone()).or_insert_with(|| Member {
             status: MemberStatus::Joining,
@@ -598,8 +600,8 @@ impl ClusterMap {
             .retain(|staged| staged.node != *node && staged.change.by() != Some(node));
     }
 
-    /// Marks leaving members as exiting once they have no partitions, incoming transfers or strong
-    /// rows.
+    /// Changes a member's status from `Leaving` to `Exiting` once it owns no partitions, is the
+    /// target of no transfer, and holds no rows of strong services.
     fn mark_drained_as_exiting(&mut self) {
         let owns = |node: &NodeName| {
             self.ring.owners().contains(node)

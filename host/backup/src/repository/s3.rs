@@ -1,4 +1,4 @@
-//! Turns the `AWS_` environment variables into a client of one bucket.
+//! Configures an S3 client from the `AWS_` environment variables.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use crate::Error;
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 /// How long a failing request is retried, as a multiple of the request timeout.
 const RETRY_FOR_TIMEOUTS: u32 = 5;
-/// The maximum number of retries. It is so high that the time limit for retrying is reached first,
-/// given that the backoff grows to 15 s.
+/// The maximum number of retries. It is deliberately high: with a backoff of up to 15 s, the retry
+/// timeout always expires first.
 const RETRIES_MAX: usize = 1000;
 /// Number of retries for the first request, which checks whether the address is reachable at all.
 /// They take about a second in total.
 const PROBE_RETRIES: usize = 3;
 
-/// The clients of a bucket.
+/// The S3 clients and the key prefix for one bucket.
 pub(super) struct Bucket {
     /// The main client, which retries for minutes.
     pub(super) store: AmazonS3,

@@ -58,8 +58,8 @@ fn committing_a_ring_plan_is_atomic_when_the_raft_leader_crashes() {
     }
 }
 
-/// The proposer always learns the outcome, because it retries its proposal at the next claimant,
-/// which knows whether the change was committed.
+/// The proposing node always learns whether its change was committed, because it sends the proposal
+/// again to the next Raft leader.
 #[test]
 fn map_change_is_applied_once_and_confirmed_no_matter_when_the_raft_leader_crashes() {
     let commits = |world: &World| {
@@ -139,7 +139,7 @@ fn minority_commits_nothing_during_a_network_split_and_catches_up_afterwards() {
 }
 
 #[test]
-fn minority_does_not_freeze_partitions_for_a_handover_it_cannot_commit() {
+fn leaving_node_keeps_serving_its_partitions_while_cut_off_from_the_majority() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 5);
         let carries = |world: &World, carries| {

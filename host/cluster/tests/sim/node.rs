@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) enum Action {
     /// Joins the given node's cluster.
     Join(&'static str),
-    /// Replaces the member with this node's name in the given node's cluster.
+    /// Rejoins the given node's cluster, replacing the existing member that has this node's name.
     Rejoin(&'static str),
     Stage(&'static str, Change),
     /// Computes the plan and commits it.
@@ -43,7 +43,8 @@ pub(crate) enum Action {
     Down(&'static str),
     /// Cancels the node's pending join.
     GiveUp,
-    /// Writes rows to a partition if true, or deletes all its rows if false.
+    /// Runs a command on a partition. It writes rows if the flag is true, and deletes all rows
+    /// otherwise.
     Command(PartitionId, bool),
 }
 
@@ -86,7 +87,7 @@ fn founding(node: &str) -> Founding {
     }
 }
 
-/// The wall clock.
+/// The simulated wall-clock time, in Unix milliseconds.
 fn now_ms() -> u64 {
     let elapsed = turmoil::sim_elapsed().unwrap_or_default();
     1_700_000_000_000 + elapsed.as_millis() as u64

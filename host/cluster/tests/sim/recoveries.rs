@@ -11,7 +11,8 @@ use crate::world::World;
 
 const LOST: [&str; 2] = ["n2", "n3"];
 
-/// Stages a node's location, and waits until that node's map shows the change.
+/// Stages a change of the node's location to `place`, and waits until the node's cluster map shows
+/// it.
 pub(crate) fn change_at(world: &mut World, node: &'static str, place: &str) {
     let change = Change::Location(Some(place.to_owned()));
     world.act(node, Action::Stage(node, change.clone()));
@@ -106,7 +107,7 @@ fn old_majority_adopts_the_force_recovered_nodes_map_even_if_a_node_crashes() {
 }
 
 #[test]
-fn nodes_removed_after_a_forced_recovery_stop_on_return_without_changing_the_map() {
+fn nodes_removed_after_a_forced_recovery_shut_down_when_restarted() {
     for seed in 0..4 {
         let (mut world, _) = recovered(seed);
         start(&mut world, &["n1"]);

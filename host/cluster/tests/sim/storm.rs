@@ -248,7 +248,7 @@ impl Storm {
     }
 }
 
-/// The seeds that once failed, unless `SIM_FROM` selects others.
+/// The regression seeds from `seeds.txt`. Returns no seeds if `SIM_FROM` is set.
 fn known() -> Vec<u64> {
     if std::env::var("SIM_FROM").is_ok() {
         return Vec::new();

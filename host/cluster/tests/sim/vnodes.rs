@@ -15,7 +15,7 @@ const COMMAND: Duration = Duration::from_millis(3);
 /// A node's simulated disk: the set of partitions that have rows.
 pub(crate) type Disk = Arc<Mutex<BTreeSet<PartitionId>>>;
 
-/// The vnodes of one run of a node.
+/// A node's simulated vnodes. Each restart creates a new model.
 pub(crate) struct Model {
     state: Mutex<State>,
     pub(crate) disk: Disk,

@@ -16,7 +16,7 @@ use crate::node::{self, Action, Inbox, Setup, name};
 pub(crate) const NODES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
 /// Time limit for convergence after the last fault.
 const SETTLE_WITHIN: Duration = Duration::from_secs(60);
-/// Interval between operator clean-ups while waiting for convergence.
+/// How often `tidy` runs while the test waits for convergence.
 const TIDY_EVERY: Duration = Duration::from_secs(4);
 /// The maximum message latency without faults.
 const LATENCY_MAX: Duration = Duration::from_millis(8);
@@ -277,7 +277,7 @@ impl World {
         }
     }
 
-    /// Nodes that are joining a cluster with no other running node.
+    /// Nodes whose join cannot finish, because no other node of the target cluster is running.
     fn stranded(&self) -> Vec<&'static str> {
         let board = self.board();
         let of = |live: &Live| live.cluster.me().cluster();
@@ -290,8 +290,9 @@ impl World {
         stranded.map(|(node, _)| *node).collect()
     }
 
-    /// Cancels stranded joins, empties all partitions, and force-removes members whose node is no
-    /// longer in the cluster.
+    /// Removes obstacles to convergence, as an operator would. Cancels joins that cannot finish,
+    /// empties all partitions, and force-removes members that are in the cluster map but no longer
+    /// run as part of the cluster.
     fn tidy(&mut self) {
         for node in self.stranded() {
             self.act(node, Action::GiveUp);
@@ -372,8 +373,8 @@ impl World {
         (transfers > 0).then(|| format!("{transfers} transfers are pending"))
     }
 
-    /// The nodes that cannot find the cluster any more, because every member that they know of left
-    /// while they were away.
+    /// The nodes that can no longer find the cluster, because every member in their outdated
+    /// cluster map has since left.
     fn lost(&self, newest: &ClusterMap) -> BTreeSet<&'static str> {
         let is_lost = |node: &&'static str| {
             let known = self.map(node).unwrap();
@@ -383,8 +384,8 @@ impl World {
         self.members().into_iter().filter(is_lost).collect()
     }
 
-    /// Whether every node that may own partitions has left or was removed, so that a new node is
-    /// needed.
+    /// Whether the cluster needs a new node to take its partitions, because every running member is
+    /// leaving or has been removed.
     fn is_dead_end(&self, newest: &ClusterMap) -> bool {
         let serves = |node: &&str| {
             let member = newest.members().get(&name(node));

@@ -1,4 +1,4 @@
-//! The permission check: whether a grant allows a role's actions on a resource.
+//! Roles, grants and permission checks.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,13 +14,13 @@ const ENTRY_BYTES_MAX: usize = 128;
 /// part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
-    /// Runs commands that do not write, subscribes, and sees the state of the cluster.
+    /// May run read-only commands, subscribe to channels, and view the cluster's state.
     Read,
-    /// Runs all commands and publishes.
+    /// May run all commands and publish to channels.
     Write,
-    /// Deploys, configures, upgrades and removes services.
+    /// May deploy, configure, upgrade and remove services.
     Deploy,
-    /// Manages users, members and backups.
+    /// May manage users, members and backups.
     Admin,
 }
 
@@ -72,7 +72,7 @@ pub enum Resource<'a> {
     Service(&'a str),
     /// One key of a service.
     Key(&'a str, &'a [u8]),
-    /// One key in any of the grant's services.
+    /// One key, checked only against the grant's key prefixes and not against its services.
     AnyKey(&'a [u8]),
     /// One channel.
     Channel(&'a [u8]),
@@ -95,7 +95,7 @@ pub enum Denied {
     /// The service is outside the grant.
     #[error("is limited to the services {0:?}")]
     Service(BTreeSet<String>),
-    /// The action needs a key outside the grant's prefixes, or all keys.
+    /// The grant is limited to some key prefixes, but the action accesses other keys or all keys.
     #[error("is limited to keys that start with one of {0:?}, but the command accesses other keys")]
     Key(BTreeSet<String>),
     /// The channel is outside the grant's prefixes.
@@ -151,7 +151,7 @@ impl Grant {
         }
     }
 
-    /// Checks an action that needs `role`.
+    /// Checks that this grant allows an action on `resource` that requires `role`.
     ///
     /// # Errors
     /// Returns the reason for the denial.
@@ -181,7 +181,7 @@ impl Grant {
         }
     }
 
-    /// Whether the grant covers any part of a service.
+    /// Whether the grant applies to this service, regardless of key prefixes.
     #[must_use]
     #[inline]
     pub fn has_service(&self, service: &str) -> bool {

@@ -1,8 +1,9 @@
 //! Local search that improves a ring.
 //!
-//! A step swaps two owners, or gives a partition to a node of equal weight that owns one partition
-//! less. Steps are tried on partitions in bad preference lists, and on moved partitions while there
-//! are too many moves. The search stops when no step helps.
+//! Each step either swaps the owners of two partitions, or moves a partition to a node that has the
+//! same weight as the owner and one partition fewer. The search tries partitions whose preference
+//! lists span too few nodes or locations. If too many partitions have moved, it also tries the
+//! moved ones. It stops when no step improves the ring.
 
 use super::members::Members;
 use super::spacing::{Assignment, Badness, Spacing};
@@ -20,9 +21,12 @@ impl Budget {
     }
 }
 
-/// The cost of a ring, compared field by field: preference lists with too few distinct nodes or
-/// locations, partition moves above the allowance, lists that would be unsafe after one failure,
-/// and all partition moves.
+/// The cost of a ring. The fields are compared in order:
+///
+/// 1. the numbers of preference lists that span too few nodes and too few locations;
+/// 2. the number of partition moves beyond `moves_allowed`;
+/// 3. the number of preference lists that would span too few nodes or locations after one failure;
+/// 4. the total number of partition moves.
 pub(super) type Rating = ((i64, i64), usize, i64, usize);
 
 /// Rates a candidate ring by its number of unsafe preference lists and of moved partitions.
@@ -32,8 +36,8 @@ pub(super) struct Judge<'r> {
     pub(super) spacing: &'r Spacing<'r>,
     /// The current ring.
     pub(super) before: &'r Assignment,
-    /// The number of partitions that may move to fix preference lists that would span too few nodes
-    /// or locations only after a failure.
+    /// The budget of partition moves. The search exceeds it only to fix preference lists that are
+    /// unsafe now, not those that would become unsafe after a failure.
     pub(super) moves_allowed: usize,
 }
 
@@ -51,8 +55,9 @@ impl Judge<'_> {
         usize::from(ring.owner(partition) != self.before.owner(partition))
     }
 
-    /// Returns the number of unsafe preference lists around the partitions that `step` changes, and
-    /// how many of those partitions already have a new owner.
+    /// Evaluates the one or two partitions that `step` affects. Returns the counts of unsafe
+    /// preference lists that contain them, and how many of them have a different owner than in
+    /// `before`.
     fn around(&self, ring: &Assignment, partition: usize, step: Step) -> (Badness, usize) {
         let badness = self.spacing.badness_at(ring, partition);
         let moved = self.moved(ring, partition);

@@ -1,8 +1,8 @@
-//! Brings the current ring to the target quotas with the fewest moves.
+//! Adjusts the current ring so that each node owns its quota of partitions, with the fewest moves.
 //!
-//! Each node below its quota takes partitions from nodes that are above theirs or have left,
-//! choosing those that add the fewest bad preference lists. `improve.rs` handles the remaining bad
-//! lists.
+//! A node below its quota takes partitions from nodes that are above their quota or have left. It
+//! picks the partitions that create the fewest unsafe preference lists (lists that span too few
+//! nodes or locations). `improve.rs` then tries to fix the remaining unsafe lists.
 
 use std::cmp::Reverse;
 

@@ -1,10 +1,11 @@
-//! Builds rings from scratch: given each node's quota, spaces its partitions far apart.
+//! Builds a ring from scratch, spacing each node's partitions far apart.
 //!
-//! Groups of nodes that may fail together are laid out first, then the nodes within each group's
-//! positions. There is no search. The ring is cut into blocks, which are filled row by row: one
-//! position in every block, then a second in every block, and so on. A group with no more
-//! partitions than there are blocks then appears at most once per block, and blocks are long enough
-//! that it is never twice in a preference list.
+//! A *group* is a set of nodes that may fail together. Ring positions are assigned to groups first,
+//! and then to the nodes within each group. There is no search. The ring is divided into blocks,
+//! which are filled row by row: one position in every block, then a second in every block, and so
+//! on. If a group's partition count is at most the number of blocks, the group appears at most once
+//! per block. The blocks are long enough that such a group never appears twice in a preference
+//! list.
 
 use std::cmp::Reverse;
 
@@ -27,8 +28,9 @@ pub(super) enum Pattern {
 
 /// Builds a ring on which every node owns its quota of partitions.
 ///
-/// `apart` is the desired minimum distance between a group's partitions. Any slack beyond it varies
-/// a group's neighbours from block to block, so that many nodes share its load when it fails.
+/// `apart` is the desired minimum distance between a group's partitions. If the blocks are longer
+/// than that, the order of the groups is shuffled from block to block. The load of a failed group
+/// is then spread over many nodes.
 pub(super) fn layout(
     groups: &[Vec<usize>],
     quotas: &[usize],
@@ -45,8 +47,9 @@ pub(super) fn layout(
             .collect();
         let total = counts.iter().sum();
         let mut turns = arrange(&counts, Pattern::Blocks, total);
-        // A node's partitions are closest together where its group's node sequence wraps around.
-        // Rotate the sequence so that its wrap-around point does not coincide with the ring's.
+        // Rotate the group's node sequence by half. A node's partitions are closest together where
+        // this sequence wraps around, so that point should not fall where the ring also wraps
+        // around.
         turns.rotate_left(total / 2);
         totals.push(total);
         queues.push(
@@ -81,8 +84,8 @@ fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
         Pattern::Diagonal => diagonal_blocks(places, counts.len()),
     };
     // Place the largest groups first, so that they fill whole rows (one position in every block). A
-    // smaller group may spill into the next row. That is safe: the group is absent from at least
-    // one block, which keeps its two parts apart.
+    // smaller group may be split across two rows. Its positions still stay far enough apart,
+    // because at least one block without the group separates the two parts.
     let mut groups: Vec<(usize, usize)> = counts.iter().copied().enumerate().collect();
     groups.sort_by_key(|&(_, count)| Reverse(count));
     let takers = groups
@@ -118,8 +121,8 @@ fn diagonal_blocks(places: usize, length: usize) -> Vec<usize> {
 
 /// Lists all ring positions row by row, where a row consists of one position from each block.
 ///
-/// A row's offset within a block varies from block to block. The shuffling is limited, so that
-/// positions of the same or adjacent rows in consecutive blocks stay at least `apart` apart.
+/// The order of the rows is shuffled within each block, but only slightly. Positions in consecutive
+/// blocks keep a distance of at least `apart` if they are in the same or adjacent rows.
 fn by_rows(blocks: &[usize], apart: usize) -> Vec<usize> {
     let shortest = blocks.iter().copied().min().unwrap_or(0);
     let longest = blocks.iter().copied().max().unwrap_or(0);

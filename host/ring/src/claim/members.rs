@@ -10,7 +10,8 @@ use crate::ring::NodeName;
 #[derive(Clone, Debug)]
 pub(super) struct Members {
     nodes: Vec<Member>,
-    /// Location names by number; `None` for the implicit location of a node that has none.
+    /// Location names, indexed by location number. A node without a configured location gets its
+    /// own `None` entry.
     locations: Vec<Option<String>>,
 }
 
@@ -120,8 +121,8 @@ impl Members {
         owned
     }
 
-    /// The nodes of each location. Nodes are ordered by their first partition on the ring, and
-    /// locations by their first node. Nodes without partitions come last, by name.
+    /// Groups the nodes by location. Nodes are sorted by their first partition on the ring, and
+    /// groups by their first node. Nodes without partitions come last, sorted by name.
     pub(super) fn by_location(&self, ring: &Assignment) -> Vec<Vec<usize>> {
         let mut first: Vec<usize> = vec![ring.len(); self.len()];
         for (partition, &owner) in ring.0.iter().enumerate().rev() {

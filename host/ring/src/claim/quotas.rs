@@ -1,9 +1,10 @@
 //! Computes how many partitions each node should own.
 //!
-//! Shares follow the weights, as far as safe preference lists allow. With lists of `n` on a ring of
-//! `N`, a node that owns more than `N / n` partitions is in some list twice. With fewer than `n`
-//! nodes, a node that owns less than that is missing from some list. The same holds for locations.
-//! To balance locations a node may exceed its share, up to a limit.
+//! Quotas are proportional to the weights, within the bounds that keep replicas on distinct nodes.
+//! For `n` replicas and `N` partitions, a node that owns more than `N / n` partitions appears twice
+//! in some preference list. In a cluster of fewer than `n` nodes, a node that owns fewer than
+//! `N / n` is missing from some preference list. The same bounds apply to locations. To balance the
+//! locations, a node may get more than its weighted share, up to a limit.
 
 use std::cmp::{Ordering, Reverse};
 
@@ -13,10 +14,11 @@ use super::members::Members;
 /// share. Otherwise the only node in a new location would store a replica of every key.
 const LOCATION_LOAD_MAX: u64 = 2;
 
-/// Returns how many partitions each node should own, by node number.
+/// Returns how many partitions each node should own, indexed by node number. `owned` holds each
+/// node's current partition count.
 ///
-/// Rounding ties favour the node that is furthest above its share now, then the first by name.
-/// `owned` has each node's current partition count.
+/// If rounding is tied, the extra partition goes to the node that is currently furthest above its
+/// share, and then to the first node by name.
 pub(super) fn quotas(
     members: &Members,
     partitions: usize,
@@ -174,10 +176,12 @@ struct Claim {
     owned: usize,
 }
 
-/// Divides `total` in proportion to the weights and within the bounds, by largest remainder.
+/// Divides `total` among `claims` in proportion to their weights, rounding by the largest remainder
+/// method.
 ///
-/// Shares outside their bounds are clamped and the others divide the rest, until all are within
-/// bounds (as in CSS flexbox). The sum is `total` if the bounds allow it.
+/// A share outside its bounds is clamped, and the rest is divided again among the other claims.
+/// This repeats until all shares are within bounds, as in CSS flexbox. The shares sum to `total` if
+/// the bounds allow it.
 fn apportion(total: usize, claims: &[Claim]) -> Vec<usize> {
     let mut held: Vec<Option<usize>> = vec![None; claims.len()];
     let (rest, weights) = loop {

@@ -32,13 +32,12 @@ pub struct Spread {
     /// The preference lists that span fewer than `wanted` nodes or locations. Each is identified by
     /// its first partition, in ring order.
     pub bad: Vec<u16>,
-    /// A lower bound on the number of preference lists that span too few nodes or locations, in any
-    /// ring of these nodes. It assumes that balancing locations gives no node more than twice its
-    /// share.
+    /// A lower bound on the length of `bad`, however partitions are assigned to these nodes. It
+    /// assumes that no node gets more than twice its weighted share to balance the locations.
     pub unavoidable: usize,
-    /// The number of preference lists that would be unsafe after the worst-case loss of one node or
-    /// location, with the next partition's owner as the fallback. A list is unsafe if it spans
-    /// fewer than `wanted` nodes or locations although more remain.
+    /// The number of preference lists that would be unsafe if one node or location failed, in the
+    /// worst case. The next partition's owner is assumed to be the fallback. A list counts as
+    /// unsafe if it would span fewer than `wanted` nodes or locations, and fewer than are still up.
     pub after_loss: usize,
 }
 
@@ -159,10 +158,11 @@ fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
             .map(|limit| partitions.saturating_sub(n * limit))
             .max()
             .unwrap_or(0);
-        // With exactly n groups, preference lists are safe only while the owners repeat with period
-        // n. Unless n divides the ring size, that pattern breaks where the ring wraps. The
-        // reorderings that repair it must together cover all n positions, and reordering k
-        // positions makes k - 1 lists unsafe.
+        // With exactly n groups, every preference list contains all groups only if the groups
+        // repeat in a fixed order. If n does not divide the ring size, that order is out of phase
+        // where the ring wraps around. Restoring the phase means permuting all n positions of the
+        // pattern, which makes at least n - 1 lists unsafe (permuting k positions affects k - 1
+        // lists).
         let shift = if groups == n && !partitions.is_multiple_of(n) {
             n - 1
         } else {

@@ -10,7 +10,7 @@ use super::members::Members;
 /// location.
 pub(super) const NOBODY: usize = usize::MAX;
 
-/// The owner of each partition, by number, in ring order.
+/// The node number of each partition's owner, in ring order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Assignment(pub(super) Vec<usize>);
 
@@ -56,8 +56,7 @@ pub(super) struct Badness {
 }
 
 impl Badness {
-    /// The numbers of preference lists that span too few nodes and too few locations while all
-    /// nodes are up.
+    /// Returns `(nodes, locations)`, the two counts that apply while all nodes are up.
     pub(super) fn now(self) -> (i64, i64) {
         (self.nodes, self.locations)
     }
@@ -98,15 +97,15 @@ impl<'m> Spacing<'m> {
         }
     }
 
-    /// Whether the `width` partitions from `first` on have fewer distinct owners than they could
-    /// have.
+    /// Whether the `width` partitions starting at `first` have too few distinct owners. The target
+    /// is `width`, or the number of nodes if that is smaller.
     pub(super) fn few_nodes(&self, ring: &Assignment, first: usize, width: usize) -> bool {
         let wanted = width.min(self.members.len());
         distinct(width, |step| ring.owner(first + step)) < wanted
     }
 
-    /// Whether the `width` partitions from `first` on span fewer distinct locations than they
-    /// could.
+    /// Whether the `width` partitions starting at `first` span too few locations. The target is
+    /// `width`, or the number of locations if that is smaller.
     pub(super) fn few_locations(&self, ring: &Assignment, first: usize, width: usize) -> bool {
         let wanted = width.min(self.members.location_count());
         let location = |step| self.members.location(ring.owner(first + step));
