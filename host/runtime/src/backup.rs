@@ -25,9 +25,9 @@ use crate::{Runtime, join_all};
 /// Target size of one commit of a restore or an import, in bytes.
 const COMMIT_BYTES: usize = 256 * 1024;
 
-/// Begins, renews or ends (`step`) a backup's pause of guest message delivery, in every range of a
-/// service. `id` identifies the pause. Returns false if some range no longer knows this pause, or
-/// cannot accept another pause.
+/// Pauses a service's guest message delivery for a backup, in every range. `id` identifies the
+/// pause, and `step` says whether to begin, renew or end it. Returns false if any range no longer
+/// has this pause, or cannot accept another one.
 pub async fn hold(
     runtime: &Runtime,
     service: &Service,

@@ -51,7 +51,7 @@ use crate::scheduler::inbox::Inbox;
 
 /// Maximum size of one socket read.
 pub(crate) const READ_BYTES: usize = 64 * 1024;
-/// Maximum capacity, in requests or arguments, that the parse buffers of an idle connection keep.
+/// The parse buffers of an idle connection shrink to this capacity, in requests or arguments.
 const RETAINED_CAPACITY_MAX: usize = 1024;
 /// How long input is still read and discarded after the node has stopped serving a connection.
 const LINGER: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ pub struct Moving {
     session: Session,
     login: Login,
     writes: WriteSet,
-    /// The bytes already read of the client's next request.
+    /// The part of the client's next request that has been read from the socket but not parsed.
     unread: BytesMut,
 }
 
@@ -167,7 +167,7 @@ fn needs_client_list(words: codec::Words<'_>) -> bool {
 /// Where a command runs.
 struct Place {
     partition: PartitionId,
-    /// Hash prefix of its first key.
+    /// The hash prefix of the command's first key.
     hash: u64,
     consistency: Consistency,
 }
@@ -176,7 +176,8 @@ struct Place {
 enum Parse {
     /// The buffer must reach this length before it is worth parsing again.
     Wait(usize),
-    /// The first request was rejected as too big; the `Skip` discards the rest of it.
+    /// The first request was rejected as too big. The `Skip` discards the request's remaining
+    /// bytes.
     Skip(codec::Skip),
     /// The client violated the protocol or closed the session.
     End,

@@ -1,8 +1,8 @@
 //! The clocks of a node.
 //!
-//! The node's *time* is its system clock as long as that runs steadily. If the system clock jumps,
-//! the time follows the monotonic clock until `discipline` decides otherwise. The system clock
-//! is injected, so that the simulator can move it.
+//! The node's *time* normally equals its system clock. If the system clock jumps, the time keeps
+//! advancing with the monotonic clock until the `discipline` module accepts the jump. The system
+//! clock is injected, so that the simulator can change it.
 
 mod discipline;
 
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use self::discipline::{Basis, Discipline, Sample, TOLERANCE_MS};
 
-/// The time of a node, and a monotonic clock on the same scale.
+/// Provides the node's time, and a monotonic clock that is also in milliseconds since 1970.
 pub struct Clock {
     system: Box<dyn Fn() -> u64 + Send + Sync>,
     started: Instant,
@@ -79,7 +79,7 @@ impl Clock {
         u64::try_from((now - self.started).as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// The node's start time, according to the time now in use.
+    /// The node's start time, adjusted for the clock corrections applied since then.
     pub(crate) fn started_ms(&self) -> u64 {
         let offset_ms = self.offset_ms.load(Ordering::Relaxed);
         self.started_ms.saturating_add_signed(offset_ms)
@@ -108,8 +108,8 @@ impl Clock {
 
 #[doc(hidden)]
 impl Clock {
-    /// Whether the node's time is verified, or the node has stopped waiting for that. Until then,
-    /// no timer fires.
+    /// Whether the node's time is verified, or the wait for verification has timed out. No timer
+    /// fires while this is false.
     pub fn is_trusted(&self) -> bool {
         self.basis.borrow().is_trusted()
     }

@@ -1,8 +1,8 @@
 //! Frees expired rows in the background, whether or not they are read.
 //!
-//! Each replica reports its earliest deadline to its service's schedule, and a due partition is
-//! scanned in steps. Deadlines are not indexed, so each partition is also scanned once after a
-//! start.
+//! Each replica reports its earliest deadline to its service's schedule. When that deadline passes,
+//! the partition is scanned incrementally. Deadlines are not indexed, so each partition is also
+//! scanned once after the node starts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

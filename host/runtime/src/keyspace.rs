@@ -1,4 +1,4 @@
-//! Counts the keys of the whole cluster for `INFO`, each key once.
+//! Counts the distinct keys in the whole cluster for `INFO`.
 //!
 //! The receiving node queries one replica of each range, chosen from its own view, and tries the
 //! next replica on failure. [`local`] answers from counters that the replicas keep up to date.
@@ -20,8 +20,8 @@ use crate::peer::rpc::{self, Rpc};
 use crate::replication::replicas;
 use crate::{Runtime, join_all};
 
-/// The timeout for another node's key counts. It is longer than the time that the other node waits
-/// for its scans.
+/// The timeout of a key count request to another node. It exceeds `SCAN_WAIT`, the time that the
+/// other node waits for its scans.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// How many replicas of a range are tried before the range is reported as uncounted.
 const ATTEMPTS_MAX: usize = 3;
@@ -58,7 +58,8 @@ struct Pending {
     candidates: std::vec::IntoIter<Holder>,
 }
 
-/// Counts the keys of all services, as of some time after the call. Concurrent calls share a count.
+/// Counts the keys of all services. The result always comes from a count that started after this
+/// call. Concurrent callers may share one count.
 pub(crate) async fn count(runtime: &Runtime) -> Counts {
     let called_at = Instant::now();
     let mut last = runtime.keyspace.last.lock().await;

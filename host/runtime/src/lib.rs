@@ -1,4 +1,4 @@
-//! The data plane of a node. Its parts share the executor threads and the hot path.
+//! The data plane of a node: the modules that process commands on the executor threads.
 //!
 //! A `SET` passes through the modules in this order:
 //!
@@ -51,7 +51,7 @@ use self::replication::state::ReplicaState;
 use self::router::Router;
 use self::scheduler::Scheduler;
 
-/// Extra time that a task waits for a reply, beyond the timeout of the vnode that sends it.
+/// How much longer an async task waits for a vnode's reply than the vnode's own timeout.
 pub(crate) const REPLY_GRACE: Duration = Duration::from_millis(200);
 
 /// The sources of the ids and timestamps that are assigned to commands.
@@ -71,7 +71,7 @@ pub struct Runtime {
     pub scheduler: Scheduler,
     /// The current view of the cluster, and the commands in progress.
     pub router: Router,
-    /// The users, and this node's logins.
+    /// User accounts, and the logins on this node.
     pub access: AccessControl,
     /// The node's clocks.
     pub clock: Clock,
@@ -81,12 +81,12 @@ pub struct Runtime {
     pub repairs: RepairMetrics,
     /// Which replicas are complete.
     pub replica_state: Arc<ReplicaState>,
-    /// Tracks whether this node coordinates its causal ranges, or other replicas do so during its
-    /// restart.
+    /// Hands coordination of this node's causal ranges to other replicas during a restart, and
+    /// takes it back afterwards.
     pub handover: Handover,
     /// This node's state as a member of the in-sync sets of strong services.
     pub strong: strong::Controller,
-    /// Subscribers and waiting commands.
+    /// Pub/sub subscribers and blocked commands.
     pub pubsub: pubsub::PubSub,
     /// The key counts of `INFO`.
     pub keyspace: keyspace::Keyspace,

@@ -7,7 +7,7 @@ use vnode_ring::rollout::gate::Thresholds;
 
 use crate::replication::transfer;
 
-/// Limits and times that the data plane enforces. Each is a setting of the same name.
+/// Limits and timeouts that the data plane enforces. They come from the node's settings.
 #[derive(Clone, Debug)]
 pub struct Limits {
     /// Maximum commands queued for one vnode. Further ones get `BUSY`.
@@ -34,8 +34,8 @@ pub struct Limits {
     pub tombstone_grace: Duration,
     /// The thresholds at which a rollout rejects a new guest version.
     pub gate: Thresholds,
-    /// In a rollout, the maximum number of commands per thousand for which the new guest version's
-    /// result may differ from the old version's.
+    /// How many commands per thousand may give different results in the old and new guest versions
+    /// during a rollout.
     pub divergence_per_mille: u64,
     /// Limit on a new guest version's time per command, as a percentage of the old version's.
     pub time_percent: u64,

@@ -1,7 +1,8 @@
 //! Communication with other nodes.
 //!
-//! Commands and rows travel on data links that belong to executors (`outbound`, [`inbound`], in the
-//! format of `frame`). Everything else is an [`rpc`] on the control link.
+//! Commands and rows are sent over data links, each of which belongs to one executor. `outbound`
+//! and [`inbound`] implement the two ends, and `frame` defines the wire format. Everything else is
+//! an [`rpc`] on the control link.
 
 pub(crate) mod frame;
 pub mod health;

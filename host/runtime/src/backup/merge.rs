@@ -46,8 +46,8 @@ fn merge_objects(ours: &[u8], theirs: &[u8]) -> Result<Vec<u8>, ObjectError> {
     let mut object = Object::decode(ours)?;
     object.merge(Object::decode(theirs)?);
     if object.versions().is_empty() {
-        // The merged object has no version. Under last-write-wins, that happens when each replica
-        // has dropped the version that the other replica kept. Keep the later of the two versions.
+        // The merge left no versions. Under last-write-wins, this happens when each replica has
+        // discarded the version that the other one kept. Keep the later of the two versions.
         object = Object::decode(ours)?;
         object.merge_latest(Object::decode(theirs)?);
     }

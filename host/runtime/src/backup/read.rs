@@ -266,8 +266,8 @@ impl Walk<'_> {
     ) -> Result<Vec<RowPage>, ReadError> {
         let request = BackupRequest::Read(read.clone());
         let owners = sources.iter().filter(|source| source.is_owner).count();
-        // If all `n` owners are up, the owners and the fallbacks together have every row, even if
-        // no single owner is complete.
+        // If all `n` owners are up, every row is on an owner or a fallback, even if none of the
+        // owners is a complete replica.
         let mut is_enough = sources.is_empty() || owners >= usize::from(self.service.n());
         let mut pages = Vec::new();
         for (answer, is_owner) in self.call_sources(range, sources, &request).await? {
@@ -304,7 +304,8 @@ impl Walk<'_> {
             return Ok(vec![(answer, true)]);
         }
         let mut answers = Vec::new();
-        // Read the fallbacks first, so that hints handed off meanwhile are found at their owners.
+        // Read the fallbacks before the owners. A hint that is handed off between the two reads is
+        // then still seen.
         for is_owner in [false, true] {
             let sources = sources.iter().filter(|one| one.is_owner == is_owner);
             let requests = sources.map(|source| self.call_source(range, source, request));

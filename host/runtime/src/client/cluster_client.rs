@@ -1,8 +1,8 @@
 //! Special handling of Redis Cluster clients, on a ring with hash slots.
 //!
-//! A connection is *slot-aware* once it has sent a command that only such a client sends. It is
-//! then redirected to the node of each key, and its coverage reads see only this node's slots. All
-//! other connections are served as if the node had every key.
+//! A connection is *slot-aware* once it has sent a command that only cluster clients send. Its
+//! commands are then redirected to the node that serves their key, and its coverage reads see only
+//! this node's slots. All other connections are served as if this node had every key.
 
 use std::time::Duration;
 
@@ -48,8 +48,9 @@ impl Task {
             && self.executor.borrow().view.ring().hash() == HashId::Slots
     }
 
-    /// The `MOVED` error for a command whose slot is on another node. `None` while the cluster
-    /// changes or a member is down, because forwarding the command is always correct.
+    /// Returns the `MOVED` error for a command whose slot is on another node. Returns `None` while
+    /// the routing is changing or a member is down. The command is then forwarded, which is always
+    /// correct.
     pub(super) fn redirection(
         &self,
         (table, target): (&CommandTable, GuestCommand),

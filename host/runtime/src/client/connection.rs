@@ -1,8 +1,9 @@
-//! The output side of a client connection: replies in request order, and bytes not yet written.
+//! The output side of a client connection: puts replies in request order and buffers unsent bytes.
 //!
-//! Replies arrive in any order, since requests with different keys run in parallel, and each waits
-//! here for the earlier ones. Memory is bounded: reading pauses while too many commands are in
-//! flight or too many replies are unsent. The task that reads requests is in `client`.
+//! Replies arrive in any order, since requests with different keys run in parallel. Each reply is
+//! queued here until the earlier ones have arrived. Memory is bounded: reading pauses while too
+//! many commands are in flight or too many replies are unsent. The task that reads requests is in
+//! `client`.
 
 mod pipeline;
 mod state;
@@ -138,7 +139,8 @@ pub struct Connections {
     tally: Tally,
     opened: u32,
     stopped: bool,
-    /// The number of finished connections whose clients are still sending.
+    /// The number of connections that are no longer served, but whose input is still being read and
+    /// discarded.
     pub(crate) lingering: usize,
 }
 
@@ -286,7 +288,8 @@ impl Connections {
         }
     }
 
-    /// Closes connections that are stuck on a partial request or on unread replies.
+    /// Closes connections whose client has taken too long to finish a request or to read its
+    /// replies.
     pub(crate) fn check_timeouts(&mut self) {
         let timeout = self.runtime.limits.request_read_timeout;
         for (_, connection) in &self.live {
@@ -335,7 +338,7 @@ impl Connections {
         self.end(|_| true);
     }
 
-    /// Closes the connections that `which` selects.
+    /// Closes every connection for whose session `which` returns true.
     pub fn end(&mut self, mut which: impl FnMut(&Session) -> bool) {
         for (_, connection) in &self.live {
             let mut state = connection.state.borrow_mut();
@@ -346,7 +349,7 @@ impl Connections {
         }
     }
 
-    /// Closes the connections whose login was revoked by a change to the users.
+    /// Closes the connections whose login was revoked by a change to the user accounts.
     pub(crate) fn end_revoked(&mut self) {
         for (_, connection) in &self.live {
             let mut state = connection.state.borrow_mut();

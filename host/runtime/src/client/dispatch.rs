@@ -82,7 +82,8 @@ impl Task {
             if self.connection.is_full(&self.runtime) {
                 self.wait_until(|connection| !connection.is_full(&self.runtime))
                     .await;
-                // Time spent waiting for a slow client does not count against its commands.
+                // Reset the arrival time, so that waiting for a slow client is not counted as
+                // command time.
                 time = Time::now(&self.runtime);
             }
             if is_info(codec::Words::new(ranges, buffer))
@@ -224,8 +225,9 @@ impl Task {
         let reply = match waits {
             Waits::Others(target, place) => {
                 let command_table = self.executor.borrow().command_table();
-                // No command is in flight now, so the result is ignored. The call only records this
-                // command, so that later commands cannot overtake it.
+                // No command is in flight, so this one cannot overtake any and the result is
+                // ignored. The call only records this command, so that later commands cannot
+                // overtake it.
                 self.overtakes(&command_table, target, &place, &words);
                 let time = Time::now(&self.runtime);
                 return self.submit(&command_table, target, place, words, time, silent);
@@ -398,8 +400,8 @@ impl Task {
 
     /// Whether a command must wait, because it could overtake an earlier command on the same key.
     ///
-    /// A command that need not wait is recorded if later commands could overtake it. They could if
-    /// the command starts with a quorum read, or if its partition is moving to another owner.
+    /// If the command need not wait, it is recorded when later commands could overtake it. That is
+    /// possible if it starts with a quorum read, or if its partition is moving to another owner.
     fn overtakes(
         &self,
         command_table: &CommandTable,

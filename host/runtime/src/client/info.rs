@@ -1,4 +1,5 @@
-//! Node-wide facts that built-in commands report and that the server supplies to the data plane.
+//! Information about the node that built-in commands report. The server supplies it to the data
+//! plane.
 
 use vnode_protocol::resp::facts::{Counters, Facts};
 use vnode_protocol::resp::session::ClientInfo;
@@ -6,7 +7,7 @@ use vnode_protocol::resp::value::Value;
 
 use crate::registry::command_table::CommandTable;
 
-/// Identifies one run of a node.
+/// Identifies a node and its current process.
 pub struct Identity<'a> {
     /// The node's name.
     pub node: &'a str,
@@ -18,9 +19,9 @@ pub struct Identity<'a> {
     pub tcp_port: u16,
 }
 
-/// The source of node-wide facts, implemented by the server.
+/// Provides information about the node. The server implements this trait.
 pub trait NodeInfo: Send + Sync {
-    /// Identifies this run.
+    /// Identifies this node and its current process.
     fn identity(&self) -> Identity<'_>;
 
     /// Allocates the id of a new client.
@@ -40,7 +41,8 @@ pub trait NodeInfo: Send + Sync {
 }
 
 impl dyn NodeInfo {
-    /// Runs a built-in command, which computes only the facts that it needs.
+    /// Calls `run`, a built-in command, with the node's [`Facts`]. The expensive fields are
+    /// computed only if the command uses them.
     pub fn with_facts<T>(
         &self,
         commands: &CommandTable,

@@ -29,7 +29,7 @@ pub(crate) struct KeyOrder {
     only_one: Option<u64>,
     /// Whether some tracked command has several keys.
     several: bool,
-    /// The version of the routes by which the commands in flight were sent.
+    /// The routing table version that was used to send the in-flight commands.
     routes: Option<u64>,
 }
 
@@ -50,8 +50,8 @@ impl KeyOrder {
         *self.routes.get_or_insert(version) != version
     }
 
-    /// Whether the most recently added command is the only tracked command on the key with this
-    /// hash.
+    /// Whether the most recently added command has key hash `hash`, and no other tracked command
+    /// does.
     pub(crate) fn is_only_one(&self, hash: u64) -> bool {
         self.only_one == Some(hash)
     }
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_on_one_key_run_concurrently_only_if_all_are_reads_with_the_same_quorum_and_route() {
+    fn same_key_command_waits_if_it_is_exclusive_or_its_quorum_or_route_differs() {
         let using = |is_exclusive, read_quorum| KeyUse {
             is_exclusive,
             read_quorum,

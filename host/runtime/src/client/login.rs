@@ -64,7 +64,7 @@ impl Login {
         self.caller.as_ref().map(Caller::name)
     }
 
-    /// Whether a command may run. If not, appends the refusal.
+    /// Whether a command may run. If not, appends an error reply to `out`.
     #[inline]
     pub(crate) fn allows(
         &self,
@@ -87,7 +87,8 @@ impl Login {
     }
 }
 
-/// Applies the users of a new cluster map, and closes the connections whose login was revoked.
+/// Applies the user accounts from a new cluster map, and closes the connections whose login was
+/// revoked.
 pub fn follow_users(runtime: &Runtime, users: &Users) {
     if runtime.access.follow(users) {
         for inbox in runtime.scheduler.inboxes() {
@@ -99,7 +100,7 @@ pub fn follow_users(runtime: &Runtime, users: &Users) {
 }
 
 impl Task {
-    /// Checks a request, and answers it if a built-in can.
+    /// Authorizes a request, and runs it if it is a built-in command that can be answered here.
     #[inline]
     pub(super) fn run_checked(
         &self,
@@ -182,7 +183,7 @@ impl Task {
     fn adopt(&self, caller: Caller) -> bool {
         let state = &mut *self.connection.state.borrow_mut();
         if state.login.name() != Some(caller.name()) {
-            // The subscriptions were authorized for the previous user.
+            // Drop the subscriptions, since they were authorized for the previous user.
             self.subscription.take();
         }
         state.session.user = Some(Arc::clone(caller.name()));

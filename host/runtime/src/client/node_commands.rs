@@ -1,5 +1,5 @@
-//! VNODE.REPLICAS, VNODE.PREFLIST, VNODE.RING and VNODE.STATUS: the cluster as a Redis client sees
-//! it. Also PUBLISH.
+//! The commands that let a Redis client inspect the cluster: VNODE.REPLICAS, VNODE.PREFLIST,
+//! VNODE.RING and VNODE.STATUS. This module also implements PUBLISH.
 
 use std::sync::Arc;
 

@@ -26,7 +26,7 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// The buffer to which the next reply is appended in one piece.
+    /// Returns the buffer to append the next reply to. A reply is never split across chunks here.
     pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         if self.last.len() >= CHUNK_BYTES {
             let chunk = std::mem::replace(&mut self.last, Vec::with_capacity(CHUNK_BYTES));
@@ -62,7 +62,8 @@ impl Outbox {
         chunk.splice(at..at, bytes.iter().copied());
     }
 
-    /// Puts a chunk before everything else. Nothing may have been written yet.
+    /// Inserts a chunk at the front of the queue. Call this only before any bytes have been
+    /// written.
     pub(crate) fn put_first(&mut self, chunk: Vec<u8>) {
         self.full_bytes += chunk.len();
         self.full.push_front(chunk);

@@ -1,6 +1,8 @@
-//! `CLUSTER`: the ring as hash slots, for clients that send each key to the node that runs it.
+//! Implements `CLUSTER`, which describes the ring as hash slots, so that clients can send each
+//! command straight to the node that serves its key.
 //!
-//! The slots are only advice: any node can forward a command. `cluster_client` has the redirection.
+//! The slot map is only a routing hint, since any node can forward a command. Redirection is
+//! implemented in `cluster_client`.
 
 use std::net::SocketAddr;
 
@@ -45,7 +47,7 @@ pub(crate) fn own_ranges<'a>(
     move |range| announced(view, service, range) == view.my_position()
 }
 
-/// The index in the view of the member that the slot map lists for a range.
+/// The member that the slot map lists for a range, as an index into the view's nodes.
 fn announced(view: &View, service: Option<&Service>, range: PartitionId) -> Option<u16> {
     let runner = service.and_then(|service| runner_of(view, service, range));
     runner.or(view.my_position())

@@ -26,7 +26,8 @@ impl Task {
         self.subscription.borrow().clone()
     }
 
-    /// Answers a command that behaves differently while subscribed. Returns whether it did.
+    /// Handles commands that behave differently while the client is subscribed. Returns true if it
+    /// answered the command.
     pub(super) fn intercept(&self, words: Words<'_>) -> bool {
         let name = String::from_utf8_lossy(words.get(0).unwrap_or_default()).to_lowercase();
         if name == "reset" {

@@ -1,4 +1,5 @@
-//! `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`: what a connection queues, and its replies.
+//! Implements `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`: queues a connection's commands and
+//! builds their replies.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ const BUILTINS: [&str; 12] = [
     "command|count",
 ];
 
-/// A connection's next transaction.
+/// The queued commands and watched keys of a connection's pending transaction.
 #[derive(Default)]
 pub(super) struct Queue {
     commands: Vec<(Target, CommandArgs)>,

@@ -1,13 +1,15 @@
-//! Decides which time a node uses, from the system clocks of all members. Reads no clock.
+//! Decides which time a node uses, based on the system clocks of all members. The caller passes in
+//! all clock readings.
 //!
-//! Times are *offsets* from the node's monotonic clock, so they are constant until a clock is set.
+//! Times are stored as *offsets* from the node's monotonic clock, so they change only when a clock
+//! is adjusted.
 
 use std::iter::once;
 
 /// Two clocks agree if they differ by no more than this.
 pub(super) const TOLERANCE_MS: u64 = 2_000;
-/// Bounds on the delay before a node follows a jump in a majority of the system clocks. Within
-/// these bounds, the delay equals how long the previous time had been in use.
+/// Bounds on how long a node waits before it accepts a jump in a majority of the system clocks.
+/// Within these bounds, it waits as long as it had been using its current time before the jump.
 const STEP_DELAY_MIN_MS: u64 = 10_000;
 const STEP_DELAY_MAX_MS: u64 = 300_000;
 /// How long a newly adopted time stays provisional. It covers the gap between a boot and the first
@@ -22,10 +24,10 @@ pub(super) struct Sample {
     pub(super) time: Option<i64>,
 }
 
-/// The evidence for a node's time, from weakest to strongest.
+/// How well a node's time has been verified, from weakest to strongest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Basis {
-    /// Nothing is known but the system clock.
+    /// The time comes from the local system clock and has not been checked.
     #[default]
     Unchecked,
     /// No majority agrees on a time, and the node has kept its own time after a timeout.
@@ -37,13 +39,13 @@ pub(super) enum Basis {
 }
 
 impl Basis {
-    /// Whether timers may fire. They must do so eventually, even on a node that is cut off.
+    /// Whether timers may fire. This eventually becomes true even on an isolated node.
     pub(super) fn is_trusted(self) -> bool {
         self >= Basis::Assumed
     }
 
-    /// Whether the time goes back to a majority of clocks. Only then may the node delete data by
-    /// it, or pass it on to peers.
+    /// Whether a majority of clocks has confirmed the time, directly or through a peer. Only a
+    /// verified time may be used to delete data or be sent to peers.
     pub(super) fn is_verified(self) -> bool {
         self >= Basis::Adopted
     }
@@ -131,8 +133,8 @@ impl Discipline {
 
     fn step_delay_ms(&self, shown: i64, began_ms: u64) -> u64 {
         let age_ms = began_ms.saturating_sub(self.since_ms);
-        // A backward jump expires no rows, so it is followed at once if the current time is still
-        // provisional.
+        // A backward jump cannot expire rows, so it is applied immediately if the current time is
+        // still provisional.
         match shown < self.time && age_ms < PROBATION_MS {
             true => 0,
             false => age_ms.clamp(STEP_DELAY_MIN_MS, STEP_DELAY_MAX_MS),
@@ -178,7 +180,7 @@ mod tests {
             }
         }
 
-        /// Runs with these system clocks, and returns the times in use.
+        /// Runs for `for_ms` with the given system clocks, and returns each node's time.
         fn run(&mut self, systems: &[i64], for_ms: u64) -> Vec<i64> {
             for _ in 0..for_ms / 1000 {
                 self.uptime_ms += 1000;
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_step_on_a_minority_of_nodes_is_never_followed() {
+    fn clock_jump_on_a_minority_of_nodes_is_ignored() {
         for step in [YEAR, -YEAR, 3000] {
             for systems in [&[step, 0, 0][..], &[0, step], &[step, step, 0, 0, 0]] {
                 let right = vec![0; systems.len()];
@@ -236,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn time_assumed_in_isolation_is_not_verified_and_yields_to_a_peers_time() {
+    fn isolated_node_keeps_an_unverified_time_until_a_peer_reports_a_verified_one() {
         let mut node = Discipline::default();
         node.update(0, 0, &[], 2);
         node.update(10 * PROBATION_MS, 0, &[], 2);
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn jump_of_all_clocks_is_followed_after_a_delay_and_a_jump_back_is_followed_at_once() {
+    fn jump_of_all_clocks_is_applied_after_a_delay_but_undone_immediately() {
         for (count, step) in [(1, YEAR), (1, -YEAR), (3, YEAR), (3, -YEAR)] {
             let (right, wrong) = (vec![0; count], vec![step; count]);
             let mut cluster = Cluster::start(&right);
@@ -263,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn first_clock_correction_after_startup_is_followed_quickly() {
+    fn first_clock_correction_after_startup_is_applied_quickly() {
         for (first, within_ms) in [(YEAR, 1000), (-YEAR, STEP_DELAY_MIN_MS + 1000)] {
             let mut cluster = Cluster::start(&[first]);
             cluster.run(&[first], 5000);
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_monotonic_clock_stood_still_catches_up_at_once() {
+    fn node_catches_up_immediately_after_its_monotonic_clock_was_paused() {
         let mut cluster = Cluster::start(&[0; 3]);
         cluster.run(&[0; 3], HOUR_MS);
         cluster.nodes[0].time = -60_000;
@@ -280,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn machine_suspend_advances_the_time_only_once() {
+    fn machine_suspend_that_is_reported_twice_is_added_to_the_time_once() {
         let mut node = Discipline::default();
         for _ in 0..2 {
             node.note_sleep(60_000, 60_000);
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn small_clock_steps_are_followed_but_do_not_accumulate() {
+    fn small_clock_jumps_are_applied_but_cannot_add_up_to_a_large_error() {
         let mut cluster = Cluster::start(&[0; 3]);
         assert_eq!(cluster.run(&[1500, 0, 0], 1000), [1500, 0, 0]);
         for system in (3000..60_000).step_by(1500) {

@@ -1,6 +1,6 @@
-//! Reads the key counters of this node's replicas, and runs the scans that fill them.
+//! Reads the key counters of this node's replicas, and runs the scans that initialize them.
 //!
-//! Counting starts at the first request. Scans run off the executors, one step at a time.
+//! Counting starts at the first request. Scans run incrementally, outside the executor threads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -28,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(1);
 /// After this many consecutive rounds without progress, scans stop until the next request.
 const IDLE_ROUNDS_MAX: u32 = 1000;
 
-/// The cell of a vnode, and one of its ranges.
+/// Identifies one replica on this node: its vnode's cell index and its range.
 type Place = (usize, PartitionId);
 
 /// The key counters of this node's replicas.
@@ -39,7 +39,7 @@ pub(super) struct Counters {
     wanted: watch::Sender<BTreeSet<Place>>,
 }
 
-/// Answers the queries of this or another node.
+/// Answers key count queries, which may come from this node or from a peer.
 pub async fn answer(runtime: &Runtime, queries: &[Query]) -> Answer {
     let (answer, missing) = read_all(runtime, queries);
     if missing.is_empty() {
@@ -143,7 +143,8 @@ pub async fn scan(runtime: Arc<Runtime>) {
     }
 }
 
-/// Takes one step of a scan and returns how long it took; `None` if the vnode is busy. Blocks.
+/// Runs one step of a scan, blocking the thread. Returns the step's duration, or `None` if the
+/// vnode is busy.
 fn step(runtime: &Runtime, place: Place) -> Option<Duration> {
     let (begun, (cell, range)) = (Instant::now(), place);
     let counters = &runtime.keyspace.counters;

@@ -1,4 +1,4 @@
-//! Counters of the data plane that only metrics read.
+//! Data plane counters that are used only for metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -21,7 +21,7 @@ impl Refusals {
         self.full_mailbox.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a client's reply if it reports a missed quorum.
+    /// Counts a reply to a client if it is a `NOREPLICAS` error.
     #[inline]
     pub(crate) fn count_reply(&self, reply: &[u8]) {
         if reply.starts_with(b"-NOREPLICAS") {
@@ -45,10 +45,10 @@ impl Refusals {
     }
 }
 
-/// The outcome of one replica's part in a quorum read or write.
+/// The outcome of a request to one replica during a quorum read or write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaOutcome {
-    /// The replica answered, even if only that it lacks the key.
+    /// The replica responded. A "key not found" response counts too.
     Ok,
     /// The replica failed or was unreachable.
     Error,

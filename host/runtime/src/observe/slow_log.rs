@@ -177,7 +177,8 @@ impl SlowTimer {
     }
 }
 
-/// Copies the arguments of a command that has `count` of them, truncated and with secrets redacted.
+/// Copies a command's arguments for the slow log, truncating them and redacting secrets. `count` is
+/// the total number of arguments.
 pub(crate) fn shorten<'a>(mut words: impl Iterator<Item = &'a [u8]>, count: usize) -> Vec<Vec<u8>> {
     let name = words.next().unwrap_or_default();
     let mut kept = vec![shorten_word(name)];

@@ -1,7 +1,8 @@
-//! The frames of data links between nodes: commands in one direction, replies in the other.
+//! The wire format of data links between nodes: commands in one direction, replies in the other.
 //!
 //! This is the byte layout of a link with the purpose `Requests`, after the handshake.
-//! Numbers are little-endian. A frame is its length after the length field (u32), then:
+//! Numbers are little-endian. Each frame starts with a u32 length, which excludes the length field
+//! itself. One of these bodies follows:
 //!
 //! ```text
 //! services  = 0:u8  end  count:u32  (name:text  count:u32  (command:text)*)*      the sender's services, first
@@ -61,15 +62,15 @@ pub(crate) type ServiceNames = (String, Vec<String>);
 #[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) id: u64,
-    /// The epoch of the cluster map by which the sender routed the command to this node.
+    /// The cluster map epoch that the sender used to route the command to this node.
     pub(crate) epoch: u64,
     /// The request. Its service and command indexes are the sender's, and `reply_to` is not set
     /// yet.
     pub(crate) request: Box<Request>,
     /// The sender's digest of the command's key; see `router::witness`.
     pub(crate) witness: Option<u64>,
-    /// Replies to commands that the receiver forwarded earlier. The receiver sends them to its own
-    /// clients once this command is done.
+    /// Delegated replies: replies to commands that this frame's recipient had forwarded to the
+    /// sender. The recipient passes them to its own clients once this command is done.
     pub(crate) entrusted: Vec<Entrusted>,
 }
 
@@ -90,7 +91,7 @@ pub(crate) enum Answer<'a> {
     Stale(u64, u64),
 }
 
-/// A run of complete frames. The arguments of their commands share one buffer.
+/// A sequence of complete frames. The arguments of their commands share one buffer.
 #[derive(Debug)]
 pub(crate) struct Frames(Bytes);
 
@@ -159,7 +160,7 @@ pub(crate) fn missing_bytes(buffer: &[u8]) -> usize {
     whole.saturating_sub(buffer.len()).max(1)
 }
 
-/// Reads the fields of one frame, which stops at offset `end`.
+/// Reads the fields of one frame. The frame ends at offset `end`.
 struct Reader<'a> {
     bytes: &'a Bytes,
     at: usize,
@@ -366,7 +367,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends one frame, whose fields `write` appends.
+/// Appends one frame: its length, its `kind`, and then the fields that `write` produces.
 fn frame(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.extend([0; 4]);
@@ -639,7 +640,8 @@ mod tests {
             prop_assert_eq!(answered.unwrap(), [Answer::Reply(6, &reply), Answer::Stale(7, 12)]);
         }
 
-        /// Arbitrary input causes no panic, and no allocation for data that is not there.
+        /// Arbitrary input must not cause a panic, or an allocation for more data than the input
+        /// holds.
         #[test]
         fn frame_decoder_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let mut framed = BytesMut::from(&u32::try_from(bytes.len()).unwrap().to_le_bytes()[..]);

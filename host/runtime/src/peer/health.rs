@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use vnode_ring::{Holder, NodeName, PartitionId, View};
 use vnode_store::{Engine, Health, MemoryBudget};
 
-/// Reports older than this are ignored. Either the node's problems are over, or the node is down,
-/// which failure detection reports separately.
+/// Reports older than this are ignored. A node stops reporting when it has recovered or is down,
+/// and the failure detector covers the second case.
 const FRESH: Duration = Duration::from_secs(4);
 
 /// The problems of one node.
@@ -21,7 +21,7 @@ pub struct PeerReport {
     pub node: NodeName,
     /// The node's store refuses writes.
     pub read_only: bool,
-    /// Each problem with its remedy.
+    /// Pairs of a problem description and its suggested fix.
     pub problems: Vec<(String, String)>,
 }
 

@@ -1,7 +1,8 @@
 //! Incoming data links: commands forwarded by other nodes, and the replies to them.
 //!
-//! A link is one connection from one executor of another node. Its commands are staged for their
-//! vnodes like those of clients. Replies go back in any order, each with the id of its command.
+//! A link is one connection from one executor of another node. Its commands are queued for their
+//! vnodes in the same way as client commands. Replies are sent in any order, each with the id of
+//! its command.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -53,7 +54,7 @@ pub struct Arriving {
     /// The services that the peer has announced.
     names: Vec<ServiceNames>,
     end: LinkEnd,
-    /// The bytes already read of the next frame.
+    /// The part of the next frame that has been read from the socket but not decoded.
     unread: BytesMut,
     /// The time of the last read.
     read: Instant,
@@ -185,7 +186,8 @@ impl InboundLinks {
         }
     }
 
-    /// The peer's end of `link`, if that link comes from the node at position `node` of the view.
+    /// The peer's id for its end of `link`. `None` unless the link is open and the peer has index
+    /// `node` in the view.
     pub(crate) fn end_at(&self, node: usize, link: u64) -> Option<LinkEnd> {
         let link = self.get(link)?;
         (link.member.get() == Some(node)).then(|| link.end.get())
@@ -199,7 +201,8 @@ impl InboundLinks {
         self.answer(link, patient, write);
     }
 
-    /// Counts one command of a link as done without a reply, since the peer no longer needs one.
+    /// Marks one in-flight command on `link` as done without sending a reply, because the peer no
+    /// longer needs it.
     pub(crate) fn skip_reply(&self, link: u64) {
         if let Some(link) = self.get(link) {
             link.in_flight.set(link.in_flight.get().saturating_sub(1));
@@ -209,7 +212,7 @@ impl InboundLinks {
         }
     }
 
-    /// Answers that a command went to the wrong node.
+    /// Tells the peer that it sent command `id` to the wrong node.
     pub(crate) fn deliver_stale(&mut self, link: u64, id: u64, epoch: u64) {
         self.answer(link, false, |out| frame::put_stale(out, id, epoch));
     }
@@ -418,9 +421,10 @@ impl Task {
                     *self.names.borrow_mut() = PeerNames::new(names);
                 }
                 RequestFrame::Command(mut command) => {
-                    // Start a command's timeout at its earliest possible arrival. A command that
-                    // has timed out at its sender must not run and overwrite later writes.
-                    // Replicated rows are exempt, since merging them late is harmless.
+                    // Measure a command's timeout from the earliest time at which it may have
+                    // arrived. A command that has timed out at its sender must not run and
+                    // overwrite later writes. Replicated rows are exempt, since merging them late
+                    // is harmless.
                     if command.request.work.is_named() {
                         command.request.arrived = arrived;
                     }
@@ -545,7 +549,7 @@ fn refuse_early(executor: &mut Executor, request: Box<Request>) {
 }
 
 /// Reads all available input, and returns whether the peer has closed the link. If so, the input
-/// can be discarded: the peer has abandoned its commands, and keeps the rows that it sent as hints.
+/// can be discarded: the peer has abandoned its commands, and has hints for the rows that it sent.
 async fn has_ended(reader: &mut PeerStream<OwnedReadHalf>, buffer: &mut BytesMut) -> bool {
     loop {
         buffer.reserve(READ_BYTES);

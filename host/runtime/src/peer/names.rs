@@ -7,13 +7,14 @@ use crate::registry::ServiceRegistry;
 
 /// The service and command names that the peer of a link has announced.
 pub(super) struct PeerNames {
-    /// The storage names of the peer's services with their commands, indexed by the peer's numbers.
+    /// The storage name and command names of each of the peer's services, indexed by the peer's
+    /// service number.
     announced: Vec<ServiceNames>,
     /// The local numbers for each announced service, filled on first use.
     known: Vec<Option<Known>>,
 }
 
-/// Our index of a service, and our numbers of its commands.
+/// The local index of a peer's service, and the local numbers of its commands.
 struct Known {
     service: u16,
     commands: Vec<Option<u16>>,
@@ -35,7 +36,8 @@ impl PeerNames {
         service.map_or("that service", |(name, _)| name)
     }
 
-    /// Our numbers of a request's service and command, if this node has them.
+    /// Translates a request's service and command numbers into the local ones. Returns `None` if
+    /// this node lacks the service or the command.
     pub(super) fn translate(
         &mut self,
         registry: &ServiceRegistry,

@@ -57,7 +57,7 @@ pub fn set_zero_linger(half: &OwnedWriteHalf) -> Result<()> {
     half.as_ref().set_zero_linger()
 }
 
-/// The released name of [`set_zero_linger`].
+/// Deprecated alias of [`set_zero_linger`].
 #[deprecated(since = "0.1.2", note = "renamed to `set_zero_linger`")]
 pub fn forget_with(half: &OwnedWriteHalf) -> Result<()> {
     set_zero_linger(half)

@@ -1,7 +1,7 @@
 //! Outgoing data links: one from this executor to each other node, opened on demand.
 //!
-//! Everything that one pass sends to a node goes out in one write. A command is kept here with its
-//! arguments until its reply arrives, so that it can be rerouted if it went to the wrong node.
+//! All output for a node from one executor pass is sent in one write. A command is kept here with
+//! its arguments until its reply arrives, so that it can be rerouted if it went to the wrong node.
 
 use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
@@ -217,7 +217,7 @@ impl OutboundLinks {
         link.is_some_and(|link| link.broken_at.get().is_some())
     }
 
-    /// Whether the node at that position of the view is stopping, and takes no more commands.
+    /// Whether the node with this index in the view is shutting down and accepts no more commands.
     pub(crate) fn is_stopping(&self, node: usize) -> bool {
         let link = self.by_node.get(node).and_then(Option::as_ref);
         link.is_some_and(|link| link.stopping_until.get().is_some())
@@ -249,7 +249,7 @@ impl OutboundLinks {
         }
     }
 
-    /// Opens the link to a node. Returns whether it is open, so that commands reach the node.
+    /// Starts connecting to a node, if necessary. Returns whether the link is already connected.
     pub(crate) fn connect(&mut self, node: &NodeName) -> bool {
         let Some(link) = self.links.get(node) else {
             return false;
@@ -308,8 +308,8 @@ impl OutboundLinks {
         Ok(waiting)
     }
 
-    /// Removes and returns the pending command `id` of the link with this local end, if there is
-    /// one.
+    /// Removes and returns pending command `id`, if it exists. `link` is the id of the link's local
+    /// end.
     pub(crate) fn answered(&self, link: u64, id: u64) -> Option<Box<Request>> {
         let link = self.open.get(&link)?;
         let request = link.answered(id)?;
@@ -321,7 +321,7 @@ impl OutboundLinks {
     pub(crate) fn announce(&mut self, names: &[frame::ServiceNames]) {
         for link in self.links.values() {
             if link.writer.borrow().is_none() {
-                // The names are sent first when the link connects.
+                // This link is not connected. It will send the names as soon as it connects.
                 continue;
             }
             frame::put_services(link.out.borrow_mut().tail(), link.end.get(), names);
@@ -356,7 +356,7 @@ impl OutboundLinks {
         }
     }
 
-    /// Whether no command waits for another node.
+    /// Whether all forwarded commands have been answered.
     pub(crate) fn idle(&self) -> bool {
         self.links
             .values()
@@ -442,7 +442,8 @@ pub(crate) fn start(
     });
 }
 
-/// Opens a link, unless one of the two nodes turns out to run on an outdated copy of its store.
+/// Opens a link. Fails if the lineage check finds that either node's store was restored from an
+/// older copy.
 async fn connect(
     runtime: &Runtime,
     greeter: &DataLinkDialer,

@@ -30,7 +30,7 @@ const RPC_WITHIN: Duration = Duration::from_secs(3);
 /// A request. Variant order is wire format; a node answers an unknown variant with an error.
 #[derive(Serialize, Deserialize)]
 pub enum Rpc {
-    /// Requests a page of a coverage command.
+    /// Requests one page of a coverage command's results.
     Page(PageRpc),
     /// Acquires or renews a transfer permit.
     Receive(Receive),
@@ -62,28 +62,29 @@ pub enum Rpc {
     /// Announces a partition that is being handed off to the receiver, and lists which of its
     /// replicas are complete.
     Manifest(Manifest),
-    /// Sent by a node whose store was restored from an older copy. Checks which of the given rows
-    /// the receiver stores unchanged.
+    /// Asks which of the given rows have an identical copy on the receiver. It is sent by a node
+    /// whose store was restored from an older copy.
     Verify(Verify),
     /// Makes the node fetch and compile a component that is about to be deployed.
     Prepare(Release),
-    /// Checks whether the node has applied a service's configuration from the cluster map of the
-    /// given epoch.
+    /// Asks whether the node has applied a service's configuration. The fields are the service name
+    /// and the cluster map epoch of that configuration.
     Applied(String, u64),
-    /// Requests what a rollout's guard found when it ran commands in both guest versions. The
-    /// fields are the service name and the rollout id.
+    /// Requests the findings of a rollout's guard, which runs each command in both guest versions.
+    /// The fields are the service name and the rollout id.
     Findings(String, u64),
     /// Requests the keys that a rolled-back guest version wrote.
     Undo(UndoRpc),
     /// Announces the stage that the sender has reached in a graceful stop or restart.
     Handover(NodeName, handover::Stage),
-    /// Delivers notices to the node's subscribers and waiting commands.
+    /// Delivers pub/sub notices to the node's subscribers and blocked commands.
     Notices(Vec<Notice>),
     /// Requests the key counts of these replicas.
     KeyCounts(Vec<Query>),
     /// Requests the node's clock, hot keys or guest logs.
     Observe(observe::Observe),
-    /// Requests the epoch of the cluster map whose users the node enforces.
+    /// Requests the epoch of the node's current cluster map, which shows whether the node enforces
+    /// a change to the user accounts yet.
     Epoch,
 }
 
@@ -141,7 +142,7 @@ pub async fn request(
 
 /// Encodes an RPC request or response.
 pub fn to_bytes<T: Serialize>(value: &T) -> Vec<u8> {
-    // If encoding fails, the receiver rejects the empty message.
+    // An encoding failure yields an empty message, which the receiver rejects.
     bincode::serde::encode_to_vec(value, bincode::config::standard()).unwrap_or_default()
 }
 

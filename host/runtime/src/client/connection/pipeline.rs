@@ -1,9 +1,9 @@
-//! Decides whether the first reply of a pipeline may be an error that clients retry.
+//! Decides whether it is safe to send a retryable error as the first reply of a pipeline.
 //!
-//! go-redis resends a whole pipeline if its first reply is such an error, including the writes that
-//! succeeded. So the error is delayed until the rest of the pipeline has run. It becomes `TIMEOUT`
-//! if any later command may have written. RESP does not mark pipelines, so a pipeline is assumed to
-//! start when input arrives on a connection with no outstanding replies.
+//! If the first reply is such an error, go-redis resends the whole pipeline, including the writes
+//! that succeeded. So the error is delayed until the rest of the pipeline has run. It becomes
+//! `TIMEOUT` if any later command may have written. RESP does not mark pipelines, so a pipeline is
+//! assumed to start when input arrives on a connection with no outstanding replies.
 
 use std::time::Duration;
 

@@ -80,7 +80,7 @@ pub(crate) struct State {
     early: Vec<u8>,
     /// Total size of the out-of-order replies that have their own buffers.
     large_bytes: usize,
-    /// Bytes set aside for replies that have not come yet.
+    /// Total bytes reserved for the replies of pending commands.
     reserved_bytes: usize,
     /// The estimated size of each pending reply, based on the largest recent reply.
     usual_reply: usize,
@@ -90,9 +90,9 @@ pub(crate) struct State {
     pub(crate) partial_since: Option<Instant>,
     /// When the buffered replies started to wait for the rest of their batch.
     held_since: Option<Instant>,
-    /// Whether all replies of some batch have arrived.
+    /// Whether at least one batch has received all its replies.
     has_whole_batch: bool,
-    /// Nothing more is read; the connection ends when everything is written.
+    /// Whether reading has stopped. The connection closes once all replies are written.
     pub(crate) closing: bool,
     /// Whether the connection must close immediately, without writing its replies.
     pub(crate) dead: bool,
@@ -124,7 +124,7 @@ impl State {
         }
     }
 
-    /// Closes the connection if a change to the users has revoked its login.
+    /// Closes the connection if a change to the user accounts has revoked its login.
     #[inline]
     pub(crate) fn follow_users(&mut self, access: &AccessControl) {
         if !self.login.refresh(access, &mut self.session) {
@@ -186,7 +186,7 @@ impl State {
         });
     }
 
-    /// Adds an immediately available reply, in the client's protocol.
+    /// Queues a reply that is already available, converting it to the client's RESP version.
     pub(crate) fn answer(&mut self, reply: Reply) {
         let proto = self.session.protocol();
         let pieces = match reply {
@@ -304,7 +304,7 @@ impl State {
 mod tests {
     use super::*;
 
-    /// A connection that has read batches with the given numbers of commands.
+    /// Creates a connection state with one pending batch of `n` commands for each `n` in `batches`.
     fn with_batches(batches: &[u32]) -> State {
         let session = Session::new(1, String::new(), String::new(), 0);
         let mut state = State::new(session, false);

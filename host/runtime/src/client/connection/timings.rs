@@ -108,8 +108,8 @@ impl Timings {
                 slow(now - batch.arrived, shorten(words, count));
             }
             if batch.unanswered == 0 {
-                // Release this batch's read buffer now. The batch itself may stay in the queue for
-                // long, behind an earlier batch that is still unanswered.
+                // Release this batch's read buffer now. The batch itself may stay queued for a long
+                // time behind an earlier, unanswered batch.
                 batch.words = CommandArgs::default();
             }
         }
@@ -152,7 +152,7 @@ mod tests {
     fn only_pipelined_commands_answered_after_the_threshold_are_reported_as_slow() {
         let (mut timings, start) = (Timings::default(), Instant::now());
         let read = Bytes::from_static(b"get a b c");
-        // Sequence numbers wrap, and 0 was used by a built-in command.
+        // The sequence numbers wrap around. The gap at 0 simulates a built-in command.
         for (seq, key) in [(u32::MAX - 1, 4..5), (u32::MAX, 6..7), (1, 8..9)] {
             timings.sent(seq, &CommandArgs::new(read.clone(), &[0..3, key]), start);
         }
