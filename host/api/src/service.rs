@@ -16,7 +16,7 @@ use crate::rollout::{Release, Rollout};
 pub struct Services {
     /// The services that clients can call, oldest first.
     pub services: Vec<Service>,
-    /// The services that were removed and still have their rows.
+    /// The services that were removed but whose rows have not been deleted.
     pub removed: Vec<Service>,
 }
 
@@ -42,9 +42,9 @@ pub struct Service {
     pub demands: Demands,
     /// How concurrent versions of a value are resolved.
     pub merge: MergePolicy,
-    /// The oldest schema of stored values that the guest reads.
+    /// The oldest schema version of stored values that the guest can read.
     pub schema_reads_from: u32,
-    /// The schema that the guest writes.
+    /// The schema version that the guest writes.
     pub schema_writes: u32,
     /// The number of partitions.
     pub partitions: u16,
@@ -91,7 +91,7 @@ string_enum! {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct InSyncSet {
-    /// The nodes that have every acknowledged write, the primary first.
+    /// The nodes that have every acknowledged write. The primary is listed first.
     pub members: Vec<String>,
     /// The ranges, each identified by its partition number.
     pub ranges: Vec<u16>,
@@ -113,7 +113,8 @@ pub struct ServiceLimits {
     pub delivery_attempts: Option<u64>,
 }
 
-/// Settings to change: the body of a `PATCH`, and the query of a deploy.
+/// The service settings to change. Used as the body of a `PATCH` request, and as the query string
+/// of a deploy request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
@@ -369,7 +370,8 @@ pub struct KeyRange {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Versions {
-    /// The version of the last finalized rollout, or the first version.
+    /// The version that the last finalized rollout installed, or the service's first version if no
+    /// rollout has been finalized.
     pub current: Release,
     /// Earlier versions.
     pub past: Vec<Release>,
@@ -395,7 +397,7 @@ pub struct VnodesQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Vnodes {
-    /// The vnodes that the node owns or that hold rows for other nodes.
+    /// The vnodes that this node owns, and those in which it holds rows for other nodes.
     pub vnodes: Vec<Vnode>,
 }
 
@@ -434,7 +436,8 @@ pub struct Vnode {
 }
 
 string_enum! {
-    /// The state of a vnode. It is `working` during a long call on a separate thread.
+    /// The state of a vnode. The state is `working` while the vnode runs a long call on a separate
+    /// thread.
     VnodeState {
         Running = "running",
         Working = "working",

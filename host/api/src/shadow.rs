@@ -1,4 +1,5 @@
-//! Running a second version of a guest on live commands, with its effects discarded.
+//! Shadow runs, in which a second version of a guest executes live commands and its effects are
+//! discarded.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -63,8 +64,8 @@ pub struct ShadowReport {
 }
 
 string_enum! {
-    /// The state of a shadow run. `given up` applies only to a single vnode, on which the shadow
-    /// version failed too often.
+    /// The state of a shadow run. The state `given up` is reported only for individual vnodes, and
+    /// means that the shadow version failed too often on that vnode.
     ShadowState {
         Running = "running",
         Ended = "ended",
@@ -95,7 +96,7 @@ pub struct Tally {
     pub replies_differ: u64,
     /// Number of commands for which the two versions produced different writes.
     pub effects_differ: u64,
-    /// Number of commands that the shadow version refused.
+    /// Number of commands to which the shadow version replied with an error.
     pub errors: u64,
     /// Number of calls in which the shadow version trapped.
     pub traps: u64,

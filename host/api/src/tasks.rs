@@ -7,7 +7,8 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct DeadLetters {
-    /// The dead letters. Messages from one sender to one receiver are in the order of sending.
+    /// The dead letters. Messages with the same sender and receiver are listed in the order in
+    /// which they were sent.
     pub dead_letters: Vec<DeadLetter>,
     /// The value to pass as `after` for the next page; null on the last page.
     pub next: Option<String>,

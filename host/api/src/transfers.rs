@@ -26,7 +26,7 @@ pub struct Transfers {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Transfer {
-    /// An identifier that is unique for the sender.
+    /// The id of the transfer, which is unique on the sending node.
     pub id: u64,
     /// Why the rows are transferred.
     pub kind: TransferKind,
@@ -65,7 +65,7 @@ pub struct Transfer {
     /// When the current phase began.
     #[schema(format = DateTime)]
     pub since: Option<String>,
-    /// When the transfer is retried.
+    /// The time of the next retry.
     #[schema(format = DateTime)]
     pub next_try: Option<String>,
 }
@@ -100,7 +100,7 @@ string_enum! {
     }
 }
 
-/// Rows that are kept for a while after their partition went to another owner.
+/// Rows that a node keeps temporarily after their partition has moved to another owner.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetainedRows {

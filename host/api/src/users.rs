@@ -15,7 +15,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The users of the cluster. Without any, access control is off.
+/// The users of the cluster. Access control is off if there are no users.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Users {
@@ -77,7 +77,7 @@ pub struct UserChanged {
     pub access_control: bool,
     /// The members that have not confirmed the change. They apply it when they receive it.
     pub unconfirmed: Vec<String>,
-    /// Warnings about ways to use this node without credentials.
+    /// One warning for each way in which this node can be accessed without credentials.
     pub warnings: Vec<String>,
 }
 

@@ -17,7 +17,7 @@ pub struct Descriptor {
     pub name: String,
     /// The guest's version, for display.
     pub version: String,
-    /// Oldest schema of stored values that the guest reads.
+    /// The oldest schema version of stored values that the guest can read.
     pub schema_reads_from: u32,
     /// The schema that the guest writes, which is also the newest that it reads.
     pub schema_writes: u32,
@@ -30,8 +30,8 @@ pub struct Descriptor {
     pub quorum: Quorum,
 }
 
-/// The number of replicas, and the read and write quorums. `None` inherits from the service, and
-/// then from the cluster.
+/// The number of replicas, and the read and write quorums. A field that is `None` defaults to the
+/// service's setting, or else to the cluster's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Quorum {
     /// Number of replicas of each key.
@@ -84,7 +84,7 @@ pub enum CommandKind {
     Any,
 }
 
-/// Which arguments are keys, as Redis counts them: the command's name is 0.
+/// The positions of a command's key arguments. As in Redis, the command name is at position 0.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct KeyRange {
     /// Position of the first key, at least 1.
@@ -109,7 +109,7 @@ pub enum Aggregate {
     Concat,
     /// The first reply is returned, provided that all replies are successful.
     AllOk,
-    /// A page of a scan with a cursor as in Redis SCAN.
+    /// The reply is one page of a cursor-based scan, as in Redis SCAN.
     Cursor,
 }
 
@@ -125,7 +125,7 @@ pub enum MergePolicy {
     Custom,
 }
 
-/// A descriptor that cannot be served. The message names the field and what it should be.
+/// The reason why a descriptor is invalid. The message names the field and its valid values.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DescriptorError {
     /// The service name is empty, too long or has invalid characters.
@@ -176,7 +176,7 @@ pub enum DescriptorError {
 /// Maximum number of commands of one guest. `handle-batch` indexes them with 16 bits.
 pub const COMMANDS_MAX: usize = 256;
 
-/// The service name reserved for the prefix of the host's own commands.
+/// A name that no service may use, because it is the prefix of the host's own commands.
 const RESERVED: &str = "vnode";
 
 /// Checks that a service may have this name.
@@ -191,7 +191,7 @@ pub fn check_service_name(name: &str) -> Result<(), DescriptorError> {
 }
 
 impl Descriptor {
-    /// Checks that the descriptor can be served.
+    /// Validates the descriptor.
     pub fn check(&self) -> Result<(), DescriptorError> {
         check_service_name(&self.name)?;
         if self.schema_reads_from > self.schema_writes {
@@ -242,8 +242,9 @@ impl CommandSpec {
         self.behaves_like(other)
     }
 
-    /// Whether a call with `words` arguments, including the name, matches the arity. For a command
-    /// that runs once per key, every key must also have all its arguments.
+    /// Whether `words` is a valid argument count for this command. The count includes the command
+    /// name. If the command runs once per key, each key must also be followed by all of its own
+    /// arguments.
     pub fn takes(&self, words: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         let enough = if self.arity < 0 {
@@ -481,10 +482,10 @@ mod tests {
     }
 
     proptest! {
-        /// A call that is split off for one key must have that key at the declared first position.
+        /// Each per-key call must have its key at the position declared for the first key.
         /// Otherwise the guest and the host would treat the wrong argument as the key.
         #[test]
-        fn each_call_split_from_a_multi_key_call_has_its_key_at_the_declared_first_position(
+        fn splitting_a_multi_key_call_puts_each_key_at_the_declared_first_key_position(
             first in 1_u32..4, last in -5_i32..0, step in 1_u32..4, words in 1_usize..20,
         ) {
             let spec = write(-2, (first, last, step), Aggregate::Sum);

@@ -1,4 +1,4 @@
-//! The fuzz target `resp`: requests from clients and replies from guests.
+//! The fuzz target `resp`, which tests the parsing of client requests and guest replies.
 
 #![allow(
     clippy::unwrap_used,

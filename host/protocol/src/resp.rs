@@ -27,6 +27,6 @@ pub enum Protocol {
     /// The protocol up to Redis 5.
     #[default]
     Resp2,
-    /// The protocol since Redis 6, with maps, sets, doubles and a null of its own.
+    /// The protocol since Redis 6, which adds maps, sets, doubles and a dedicated null type.
     Resp3,
 }

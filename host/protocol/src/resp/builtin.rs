@@ -67,7 +67,7 @@ enum Run {
     Local(fn(&mut Call<'_>) -> After),
     /// Returned to the caller for the node to execute.
     Node(NodeCommand),
-    /// Executed by one of its subcommands.
+    /// Execution is delegated to the subcommand that the request names.
     Subcommand,
 }
 
@@ -193,7 +193,8 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Validates one request and answers it if a built-in can. `words` must not be empty.
+/// Validates one request, and replies to it if it is a built-in that this crate can execute.
+/// `words` must not be empty.
 pub fn dispatch(
     words: Words<'_>,
     session: &mut Session,

@@ -14,8 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::builtin::{self, Builtin};
 use crate::descriptor::{CommandSpec, Descriptor};
 
-/// Maximum length of a name to look up: a service name, a dot and a command name, with room to
-/// spare.
+/// Maximum length of a name that can be looked up. It exceeds the longest `SERVICE.COMMAND` name.
 const NAME_MAX: usize = 96;
 
 /// The command that a name resolves to.
@@ -46,7 +45,7 @@ impl Hasher for NameHasher {
         self.0 = xxh3_64_with_seed(bytes, self.0);
     }
 
-    /// Receives the length prefix of the name, and uses it as the seed.
+    /// Uses the name's length prefix as the hash seed.
     fn write_usize(&mut self, number: usize) {
         self.0 = number as u64;
     }
@@ -64,7 +63,7 @@ pub struct Catalog {
     names: HashMap<Box<[u8]>, Target, BuildHasherDefault<NameHasher>>,
 }
 
-/// A guest's command under one of its names.
+/// A guest command paired with one of the names by which clients can call it.
 #[derive(Clone, Debug)]
 pub(super) struct Listed<'a> {
     pub(super) name: String,
@@ -73,8 +72,8 @@ pub(super) struct Listed<'a> {
 }
 
 impl Catalog {
-    /// Builds the catalog of these services. If two offer the same short name, the earlier one gets
-    /// it.
+    /// Builds the catalog of these services. If two services have a command with the same name, the
+    /// unprefixed name refers to the earlier service's command.
     pub fn new(services: Vec<Arc<Descriptor>>) -> Self {
         Self::offering(services, |_| true)
     }
@@ -99,8 +98,8 @@ impl Catalog {
             services,
             names: HashMap::default(),
         };
-        // These built-ins give way to a guest command of the same name, because guests written for
-        // earlier releases may already use the names.
+        // A guest command of the same name takes precedence over these built-ins, because guests
+        // written for earlier releases may already use the names.
         let yields = |builtin: &&Builtin| {
             matches!(builtin.group, "pubsub" | "transactions") && builtin.name != "multi"
                 || matches!(builtin.name, "slowlog" | "readonly" | "readwrite")
@@ -173,7 +172,7 @@ impl Catalog {
         })
     }
 
-    /// The guests' commands under each of their names, in order.
+    /// Lists the guest commands in order, with one entry for each name of a command.
     pub(super) fn listed(&self) -> Vec<Listed<'_>> {
         let mut listed = Vec::new();
         for (service, descriptor) in self.services.iter().enumerate() {

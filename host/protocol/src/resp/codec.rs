@@ -57,9 +57,9 @@ pub enum Progress {
     },
     /// The buffer ends before the request does.
     Incomplete {
-        /// The total buffer length that is needed before parsing should be retried. It always
-        /// exceeds the current length. If an argument is partly received, it includes the rest of
-        /// that argument.
+        /// The buffer length to wait for before parsing again. It always exceeds the current
+        /// length. If an argument has been partly received, this length covers the rest of that
+        /// argument.
         needed: usize,
     },
 }
@@ -86,12 +86,12 @@ pub enum ProtocolError {
     /// A quote that is not closed, or closed in the middle of a word.
     #[error("unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// A well-formed request beyond a limit.
+    /// The request is well formed but exceeds a size limit.
     #[error(transparent)]
     TooBig(#[from] TooBig),
 }
 
-/// A request beyond one of [`Limits`].
+/// A request that exceeds one of the [`Limits`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooBig {
     /// An argument exceeds `arg_bytes_max`.
@@ -144,7 +144,8 @@ fn printable(byte: u8) -> char {
 #[derive(Clone, Debug, Default)]
 pub struct Args {
     spans: Vec<Range<usize>>,
-    /// Arguments of an inline request: quoting makes them differ from the bytes in the buffer.
+    /// The unquoted arguments of an inline request. They are stored here because removing the
+    /// quotes makes them differ from the bytes in the buffer.
     unquoted: Vec<u8>,
     inline: bool,
 }
@@ -180,7 +181,7 @@ pub struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    /// Creates the arguments found at `spans` within `bytes`.
+    /// Creates an argument list in which each argument is one of the `spans` of `bytes`.
     pub fn new(spans: &'a [Range<usize>], bytes: &'a [u8]) -> Self {
         Words { spans, bytes }
     }

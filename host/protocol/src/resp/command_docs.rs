@@ -8,7 +8,7 @@ use super::syntax;
 use super::value::Value;
 use crate::descriptor::{CommandKind, CommandSpec, Descriptor, KeyRange};
 
-/// One command under one of its names.
+/// A command paired with one of the names by which clients can call it.
 #[derive(Clone, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) name: String,
@@ -40,7 +40,7 @@ pub(super) fn entries(catalog: &Catalog) -> Vec<Entry<'_>> {
     TABLE.iter().map(Entry::builtin).chain(guests).collect()
 }
 
-/// The command of that name, or the subcommand of a name such as `client|id`.
+/// Looks up the entry for a command name, or for a subcommand name such as `client|id`.
 pub(super) fn entry<'a>(catalog: &'a Catalog, name: &[u8]) -> Option<Entry<'a>> {
     let (command, subcommand) = match name.iter().position(|byte| *byte == b'|') {
         Some(bar) => (name.get(..bar)?, true),

@@ -97,7 +97,8 @@ pub struct CommandCounters {
 /// The cluster as this node sees it.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterCounters {
-    /// Whether a claimant is known, which needs a majority of the Raft voters.
+    /// Whether this node knows of a claimant (the Raft leader). Electing one needs a majority of
+    /// the voters.
     pub ring_ready: bool,
     /// Number of partitions in the ring.
     pub ring_size: u32,
@@ -147,7 +148,7 @@ pub struct Details {
     /// The key counts of the whole cluster. If this is `None`, INFO shows the local
     /// [`GuestCounters::keys`].
     pub keyspace: Option<KeyspaceDetails>,
-    /// Whether the ring follows the hash slots of Redis Cluster.
+    /// Whether the ring hashes keys to Redis Cluster hash slots.
     pub has_slots: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Redis' glob patterns: `*`, `?`, `[a-z]`, `[^a]` and backslash, as in CONFIG GET and PSUBSCRIBE.
 //!
-//! Never recurses: the time is bounded by pattern times text, whatever the pattern.
+//! Matching does not recurse. It takes O(pattern length × text length) time for any pattern.
 
 /// Whether the whole text matches, ignoring case.
 pub(super) fn matches(pattern: &[u8], text: &[u8]) -> bool {

@@ -56,9 +56,11 @@ pub struct ClientInfo {
     pub active_ms: u64,
     /// The client's last command.
     pub last: Option<Target>,
-    /// Set by CLIENT NO-EVICT. Only reported, because connections are never evicted.
+    /// Set by CLIENT NO-EVICT. The flag is reported but has no effect, because connections are
+    /// never evicted.
     pub no_evict: bool,
-    /// Set by CLIENT NO-TOUCH. Only reported, because keys have no LRU age.
+    /// Set by CLIENT NO-TOUCH. The flag is reported but has no effect, because keys have no LRU
+    /// age.
     pub no_touch: bool,
 }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::value::Value;
 
-/// Why a `CLUSTER` command is refused in a cluster whose ring has no slots.
+/// The error message for a `CLUSTER` command when the ring does not use hash slots.
 pub const NO_SLOTS: &str = "this node is not a Redis Cluster: any node serves any key; see \
                             VNODE.RING. Cluster clients need a cluster founded with --hash slots";
 
@@ -32,7 +32,7 @@ pub struct SlotNode {
     pub is_me: bool,
     /// Whether the node that sends the reply sees this member as up.
     pub is_up: bool,
-    /// The slots whose commands the member runs, in order.
+    /// The hash slot ranges that this member serves, in order.
     pub slots: Vec<RangeInclusive<u16>>,
 }
 
@@ -107,7 +107,7 @@ impl SlotMap {
         text(lines)
     }
 
-    /// The reply to `CLUSTER INFO`, also for a ring without slots.
+    /// The reply to `CLUSTER INFO`. `map` is `None` if the ring does not use hash slots.
     pub fn info(map: Option<&SlotMap>) -> Value {
         let Some(SlotMap { epoch, nodes }) = map else {
             return text("cluster_enabled:0\r\n".into());

@@ -1,7 +1,7 @@
 //! A reply as a tree, for code that builds or inspects replies.
 //!
-//! [`Value`] converts to RESP2, RESP3 and JSON. A single guest reply does not go through it on its
-//! way to a client: [`super::wire`] forwards those bytes without building a tree.
+//! [`Value`] converts to RESP2, RESP3 and JSON. A reply from a single guest call is not converted
+//! to a [`Value`]: [`super::wire`] forwards its bytes to the client without building a tree.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -27,7 +27,7 @@ pub enum Value {
     Simple(String),
     /// A bulk string: arbitrary bytes.
     Bulk(Vec<u8>),
-    /// Text with a format.
+    /// A verbatim string: text tagged with its format.
     Verbatim {
         /// Three letters, `txt` or `mkd`.
         format: [u8; 3],
@@ -199,7 +199,8 @@ fn object(pairs: &[(Value, Value)]) -> Option<serde_json::Value> {
     Some(object.into())
 }
 
-/// Builds the tree of a checked value; recursion is bounded because the check bounds the depth.
+/// Builds the tree of a validated value. The recursion is bounded, because validation limits the
+/// nesting depth.
 fn read(bytes: &[u8]) -> Result<(Value, &[u8]), ReplyError> {
     let (token, mut rest) = wire::token(bytes)?;
     let mut next = || {

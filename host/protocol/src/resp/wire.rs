@@ -233,7 +233,7 @@ impl Resp2Form {
     }
 }
 
-/// Appends a checked array as RESP2, flattening its inner arrays by one level.
+/// Appends a validated array as RESP2, flattening its inner arrays by one level.
 fn flatten(array: &[u8], out: &mut Vec<u8>) {
     let parts = || {
         each_member(array).map(|member| match token(member) {
@@ -267,7 +267,7 @@ pub fn array_members(resp3: &[u8]) -> Option<(&[u8], usize)> {
     Some((members, count))
 }
 
-/// Appends any number of checked values as RESP2.
+/// Converts a sequence of validated RESP3 values to RESP2 and appends them to `out`.
 pub fn downgrade(resp3: &[u8], out: &mut Vec<u8>) {
     out.reserve(resp3.len());
     let mut rest = resp3;
@@ -342,8 +342,8 @@ fn double(line: &[u8]) -> Option<Token<'_>> {
         "inf" => f64::INFINITY,
         "-inf" => f64::NEG_INFINITY,
         "nan" => f64::NAN,
-        // Rust also parses forms that RESP3 forbids (`infinity`, `.5`, `5.`), so check the
-        // characters and the digits around the point.
+        // Rust's float parser accepts forms that RESP3 forbids (`infinity`, `.5`, `5.`). So check
+        // that all characters are allowed, and that a decimal point has a digit on each side.
         _ => {
             let legal = |byte: &u8| matches!(byte, b'0'..=b'9' | b'+' | b'-' | b'.' | b'e' | b'E');
             let digits = text.strip_prefix(['+', '-']).unwrap_or(text);

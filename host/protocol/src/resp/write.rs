@@ -53,7 +53,7 @@ pub fn nil(out: &mut Vec<u8>, proto: Protocol) {
     });
 }
 
-/// Appends a null in place of an array.
+/// Appends a null array: `*-1` in RESP2, and the ordinary null in RESP3.
 pub fn null_array(out: &mut Vec<u8>, proto: Protocol) {
     out.extend_from_slice(match proto {
         Protocol::Resp2 => b"*-1\r\n".as_slice(),
@@ -118,7 +118,7 @@ pub fn map(out: &mut Vec<u8>, pairs: usize, proto: Protocol) {
     }
 }
 
-/// Formats a double for RESP3, without an exponent where that is readable.
+/// Formats a double for RESP3. Uses an exponent only for very large or very small magnitudes.
 pub(super) fn double_text(value: f64) -> String {
     if value.is_nan() {
         "nan".into()

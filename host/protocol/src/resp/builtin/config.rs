@@ -4,7 +4,7 @@ use super::{After, Call};
 use crate::resp::glob;
 use crate::resp::value::Value;
 
-/// Redis settings that tools query, with values that say that neither RDB nor AOF is used.
+/// Fixed values for the Redis settings that tools query. They report RDB and AOF as disabled.
 const REDIS: &[(&str, &str)] = &[
     ("appendonly", "no"),
     ("databases", "1"),

@@ -47,7 +47,7 @@ pub(super) fn without_multi(call: &mut Call<'_>) -> After {
     call.err(&format!("{name} without MULTI"))
 }
 
-/// Only replies `OK`; the node clears the watched keys.
+/// Handles `UNWATCH` by replying `OK`. The watched keys are cleared by the node, not here.
 pub(super) fn unwatch(call: &mut Call<'_>) -> After {
     call.ok()
 }

@@ -168,7 +168,8 @@ fn persistence(text: &mut String, facts: &Facts<'_>, _: &Counters, details: &Det
     }
 }
 
-/// Always reports a master: every node accepts writes, and none is a replica in Redis's sense.
+/// Writes the Replication section of INFO. The role is always `master`, because every node accepts
+/// writes and no node is a replica in Redis's sense.
 fn replication(text: &mut String, _: &Facts<'_>, _: &Counters, details: &Details) {
     for fixed in [
         "role:master",

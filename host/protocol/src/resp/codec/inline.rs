@@ -38,8 +38,9 @@ pub(super) fn parse(
     })
 }
 
-/// Splits a line into arguments like Redis and redis-cli: `"…"` has backslash escapes, `'…'` has
-/// only `\'`, and a quote may open inside an argument but must close at its end.
+/// Splits a line into arguments as Redis and redis-cli do. Double quotes allow backslash escapes,
+/// and single quotes allow only `\'`. An opening quote may appear inside an argument, but the
+/// closing quote must end the argument.
 fn split(line: &[u8], limits: &Limits, args: &mut Args) -> Result<(), ProtocolError> {
     args.inline = true;
     let mut rest = line;
