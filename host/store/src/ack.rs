@@ -60,8 +60,8 @@ impl Acknowledge {
         Self::judge(self.progress.as_ref(), commit)
     }
 
-    /// Like [`verdict`](Self::verdict), but with `on_disk` the commit must be on disk under any
-    /// durability.
+    /// Like [`verdict`](Self::verdict). If `on_disk` is true, the commit must be on disk regardless
+    /// of the durability setting.
     pub fn verdict_for(&self, commit: Commit, on_disk: bool) -> Verdict {
         match on_disk {
             true => Self::judge(self.disk.as_ref(), commit),

@@ -171,7 +171,7 @@ impl Batch {
         Changes { rest: &self.bytes }
     }
 
-    /// The rows as the journal keeps them, which [`Changes::new`] reads.
+    /// The changes in the journal's encoding. [`Changes::new`] parses these bytes.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_a_row_from_a_write_batch_keeps_its_changes_after_the_given_position() {
+    fn write_batch_forget_removes_only_a_change_made_before_the_mark() {
         let mut batch = Batch::new();
         let [a, b, c] = [b"a", b"b", b"c"].map(|key| RowKey { hash: 7, key });
         for (row, object) in [(a, "a1"), (b, "b1"), (c, "c1")] {

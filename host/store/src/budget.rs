@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::StoreError;
 
-/// The total row sizes, in bytes, at which the `memory` backend refuses to grow.
+/// The limits on the total size of the `memory` backend's rows, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
     /// The limit for writes by commands.

@@ -23,7 +23,8 @@ use super::{Dot, StoreError, random, sealed};
 const LEASE: u64 = if cfg!(test) { 1_000_000 } else { 1 << 32 };
 const FORMAT: u32 = 1;
 
-/// Identifies a partition of a service by numbers. Sorts like the rows on disk.
+/// Identifies a partition by service number and partition number. Keys sort in the same order as
+/// the rows on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PartitionKey {
     pub(super) service: u16,

@@ -27,7 +27,7 @@ const FORMAT: u32 = FeatureLevel::LATEST.get() as u32;
 const IDENTITY: &str = "node.toml";
 /// The temporary file that a crash leaves behind while `node.toml` is being written.
 const TEMPORARY: &str = "node.tmp";
-/// A new file system has this directory, which holds no user data.
+/// The directory that `mkfs` creates on a new file system. It holds no user data.
 const LOST_AND_FOUND: &str = "lost+found";
 /// The directory of compiled guests. It may be supplied before the first start, so that a new node
 /// starts without compiling.
@@ -242,8 +242,8 @@ impl DataDir {
         self.path.join(CACHE)
     }
 
-    /// The cache of compiled guests that was supplied in a new node's directory. `None` if there is
-    /// none, or the directory has other files.
+    /// Returns the path of a pre-populated cache of compiled guests in a new node's data directory.
+    /// Returns `None` if there is no cache, or if the data directory contains other files.
     pub fn brought_cache(path: &Path) -> Option<PathBuf> {
         let cache = path.join(CACHE);
         (cache.is_dir() && check_empty(path).is_ok()).then_some(cache)
@@ -348,7 +348,7 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDi
     }
 }
 
-/// Converts an error from a sealed file.
+/// Converts an error from reading or writing a checksummed (sealed) file.
 fn convert_error(error: StoreError, file: &Path) -> DataDirError {
     match error {
         StoreError::Io {
@@ -481,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn new_data_directory_may_contain_a_leftover_temp_file_lost_and_found_or_a_cache() {
+    fn new_data_directory_opens_despite_a_temp_file_and_lost_found_and_cache_folders() {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join(TEMPORARY), "format = ").unwrap();
         fs::create_dir(parent.path().join(LOST_AND_FOUND)).unwrap();

@@ -1,4 +1,5 @@
-//! The `disk` backend: rows in a journal and in memory first, in sorted tables later.
+//! The `disk` backend. It writes rows to a journal and to memory, and later flushes them to sorted
+//! tables.
 //!
 //! ```text
 //! apply -> journal buffer -> segment file            (sync.rs: written and synced once for many commits)

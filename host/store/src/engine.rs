@@ -53,8 +53,8 @@ pub struct DiskSettings {
     /// writers are throttled. At three times they block, and fail with [`StoreError::Busy`] after
     /// ten seconds.
     pub write_buffer_bytes: u64,
-    /// The journal size that triggers a flush, and so roughly the most that crash recovery reads;
-    /// 256 MiB by default.
+    /// The journal size that triggers a flush; 256 MiB by default. It roughly limits how much crash
+    /// recovery has to read.
     pub journal_bytes: u64,
     /// The target size of compacted tables; 64 MiB by default. The first level of the LSM tree
     /// holds eight tables, and the second level eighty.
@@ -165,7 +165,8 @@ impl Engine {
         }
     }
 
-    /// Like [`simulated`](Self::simulated), with a directory for the rows' metadata files.
+    /// Like [`simulated`](Self::simulated), but [`directory`](Self::directory) returns the given
+    /// path for metadata files.
     #[cfg(feature = "sim")]
     pub fn simulated_in(simulated: super::Simulated, directory: PathBuf) -> Self {
         Self {
@@ -309,7 +310,7 @@ impl Engine {
             .map_or_else(|| self.disk_bytes(), MemoryBudget::used)
     }
 
-    /// Whether a fifth of the store's space stays free after it grows by `bytes`.
+    /// Whether at least 20% of the store's capacity would remain free after adding `bytes`.
     pub fn has_room_for(&self, bytes: u64) -> bool {
         self.free_bytes() >= bytes + (self.used_bytes() + bytes) / 4
     }
@@ -579,7 +580,7 @@ impl std::fmt::Debug for Disk {
     }
 }
 
-/// The parts of the store that exist when an engine starts.
+/// Records which of the store's files were found on disk at startup.
 struct Parts {
     catalog: bool,
     tables: bool,

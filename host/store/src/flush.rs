@@ -19,7 +19,8 @@ use super::{StoreError, recovery};
 
 /// The delay before a failed flush is retried.
 const RETRY: Duration = Duration::from_secs(1);
-/// The delay before a failed merge is retried. It is longer because each attempt is expensive.
+/// The delay before a failed compaction is retried. It is longer than `RETRY` because each attempt
+/// is expensive.
 const MERGE_RETRY: Duration = Duration::from_secs(10);
 /// How often a blocked writer checks for free space in the write buffer.
 const ROOM_POLL: Duration = Duration::from_millis(50);
@@ -43,10 +44,10 @@ struct FlushState {
     /// How many flushes have begun, and how many have ended.
     begun: u64,
     ended: u64,
-    /// Whether a writer is waiting for the merge thread to reclaim disk space.
+    /// Whether a writer is waiting for the compaction (merge) thread to reclaim disk space.
     is_urged: bool,
     failure: Option<String>,
-    /// The error of the last merge, if it failed.
+    /// The error of the last compaction, if it failed.
     merge_failure: Option<String>,
 }
 
@@ -70,7 +71,7 @@ impl Flush {
             .wait_while(&mut state, |state| state.ended < awaited && !state.stop);
     }
 
-    /// Wakes the merge thread, to reclaim space on a full disk.
+    /// Wakes the compaction (merge) thread, so that it reclaims space on a full disk.
     pub(super) fn urge(&self) {
         self.lock().is_urged = true;
         self.done.notify_all();
@@ -262,7 +263,7 @@ pub(super) fn merge(shared: &Shared) {
         let idle = match merged {
             Ok(true) => Duration::ZERO,
             Ok(false) => relief.unwrap_or_else(|| reclaimer.poll(shared, runs)),
-            // Still tries to reclaim space, which may succeed on a disk where a merge fails.
+            // Still tries to reclaim disk space, which may succeed even though compaction failed.
             Err(_) => {
                 reclaimer.poll(shared, runs);
                 MERGE_RETRY

@@ -341,8 +341,8 @@ impl Head {
         }
         let (sum, rest) = rest.split_first_chunk()?;
         let (back, rest) = rest.split_first_chunk::<32>()?;
-        // The header's checksum is verified first, so that the rows are not checksummed for an
-        // invalid header.
+        // The header's checksum is verified first, to avoid checksumming the rows of an invalid
+        // record.
         if checksum(salt, back) != u64::from_be_bytes(*sum) {
             return None;
         }

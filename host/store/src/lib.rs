@@ -67,7 +67,8 @@ pub const OBJECT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Largest write batch in bytes, counting keys, objects and 15 bytes per row.
 pub const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// A row's address: the first 64 bits of the hash, which order rows around the ring, then the key.
+/// Identifies a row by the first 64 bits of its ring hash and by its key. Rows sort by hash, which
+/// is their ring order, and then by key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowKey<'a> {
     /// First 64 bits of the ring hash.
@@ -113,7 +114,8 @@ pub struct Stats {
 /// The range and page limits of a scan.
 #[derive(Clone, Copy, Debug)]
 pub struct Scan<'a> {
-    /// The start of the scan. The next page starts at `Excluded` of the last row seen.
+    /// The start of the scan. To get the next page, pass `Bound::Excluded` with the last row
+    /// returned.
     pub from: Bound<RowKey<'a>>,
     /// Last hash that belongs to the range.
     pub to_hash: u64,
@@ -190,7 +192,8 @@ pub enum Ahead {
 /// Visits the rows of a scan in order. The object is encoded and may be a tombstone.
 pub type Visit<'v> = dyn FnMut(RowKey<'_>, &[u8]) -> ControlFlow<()> + 'v;
 
-/// One vnode's rows. Called from one thread at a time, which need not always be the same.
+/// Stores one vnode's rows. Only one thread uses a store at a time, but the store may move between
+/// threads.
 pub trait Store: Send {
     /// The encoded object of a row, tombstones included.
     ///
@@ -213,7 +216,8 @@ pub trait Store: Send {
         true
     }
 
-    /// Checks that there is room for a command to store a live object of that size in a row.
+    /// Checks that the store has room for a command to write a live object of the given size to the
+    /// given row.
     ///
     /// Fails with [`StoreError::OutOfMemory`] or [`StoreError::DiskFull`] when the store is full
     /// and the row would grow.

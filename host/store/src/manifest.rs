@@ -64,9 +64,9 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
     (kind == [0]).then(|| (u64::from_le_bytes(*id), u128::from_le_bytes(*sum)))
 }
 
-/// Checks that the entry count in a file's table of contents is possible for the file's size. A
-/// file without a readable trailer passes: fjall refuses such a file if it needs it, and deletes it
-/// if a crash left it unfinished.
+/// Checks that the file is large enough for the entry count in its table of contents. A file
+/// without a readable trailer passes this check, because fjall handles that case itself: it rejects
+/// the file if it needs it, and deletes the file if a crash left it unfinished.
 fn check_contents(path: &Path) -> io::Result<Intact> {
     let file = File::open(path)?;
     let len = file.metadata()?.len();

@@ -6,7 +6,7 @@ use vnode_store::{Batch, Changes, Commit, Page};
 use super::Vnode;
 use super::failure::Failure;
 
-/// The maximum size of the rows copied in one step, without yielding.
+/// The maximum number of bytes of rows that one copy step reads before it yields.
 const PAGE_BYTES: usize = 64 * 1024;
 /// The maximum number of rows removed in one step.
 const DROPPED_ROWS: usize = 1024;
@@ -26,8 +26,8 @@ impl Vnode {
         }
     }
 
-    /// Returns a page of rows from the cursor `place` on, and the next cursor, which is empty after
-    /// the last page.
+    /// Returns the page of rows that starts at the cursor `place`, and the cursor of the next page.
+    /// The returned cursor is empty after the last page.
     ///
     /// # Errors
     /// If the rows cannot be read.
@@ -53,8 +53,8 @@ impl Vnode {
         }
     }
 
-    /// Merges rows from another vnode on this node. Returns the commit after which the rows are
-    /// durable. If they were already stored, that is the vnode's last commit.
+    /// Merges rows from another vnode on this node. Returns the commit that makes the rows durable.
+    /// If the rows were already stored, returns the vnode's last commit.
     ///
     /// # Errors
     /// If the rows cannot be read or written. Nothing is changed then.

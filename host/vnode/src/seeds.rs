@@ -20,7 +20,7 @@ pub fn share_among_replicas(request: &mut Request) {
     request.work = Work::Each;
 }
 
-/// The MurmurHash3 finaliser, with which host 0.1.0 derives a seed from a request's id. It is
+/// The MurmurHash3 finaliser. Release 0.1.0 uses it to derive a seed from a request's id. It is
 /// cheap, but predictable.
 #[inline]
 pub fn mix(id: u64) -> u64 {

@@ -50,11 +50,12 @@ pub struct Service {
     pub traffic: Traffic,
     /// The service's replicas on this node that may lack rows.
     pub gaps: Gaps,
-    /// The times at which the service's partitions on this node have expired rows to free.
+    /// Tracks when each of the service's partitions on this node next needs to remove expired rows.
     pub expiry: Arc<ExpirySchedule>,
     /// Counts the service's range reads and deletes on this node.
     pub ranges: Arc<RangeCounters>,
-    /// The timer schedule: when the service's ranges have timers and messages due.
+    /// The timer schedule, which tracks when timers and messages are due in each of the service's
+    /// ranges.
     pub agenda: Arc<Agenda>,
     /// Counts the outcomes of the tasks that this node has dispatched.
     pub tasks: TaskCounters,
@@ -231,7 +232,7 @@ impl Service {
         &self.storage_name
     }
 
-    /// The first guest version that this node served, with the settings of that time.
+    /// The first guest version that this node served. It keeps the service's initial settings.
     pub fn first(&self) -> &Arc<GuestVersion> {
         &self.first
     }
@@ -333,8 +334,9 @@ impl Service {
         self.placement.atomic_group(hash) == self.placement.atomic_group(other)
     }
 
-    /// Keeps a service that the node's flags declare strong from serving until the cluster map is
-    /// known. The map may show that other nodes still store the service's rows in causal mode.
+    /// Stops the service from serving until the cluster map is known, if the node's flags declare
+    /// the service strong. The map may show that other nodes still store the service's rows in
+    /// causal mode.
     pub fn await_adoption(&self) {
         if self.is_strong() {
             self.mode.store(Mode::Converting as u8, Ordering::Release);
@@ -369,8 +371,8 @@ impl Service {
         guard.filter(|guard| guard.rollout() == rollout)
     }
 
-    /// The guard of the rollout with this id, created by `new` if needed. It replaces the guard of
-    /// an earlier rollout.
+    /// Returns this rollout's [`Guard`], and calls `new` to create it if there is none. A new guard
+    /// replaces the guard of an earlier rollout.
     pub fn guard_or(&self, rollout: u64, new: impl FnOnce() -> Guard) -> Arc<Guard> {
         let mut slot = self.guard.lock();
         let guard = slot.take().filter(|guard| guard.rollout() == rollout);
@@ -410,8 +412,8 @@ impl Service {
         self.known.write().add(&guest)
     }
 
-    /// Creates a version that no vnode serves, such as a shadow. It has only the commands that the
-    /// service already knows.
+    /// Creates a guest version without adding it to the service, for example for a shadow run. The
+    /// version has only the commands that the service already knows.
     pub fn beside(&self, guest: Arc<Guest>) -> Arc<GuestVersion> {
         self.known().version_of(&guest, 0)
     }

@@ -74,8 +74,8 @@ impl Vnode {
         self.shadow = None;
     }
 
-    /// Runs the commands of a guest call on the shadow and compares the answers, before they are
-    /// applied.
+    /// Runs the commands of a guest call on the shadow, and compares its answers with the serving
+    /// guest's. Called before the serving guest's writes are applied.
     pub(super) fn dry_run_batch(
         &mut self,
         requests: &[Box<Request>],
@@ -231,7 +231,7 @@ impl Shadow {
         known.copied().unwrap_or(false)
     }
 
-    /// Runs on the shadow the commands that the serving guest has answered through the batch
+    /// Replays commands on the shadow after the serving guest has answered them through the batch
     /// interface, and compares the results.
     fn follow(
         &mut self,

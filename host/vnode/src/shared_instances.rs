@@ -44,8 +44,9 @@ pub(super) fn is(left: &Weak<GuestVersion>, guest_version: &Arc<GuestVersion>) -
 pub(super) struct SharedInstances(Vec<SharedInstance>);
 
 impl SharedInstances {
-    /// The shared instance of a version, started on first use with the placement of `of_vnode`.
-    /// `None` if it did not start within `budget`.
+    /// Returns the shared instance of a guest version, and starts it on first use. A new instance
+    /// copies its key placement from `of_vnode`. Returns `None` if the instance did not start
+    /// within `budget`.
     pub(super) fn of(
         &mut self,
         guest_version: &Arc<GuestVersion>,

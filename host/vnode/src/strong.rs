@@ -209,8 +209,8 @@ impl Vnode {
         true
     }
 
-    /// Whether the range's rows are being collected from other replicas again. Meanwhile the vnode
-    /// accepts merges, like a causal vnode.
+    /// Whether the range is being rebuilt from the rows of other replicas. During the rebuild the
+    /// vnode accepts merges, like a causal vnode.
     fn awaits_rows(&self) -> bool {
         let layout = self.service.coordination.layout();
         layout.is_some_and(|layout| layout.awaits_rows(self.partition))

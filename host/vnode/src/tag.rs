@@ -1,7 +1,9 @@
-//! A vnode's part in extending a quorum read to the rows that a command does not declare.
+//! Extends a quorum read to all rows of a command's tag, including rows that the command does not
+//! declare.
 //!
-//! Only the typed interface can reach such rows. Before a command runs through it, the replicas
-//! compare their [digests](vnode_replica::Replica::tag_digest) of its tag along with its keys.
+//! Only the typed interface can access undeclared rows. Before a command runs through that
+//! interface, the replicas compare their [digests](vnode_replica::Replica::tag_digest) of the whole
+//! tag, in addition to the command's keys.
 
 use vnode_protocol::descriptor::CommandKind;
 use vnode_wasm::Refusal;
@@ -21,8 +23,8 @@ pub struct TagDigest {
     pub digest: u64,
 }
 
-/// Encodes the last argument of a [`Work::Fetch`] that also requests these tag digests. Release
-/// 0.1.0 ignores it.
+/// Encodes a request for these tag digests, which is sent as the last argument of a
+/// [`Work::Fetch`]. Release 0.1.0 ignores that argument.
 pub fn query(tags: &[TagDigest]) -> Vec<u8> {
     let fields = tags.iter().flat_map(|tag| [tag.hash, tag.actor]);
     fields.flat_map(u64::to_le_bytes).collect()
@@ -33,7 +35,7 @@ pub(crate) fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> {
     bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes)
 }
 
-/// Decodes the tag [`query`] in the arguments of a fetch, into each tag's hash and actor.
+/// Decodes the tag [`query`] in a fetch request's arguments. Yields each tag's hash and actor.
 pub(crate) fn queried(words: &CommandArgs) -> impl Iterator<Item = (u64, u64)> {
     let mut fields = numbers(match words.len() % 2 {
         1 => words.get(words.len() - 1),
@@ -59,9 +61,9 @@ impl Vnode {
         self.runs_typed(request) && self.has_read_quorum(request)
     }
 
-    /// Returns the local digest of the tag of a command's first key, if the command's quorum read
-    /// must cover the whole tag. In that case also sets [`alone`](Request::alone), to record that
-    /// the tag was covered.
+    /// Returns this replica's digest of the command's tag, if the quorum read must cover the whole
+    /// tag. The tag is that of the command's first key. Also sets [`alone`](Request::alone) in that
+    /// case, to record that the tag was covered.
     pub(crate) fn tag_digest(
         &mut self,
         request: &mut Request,

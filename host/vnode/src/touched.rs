@@ -1,5 +1,5 @@
-//! Tracks the keys used in one guest call, so that no command reads a value that an earlier command
-//! in the call overwrites.
+//! Tracks the keys used in one guest call, so that no command reads a stale value after an earlier
+//! command in the same call has written the key.
 
 use vnode_wasm::Placement;
 

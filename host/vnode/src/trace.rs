@@ -8,7 +8,7 @@ use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::{NodeName, Role};
 
-/// One vnode's part in a traced command.
+/// The trace entry of one vnode that took part in a command.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// The node that runs the vnode, as named by the sender of the request.
@@ -144,7 +144,8 @@ pub fn is_error(answer: &[u8]) -> bool {
     answer.starts_with(b"-") || answer.starts_with(b"*2\r\n-")
 }
 
-/// The traced reply inside a result of [`with_steps`]; `None` for any other reply.
+/// Unwraps a result of [`with_steps`] and returns the traced reply. Returns `None` for any other
+/// input.
 pub fn steps_of(answer: &[u8]) -> Option<&[u8]> {
     answer
         .split_first()

@@ -30,7 +30,8 @@ const MARK: u8 = 0xfe;
 /// run.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub struct Transaction {
-    /// The keys that must be unchanged, each with the reply to its [`Work::Watch`].
+    /// The keys that must be unchanged, each with the watch version that [`Work::Watch`] returned
+    /// for it.
     ///
     /// [`Work::Watch`]: crate::request::Work::Watch
     pub watched: Vec<(Vec<u8>, Vec<u8>)>,
@@ -46,8 +47,8 @@ pub(crate) struct Step {
 }
 
 impl Transaction {
-    /// Builds the argument list of the transaction's request from the arguments of `lead`, the
-    /// command by which the transaction is routed.
+    /// Builds the request's argument list: the encoded transaction, followed by the arguments of
+    /// `lead`. `lead` is the command that determines where the transaction is routed.
     pub fn words(&self, lead: &CommandArgs) -> CommandArgs {
         let name = [&[MARK], &*encode(self)].concat();
         let mut words = vec![name.as_slice()];

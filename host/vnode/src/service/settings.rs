@@ -9,7 +9,7 @@ use vnode_wasm::Guest;
 
 const _: () = assert!(N_MAX == vnode_config::N_MAX);
 
-/// The settings that a node's flags give a service of this guest.
+/// Builds the settings of a service from the node's flags and the guest's defaults.
 pub fn from_flags(config: &Config, service: &str, guest: &Guest) -> Settings {
     let own = config.services.get(service).copied().unwrap_or_default();
     let mut settings =

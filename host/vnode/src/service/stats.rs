@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use vnode_replica::tasks::Kind;
 
-/// Upper bounds of the buckets of command durations, microseconds; the last bucket has none.
+/// The upper bounds of the command latency histogram's buckets, in microseconds. The last bucket is
+/// unbounded.
 pub use vnode_ring::rollout::gate::DURATION_BUCKETS_US;
 
 /// One executor's counters for one command, including runs that it offloaded to the blocking pool.
@@ -25,7 +26,7 @@ pub struct CommandStats {
     /// A histogram of the time from arrival to reply, with `DURATION_BUCKETS_US` and an overflow
     /// bucket.
     pub durations: [AtomicU64; DURATION_BUCKETS_US.len() + 1],
-    /// Sum of the durations, microseconds.
+    /// The sum of the durations, in microseconds.
     pub duration_us: AtomicU64,
 }
 

@@ -1,4 +1,4 @@
-//! The outcomes and value sizes that this node's clients see from one service.
+//! Per-service statistics on the replies to this node's clients: outcomes and value sizes.
 //!
 //! Vnodes keep separate counters per guest version, which measure the guest for the rollout gates.
 //! The counters here also include failures that the guest never sees, such as a missed quorum.
@@ -11,8 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::Ended;
 
-/// A stored value can be at most this many times larger than the output buffer space that was
-/// reserved for the reply.
+/// The maximum ratio between the size of a stored value and the output buffer space reserved for
+/// its reply.
 pub const OVERSHOOT_MAX: usize = 4;
 
 /// Counters by command number and executor, so that executors share no counter.

@@ -21,8 +21,8 @@ pub struct Identity {
     pub cluster: u64,
     /// This node's member id; see [`Context::me`].
     pub me: MemberId,
-    /// A cluster map epoch from after this node started, which identifies the node's current run;
-    /// see [`Context::started`].
+    /// Identifies the node's current run. It is a cluster map epoch that began after the node
+    /// started; see [`Context::started`].
     pub started: u64,
 }
 
@@ -46,8 +46,8 @@ pub struct Conditions {
     pub is_sealing: bool,
 }
 
-/// This node's snapshot of the current in-sync sets of a service's ranges, and of the members that
-/// they should have.
+/// This node's snapshot of a service's replication layout: the current in-sync set and the target
+/// members of each range.
 pub struct Layout {
     /// This node.
     pub identity: Identity,
@@ -123,7 +123,7 @@ pub struct Coordination {
     proposals: Mutex<BTreeMap<PartitionId, Reconfiguration>>,
     wants_ticks: AtomicBool,
     is_restored: AtomicBool,
-    /// The newest commit that a reply to a replication request has waited on to become durable.
+    /// The highest commit whose disk sync has delayed a replication reply.
     awaited: AtomicU64,
     wake: OnceLock<Arc<Notify>>,
 }
@@ -219,7 +219,7 @@ impl Coordination {
         self.request_ticks();
     }
 
-    /// The newest commit that a reply to a replication request has waited on to become durable.
+    /// Returns the highest commit whose disk sync has delayed a replication reply.
     pub fn awaited(&self) -> Commit {
         Commit(self.awaited.load(Ordering::Relaxed))
     }

@@ -45,7 +45,8 @@ impl ReplyDeadline {
         }
     }
 
-    /// Like [`of`](Self::of), for a page of a coverage command.
+    /// Creates the reply deadline for one page of a coverage command's results; see
+    /// [`of`](Self::of).
     pub(crate) fn within(within: Duration, replies: &Replies) -> ReplyDeadline {
         ReplyDeadline {
             arrived: Instant::now(),
@@ -57,8 +58,8 @@ impl ReplyDeadline {
 }
 
 impl Vnode {
-    /// Takes a guest call's replies out of `replies`, and holds them until the in-sync set
-    /// confirms.
+    /// Takes a guest call's replies out of `replies`, and holds them until the in-sync set confirms
+    /// the writes that they depend on.
     pub(crate) fn hold(&mut self, reply_deadline: ReplyDeadline, replies: &mut Replies) {
         let (Some(strong), Some(state)) = (&mut self.strong, self.guest.state()) else {
             return;

@@ -78,8 +78,8 @@ impl Vnode {
         }
     }
 
-    /// Stores the reply to a request that has an idempotency token, when its command has written no
-    /// rows.
+    /// Stores the reply under the request's idempotency token, if it has one. Used for commands
+    /// that wrote no rows.
     pub(crate) fn remember(&mut self, request: &Request, reply: &[u8]) -> Result<(), Failure> {
         let Some(memo) = memo_of(request) else {
             return Ok(());

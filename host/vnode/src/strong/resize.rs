@@ -39,7 +39,7 @@ impl Vnode {
         Ok(is_whole)
     }
 
-    /// The replication position stored with the rows for this cluster.
+    /// Returns the replication position that is stored with the rows, if it belongs to `cluster`.
     ///
     /// # Errors
     /// If the position cannot be read.
