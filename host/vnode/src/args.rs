@@ -12,7 +12,8 @@ use smallvec::SmallVec;
 pub struct CommandArgs {
     buffer: Bytes,
     /// Four inline ranges cover most commands. Do not reduce this to three: a request would then
-    /// exactly fill a block of a size class that mimalloc 3 always allocates on its slow path.
+    /// have a size that mimalloc 3 always allocates on its slow path, because it exactly fills a
+    /// block of its size class.
     ranges: SmallVec<[Range<u32>; 4]>,
     caller: Option<Arc<str>>,
 }
@@ -47,7 +48,8 @@ impl CommandArgs {
         std::ptr::eq(&*self.buffer, &*other.buffer)
     }
 
-    /// Appends up to `count` arguments of a command that [shares this buffer](Self::shares_buffer).
+    /// Appends up to `count` arguments from `other`, which must [share this
+    /// buffer](Self::shares_buffer).
     #[inline]
     pub fn append(&mut self, other: &CommandArgs, count: usize) {
         debug_assert!(

@@ -1,9 +1,9 @@
 //! Runs many commands in one guest call: encodes queued commands as frames, and turns the guest's
 //! answers into effects and replies.
 //!
-//! All answers are validated and their effects staged, then committed together, and then the
-//! replies are sent. Nothing is applied before the commit, so after an earlier failure all of the
-//! vnode's commands in the call can run again.
+//! The vnode validates all answers, stages their effects, commits the effects together and then
+//! sends the replies. Nothing is applied before the commit. If the call fails before that point,
+//! the vnode can safely run all of its commands again.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -51,8 +51,8 @@ pub(super) struct Mirror {
     /// Whether a key's value could not be included in the new version's frames; see
     /// [`Part::unread`].
     pub(super) unread: bool,
-    /// A reusable buffer for the numbers of the commands for which the old and the new guest
-    /// version gave the same result.
+    /// A reusable buffer that lists the commands on which the old and the new guest version agreed.
+    /// Each is identified by its index in the guest's descriptor.
     pub(super) agreed: Vec<u16>,
 }
 

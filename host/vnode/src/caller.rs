@@ -1,7 +1,8 @@
-//! Passes the calling user of a coverage command to the vnodes.
+//! Tells the vnodes which user sent a coverage command.
 //!
-//! A page request is sent as a [`TypedCommand`], whose fields and wire format cannot change. The
-//! user is therefore appended to the command's name after a space, which no name contains.
+//! A page request is sent as a [`TypedCommand`], whose fields and wire format cannot change. A
+//! space and the user's name are therefore appended to the command's name. Command names never
+//! contain a space.
 
 use std::borrow::Cow;
 use std::sync::Arc;

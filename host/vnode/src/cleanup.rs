@@ -30,7 +30,7 @@ impl Vnode {
         done.map(drop)
     }
 
-    /// Commits the changes that `stage` stages, or none of them if it fails.
+    /// Calls `stage` to stage changes, then commits them. Rolls them back if `stage` fails.
     pub(crate) fn commit_staged(
         &mut self,
         stage: impl FnOnce(&mut Replica) -> Result<(), Refusal>,

@@ -1,11 +1,11 @@
 //! Keeps an executor from waiting for the disk.
 //!
-//! A *cold* row is only on disk. Requests that may need one are handled by kind:
+//! A *cold* row is not cached in memory. How a request reads cold rows depends on its kind:
 //!
 //! - A request that names its rows stays in the mailbox while another thread loads them. Requests
 //!   for other tags overtake it.
 //! - A typed command discovers the cold row while it runs. It is interrupted and rerun on a disk
-//!   thread, where the vnode's other typed commands also run for the next second.
+//!   thread. For one second after that, the vnode runs all typed commands on a disk thread.
 //! - A scan always runs on a disk thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -63,7 +63,7 @@ pub struct Waiting {
     /// The waiting requests, in their original order. They must be queued behind the requests that
     /// remain in the mailbox.
     pub requests: VecDeque<Box<Request>>,
-    /// The disk reads that the requests need, except those that an earlier load already performs.
+    /// The disk reads that the requests need, excluding reads that were already scheduled.
     pub load: Option<Load>,
 }
 
@@ -99,7 +99,8 @@ impl Need<'_> {
     }
 }
 
-/// Visits the rows that a request is known to read, and its tag's digest if `actor` is set.
+/// Calls `visit` for each row that a request is known to read. If `actor` is set, also calls it for
+/// the digest of the request's tag.
 fn visit_needs(
     request: &Request,
     (version, placement): (&GuestVersion, &Placement),
@@ -270,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_overtakes_one_that_waits_for_the_disk_only_if_their_tags_differ() {
+    fn request_overtakes_a_request_waiting_for_disk_only_if_their_tags_differ() {
         let mut order = Order::default();
         let requests: [(Work, &[u64], bool, bool); 12] = [
             (Work::Leaves, &[], false, false),

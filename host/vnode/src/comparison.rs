@@ -81,7 +81,7 @@ pub(super) struct Verdict {
     pub(super) shadow: Duration,
 }
 
-/// How a call of the shadow failed.
+/// The reason that a call to the shadow instance failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
     /// The shadow trapped, or violated the rules of the guest interface.
@@ -126,7 +126,8 @@ impl Comparison {
         self.lock().vnodes.insert(partition, standing);
     }
 
-    /// Records commands that both versions finished, and the memory use of both.
+    /// Records the results of commands that both guest versions completed, and updates the peak
+    /// memory use of each version.
     pub(super) fn add(
         &self,
         verdicts: impl IntoIterator<Item = Verdict>,

@@ -63,7 +63,7 @@ pub enum Failure {
         /// The error from the guest's start.
         why: String,
     },
-    /// The store refused or failed.
+    /// The store rejected the operation or failed.
     #[error("vnode {partition}: {why}")]
     Store {
         /// The vnode.
@@ -85,7 +85,7 @@ pub enum Failure {
     /// The request is invalid.
     #[error("{0}")]
     Usage(String),
-    /// The active guest version does not have the command, on some or all partitions.
+    /// The guest version that is active on some or all partitions does not define the command.
     #[error("{0}")]
     NotActive(String),
     /// The disk failed after the write was applied but before it was durable.

@@ -60,8 +60,8 @@ impl Assignment {
     }
 }
 
-/// Which guest version serves a command during a guarded rollout. For a transaction, the last
-/// variant that applies to any of its commands is used.
+/// Which guest version serves a command during a guarded rollout. A transaction takes the highest
+/// role among its commands (`Compared < Declared < New`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Role {
     /// The old version serves the command, and the new version must produce the same result.
@@ -246,8 +246,8 @@ impl Guard {
         self.with_record(command, |record| record.noise = record.noise.max(noise));
     }
 
-    /// Returns how nondeterministic a command is known to be, and whether the two versions are
-    /// known to differ on that command.
+    /// Returns the largest difference seen between two runs of a command on the old version, and
+    /// whether the two versions are known to differ on that command.
     fn known(&self, command: u16) -> (Distance, bool) {
         let known = |record: &mut CommandRecord| (record.noise, record.compared.tally.differ > 0);
         self.with_record(command, known).unwrap_or_default()

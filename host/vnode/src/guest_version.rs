@@ -101,8 +101,8 @@ impl GuestVersion {
         GuestVersion {
             commands: self.commands.iter().map(own).collect(),
             version: Arc::clone(&self.version),
-            // Allocates a new copy of the digest, because `Figures::runs` tells versions apart by
-            // its address.
+            // Allocates a new copy of the digest, because `Figures::runs` identifies a version by
+            // the address of its digest.
             digest: guest.digest().into(),
             counters: Arc::clone(&self.counters),
             guest,
@@ -199,7 +199,7 @@ impl Counters {
         self.stats.last().map_or(&[], |stats| stats)
     }
 
-    /// All counters of one command: each executor's and the coverage counter.
+    /// The counters of one command: one entry per executor, and one for coverage commands.
     pub fn of(&self, command: u16) -> impl Iterator<Item = &CommandStats> {
         let command = usize::from(command);
         self.stats.iter().filter_map(move |all| all.get(command))

@@ -13,8 +13,8 @@ use crate::guest_version::GuestVersion;
 use crate::origin::Origin;
 use crate::transaction::{self, Step};
 
-/// A command, transaction or coverage page to run. A command's reply is treated as a page with one
-/// item.
+/// A command, a transaction or one page of a coverage command. An ordinary command's reply is
+/// treated as a page with one item.
 pub(crate) struct Job<'a> {
     /// The command's number in its service.
     pub(crate) number: u16,

@@ -128,7 +128,8 @@ pub struct Vnode {
     guest: Guest,
     /// Another guest version that dry-runs commands; its effects are discarded.
     shadow: Option<Box<Shadow>>,
-    /// The guard of the rollout that deployed this guest version, until the rollout finishes.
+    /// The guard of the rollout that deployed this guest version. It is cleared when the rollout
+    /// finishes.
     guard: Option<Arc<Guard>>,
     /// The new version's instance during a guarded rollout. While this is set, `guest` is an
     /// instance of the old version.
@@ -278,7 +279,7 @@ impl Vnode {
     }
 
     /// Moves as many commands as fit from the front of the mailbox into `call`. Returns `None` if
-    /// any were moved, so that the guest call still has to run. Requests that cannot join a guest
+    /// any were moved; the caller must then run the guest call. Requests that cannot join a guest
     /// call run immediately.
     pub fn join(
         &mut self,
@@ -363,7 +364,8 @@ impl Vnode {
     }
 
     /// Runs one command through the typed interface. If `budget` is less than the command's full
-    /// budget, returns the request when the guest exceeds it or would wait for the disk.
+    /// time budget, and the guest times out or needs a disk read, returns the request so that it
+    /// can be retried.
     pub fn run_one(
         &mut self,
         mut request: Box<Request>,
@@ -427,7 +429,7 @@ impl Vnode {
         }
     }
 
-    /// Runs one page of a coverage command, for `budget` at most.
+    /// Runs one page of a coverage command, with `budget` as the time limit.
     pub fn cover(
         &mut self,
         command: &TypedCommand,

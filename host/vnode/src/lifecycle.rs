@@ -153,9 +153,9 @@ impl Vnode {
         }
     }
 
-    /// Calls a lifecycle hook, if the guest has hooks, with a time limit of `budget`. Starts the
-    /// guest if necessary. If the guest does not start or fails in the hook, the change counts as
-    /// accepted.
+    /// Notifies the guest of a change by calling its lifecycle hook, if it has one, with a time
+    /// limit of `budget`. Starts the guest if necessary. If the guest does not start or fails in
+    /// the hook, the change counts as accepted.
     ///
     /// # Errors
     /// If the guest refuses the change.
@@ -233,7 +233,7 @@ impl Vnode {
         self.stop_instance();
     }
 
-    /// Counts a failure of a guest for the metrics, and keeps it for `host logs`.
+    /// Counts a guest failure in the metrics, and logs it for `host logs`.
     pub(super) fn report_failure(&self, version: &GuestVersion, error: &GuestError) {
         self.service.guest_stats.count_failure(error);
         let partition = self.partition.number();

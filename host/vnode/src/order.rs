@@ -1,4 +1,5 @@
-//! Keeps the commands of one sender on one tag in order while some of them wait for a read quorum.
+//! Preserves the order of commands with the same sender and tag while some of them wait for a read
+//! quorum.
 //!
 //! A command that waits for a quorum is *away*: it leaves the mailbox, and returns when its
 //! replicas have replied and their rows are merged. Commands return in any order and through any
@@ -15,8 +16,7 @@ use tokio::time::Instant;
 
 use crate::request::{ReplyTo, Request};
 
-/// The table of commands that wait for a quorum read is swept for dropped commands only once it has
-/// at least this many entries.
+/// The minimum size at which the table of waiting commands is swept to remove dropped commands.
 const SWEEP_MIN: usize = 64;
 
 /// A group of commands that must run in order: those with the same tag, sender and read quorum.

@@ -26,7 +26,7 @@ const WAITS: &[u8] = b"+\r";
 /// Why a command runs. Variant order is wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Origin {
-    /// A client sent the command, and is able to block if the command has to wait.
+    /// A client sent the command, and the client can be blocked if the command has to wait.
     Waiter,
     /// The command runs a task that is stored under the command's own tag, so one commit applies
     /// the writes and completes the task. The reply is a [`Receipt`].
@@ -141,8 +141,9 @@ pub fn receipt_of(reply: &[u8]) -> Result<Receipt, Failure> {
 }
 
 impl Vnode {
-    /// Returns the receipt to reply with if a task's command must not run, because it has already
-    /// run or its task has changed. Returns `None` if the command may run.
+    /// Checks whether a task's command must be skipped, because it has already run or its task has
+    /// changed. If so, returns the receipt to send as the reply. Returns `None` if the command may
+    /// run.
     pub(crate) fn earlier_receipt(
         &mut self,
         request: &Request,

@@ -31,7 +31,7 @@ type Reply = Result<Vec<u8>, (String, String)>;
 pub(super) struct Outcome {
     /// The reply to the client.
     pub(super) reply: Reply,
-    /// The written keys with their resulting values; no values if the key is deleted.
+    /// Maps each written key to its resulting values. A deleted key has an empty list.
     pub(super) effects: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// The lifetimes of the written values that expire.
     pub(super) lifetimes: Lifetimes,
@@ -284,8 +284,8 @@ fn shown(bytes: &[u8]) -> String {
     cut(&escaped(bytes))
 }
 
-/// The character offset from which to show two texts: shortly before their first difference, or 0
-/// if that is near the start.
+/// The character offset at which the displayed excerpts of two texts start: shortly before their
+/// first difference, or 0 if they differ near the start.
 fn excerpt_start(one: &str, other: &str) -> usize {
     let same = one
         .chars()
@@ -298,7 +298,7 @@ fn excerpt_start(one: &str, other: &str) -> usize {
     }
 }
 
-/// The text from character `from` on, truncated for display.
+/// Skips the first `from` characters of `text`, and truncates the rest for display.
 fn cut_from(text: &str, from: usize) -> String {
     let rest: String = text.chars().skip(from).collect();
     match from {
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn effect_on_a_key_is_displayed_as_its_value_a_deletion_or_no_write() {
+    fn effect_text_distinguishes_written_deleted_and_unwritten_keys() {
         let values = [b"1".to_vec(), b"2".to_vec()];
         assert_eq!(effect_text(b"k", Some(&values.to_vec())), "k = 1, 2");
         assert_eq!(effect_text(b"k", Some(&Vec::new())), "deletes k");

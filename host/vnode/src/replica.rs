@@ -444,8 +444,8 @@ impl Vnode {
     pub fn expect(&self, commands: &VecDeque<Box<Request>>, ahead: Ahead) {
         let store = match &self.guest {
             Guest::Running(instance) => instance.rows(),
-            // The guest must be started first, so prefetched rows would leave the CPU cache before
-            // they are used.
+            // Skips the prefetch. The guest has to start first, and the rows would be evicted from
+            // the CPU cache by then.
             Guest::Ended(_) | Guest::Down { .. } => return,
         };
         for request in commands {
@@ -488,9 +488,10 @@ fn write_leaves(
     Ok(())
 }
 
-/// Appends a page that lists a hash tree leaf's rows, or tombstones. The page starts with the next
-/// cursor: its length (u32), then its bytes. Each row follows as its digest, the length (u32) of
-/// its position, and the position.
+/// Appends one page of a listing: either the rows of a hash tree leaf, or tombstones.
+///
+/// The page starts with the next cursor's length (u32) and bytes. Each row is then encoded as its
+/// digest, the length (u32) of its position, and the position.
 fn list(replica: &mut Replica, request: &Request, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let (range, from, of) = (request.range, request.words.get(0), request.words.get(1));
     let (rows, next) = match request.work {
@@ -531,7 +532,7 @@ fn stage(
     }
 }
 
-/// Parses argument pairs into a row key and a digest each.
+/// Parses each pair of arguments into a row key and its digest.
 pub(crate) fn pairs(
     words: &CommandArgs,
 ) -> impl Iterator<Item = Result<(RowKey<'_>, u64), Refusal>> {

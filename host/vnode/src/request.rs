@@ -43,7 +43,7 @@ pub struct Consistency {
 }
 
 impl Consistency {
-    /// A consistency with a single replica and this timeout.
+    /// Consistency settings for a single replica, with `within` as the timeout.
     pub fn single(within: Duration) -> Consistency {
         Consistency {
             n: 1,
@@ -180,7 +180,7 @@ pub enum Work {
     /// Serves a backup request for the range. Argument: a
     /// [`BackupRequest`](super::backup::BackupRequest).
     Backup,
-    /// Like [`Work::Backup`], but only reads, and from this particular replica.
+    /// Like [`Work::Backup`], but read-only, and served by the specific replica that it is sent to.
     Rows,
 }
 
@@ -284,7 +284,7 @@ pub struct Request {
     pub partition: PartitionId,
     /// The range that the command belongs to, identified by its first replica's partition.
     pub range: PartitionId,
-    /// Hash prefix of the first key, as it is stored; 0 without a key.
+    /// The hash of the first key, which prefixes that key in the store; 0 if there is no key.
     pub hash: u64,
     /// Name and arguments.
     pub words: CommandArgs,
@@ -320,7 +320,7 @@ impl Request {
         }
     }
 
-    /// The hash prefix of the request's `nth` key. That of the first key is precomputed.
+    /// The hash of the request's `nth` key. The first key's hash is precomputed.
     pub fn hash_of(&self, nth: usize, key: &[u8], placement: &Placement) -> u64 {
         match nth {
             0 => self.hash,
@@ -370,12 +370,12 @@ impl Request {
     }
 }
 
-/// Identifies a peer link on the node that sends commands over it.
+/// The sending node's identifier for a peer link that carries forwarded commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkEnd {
     /// The executor that owns the link.
     pub executor: u16,
-    /// The link's id, which that node never reuses.
+    /// The link's id. The sending node never reuses an id.
     pub link: u64,
 }
 

@@ -39,7 +39,7 @@ impl Vnode {
     }
 
     /// Runs a guest call on the new version, and compares its answers with the `old` version's.
-    /// `took` is how long the old version needed.
+    /// `took` is the old version's run time.
     ///
     /// # Errors
     /// If the commands must run again one by one.

@@ -13,9 +13,8 @@ use crate::guest_version::GuestVersion;
 use crate::outcome::Outcome;
 use crate::{Guest, Vnode};
 
-/// The new guest version's instance on a vnode where the old version still serves. It starts and
-/// stops together with the old version's instance, so that identical code also has identical memory
-/// contents.
+/// The new guest version's instance on a vnode where the old version still serves. Both instances
+/// start and stop together, so that their memory contents match if their code is identical.
 pub(crate) struct Candidate {
     /// The old version.
     pub(crate) reference: Arc<GuestVersion>,

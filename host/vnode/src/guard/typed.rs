@@ -29,7 +29,8 @@ struct Attempt {
 }
 
 impl Vnode {
-    /// Runs a job under a guard, and commits the result of the version that serves it.
+    /// Runs a job during a guarded rollout, and commits the result of the guest version that serves
+    /// the job.
     pub(crate) fn execute_guarded(
         &mut self,
         guard: &Guard,
@@ -100,8 +101,8 @@ impl Vnode {
         }
         let key = job.first_key(&self.guest_version);
         if let Some(state) = self.state() {
-            // Preloads the row, so that the version that runs first is not charged for the disk
-            // read.
+            // Preloads the row, so that the disk read does not add to the run time of the version
+            // that runs first.
             let hash = state.placement().hash_of(key);
             drop(state.replica_mut().get(RowKey { hash, key }));
         }
@@ -177,9 +178,9 @@ impl Vnode {
         Ok(())
     }
 
-    /// Runs `run` on the new version's instance. `trade` first lends that instance the serving
-    /// instance's state. If the call times out despite a full budget, it is retried once, because a
-    /// brief stall of the machine must not cause a rollback.
+    /// Calls `run` on the new version's instance, after `trade` has swapped in the serving
+    /// instance's state. If the call times out despite a full time budget, it is retried once,
+    /// because a brief stall of the machine must not cause a rollback.
     fn try_candidate<T>(
         &mut self,
         budget: Duration,

@@ -34,8 +34,7 @@ pub struct UndoLog {
     unrecorded: u64,
 }
 
-/// The data needed to restore a key to its value before the latest series of consecutive recorded
-/// writes.
+/// The data needed to undo the latest consecutive recorded writes to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo {
     /// The encoded object before the first write.
@@ -69,7 +68,7 @@ impl UndoLog {
         self.unrecorded
     }
 
-    /// Up to `count` entries, from the first key after `cursor` on.
+    /// Returns up to `count` entries whose keys sort after `cursor`.
     pub fn page(&self, cursor: Option<&[u8]>, count: usize) -> Vec<(Vec<u8>, Undo)> {
         let from = cursor.map_or(Bound::Unbounded, Bound::Excluded);
         let entries = self.keys.range::<[u8], _>((from, Bound::Unbounded));
@@ -148,7 +147,7 @@ impl UndoLog {
         true
     }
 
-    /// Marks all writes to a group so far as impossible to undo.
+    /// Marks every recorded write to a group as irreversible.
     fn finalize(&mut self, group: u64) {
         for key in self.restorable.remove(&group).unwrap_or_default() {
             self.keys.entry(key).and_modify(|undo| undo.is_final = true);
@@ -196,8 +195,8 @@ pub(super) fn commit<T>(
             }
         };
         let writes = rows.into_iter().map(write).collect();
-        // A message or timer cannot be taken back, so rows that were committed with one are
-        // recorded as impossible to undo.
+        // A message or timer is irreversible, so the rows in the same commit are marked
+        // irreversible too.
         guard
             .undo()
             .record(writes, state.replica().has_committed_tasks());
@@ -307,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn undo_log_keeps_the_value_from_before_the_latest_run_of_logged_writes_to_a_key() {
+    fn undo_log_keeps_the_original_value_of_a_key_until_an_unlogged_write_intervenes() {
         let mut log = UndoLog::default();
         write(&mut log, "k", "original", (1, 2));
         write(&mut log, "k", "first", (2, 3));

@@ -15,7 +15,7 @@ use crate::strong::Exchange;
 use crate::tag::TagDigest;
 use crate::trace::Trace;
 
-/// The output of a run of commands: RESP3 replies in one buffer, and requests for other replicas.
+/// The output from running commands: RESP3 replies in one buffer, and requests for other replicas.
 #[derive(Debug, Default)]
 pub struct Replies {
     bytes: Vec<u8>,
@@ -39,7 +39,7 @@ pub struct Replies {
     pub postponed: Postponed,
 }
 
-/// The writes of one run of commands, to be replicated.
+/// The committed writes of a batch of commands, which still have to be replicated.
 #[derive(Debug)]
 pub struct Written {
     /// The service.
@@ -141,9 +141,9 @@ impl HeldReplies {
         }
     }
 
-    /// Selects the short replies whose clients are connected to the node of `replica`, and
-    /// delegates sending them to that node. For each such reply, `end_of` returns the link over
-    /// which the command was forwarded, and the command's id on that link.
+    /// Delegates short replies to the node of `replica`, if their clients are connected to that
+    /// node. For each such reply, `end_of` returns the link over which the command was forwarded,
+    /// and the command's id on that link.
     pub fn leave(
         &mut self,
         replica: usize,
@@ -165,7 +165,7 @@ impl HeldReplies {
         left
     }
 
-    /// Whether sending every reply has been delegated to a replica's node.
+    /// Whether all replies have been delegated to other replicas' nodes.
     pub fn are_left(&self) -> bool {
         self.waiting.iter().all(|held| held.delegated_to.is_some())
     }
@@ -230,8 +230,8 @@ impl Replies {
         }
     }
 
-    /// Adds a replica's reply. With `on_disk` it waits for the disk regardless of the `sync`
-    /// setting.
+    /// Adds a replica's reply. If `on_disk` is set, the reply waits until the commit is on disk,
+    /// regardless of the `sync` setting.
     pub fn answer(&mut self, to: ReplyTo, after: Option<Commit>, on_disk: bool, answer: &[u8]) {
         self.push(to, after, |out| out.extend_from_slice(answer));
         if let Some(reply) = self.entries.last_mut() {
@@ -288,7 +288,7 @@ impl Replies {
         self.entries.len()
     }
 
-    /// Takes out the replies that were added after the first `count`.
+    /// Removes and returns all replies except the first `count`.
     pub(crate) fn take_since(&mut self, count: usize) -> HeldReplies {
         let (mut held, mut end) = (HeldReplies::default(), self.bytes.len());
         for reply in self.entries.drain(count..) {
@@ -306,7 +306,7 @@ impl Replies {
             each(reply, bytes);
         }
         self.bytes.clear();
-        // One huge reply must not pin its memory for ever.
+        // Shrinks the buffer, so that one huge reply does not keep its memory allocated forever.
         self.bytes.shrink_to(256 * 1024);
     }
 }
@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_reply_is_delegated_to_the_replica_on_the_node_that_the_client_uses() {
+    fn short_reply_is_delegated_to_the_node_that_the_client_is_connected_to() {
         let to = |link| ReplyTo::Peer {
             executor: 0,
             link,
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_commits_are_combined_into_one_replication_request_without_duplicate_rows() {
+    fn consecutive_commits_share_one_replication_request_without_duplicate_rows() {
         let mut replies = Replies::default();
         replies.push_written(written(0, 1, &[("a", b"old"), ("b", b"kept")]));
         replies.push_written(written(0, 2, &[("a", b"new")]));
