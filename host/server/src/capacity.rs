@@ -78,7 +78,7 @@ impl Capacity {
         self.address_space.is_some()
     }
 
-    /// Checks that this many vnodes can have an instance at once.
+    /// Checks that the limits allow `vnodes` guest instances, one per vnode, at the same time.
     pub(crate) fn check(self, config: &Config, vnodes: usize) -> Result<(), Shortage> {
         let vnodes = vnodes as u64;
         let threads = config.executor_count() as u64 * MAPPINGS_PER_EXECUTOR;
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_kernel_memory_mapping_limit_allows_three_services_on_the_largest_ring() {
+    fn default_max_map_count_allows_three_services_on_the_largest_ring() {
         let check = |services: usize, mappings| {
             Capacity {
                 mappings: Some(mappings),

@@ -1,4 +1,5 @@
-//! Connects the data plane and the managers of a node with its control plane.
+//! Connects a node's control plane to its data plane and to its handoff, resize and rollout
+//! managers.
 
 mod view_changes;
 

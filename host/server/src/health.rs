@@ -31,7 +31,7 @@ pub struct Problem {
     pub text: String,
     /// The suggested remedy.
     pub hint: String,
-    /// Whether the problem keeps this node from serving any command.
+    /// Whether the problem prevents this node from serving commands at all.
     stops: bool,
     /// When the problem was first seen, in milliseconds since the Unix epoch.
     pub since_ms: u64,
@@ -404,7 +404,7 @@ fn paused_rollouts(view: &View) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// Maps each service to the members that lack it although other members serve it. The result is
+/// For each service that only some members serve, returns the members that do not. The result is
 /// empty once the cluster map lists the services, because every member then fetches all of them.
 pub(crate) fn lacking(map: &ClusterMap) -> BTreeMap<&str, Vec<&str>> {
     let members = map.members().iter();

@@ -1,10 +1,10 @@
 //! The HTTP listener: admin API, guest commands, metrics and health checks.
 //!
-//! It runs on the control threads and reads snapshots, so it answers even while every guest loops.
-//! Only commands wait for guests, and they have a deadline.
+//! It runs on the control threads and reads snapshots, so it responds even if every guest is stuck
+//! in an infinite loop. Only commands wait for guests, and they have a deadline.
 //!
-//! Bodies and queries are the types of `vnode_api`. The doc comment and `utoipa::path` attribute of
-//! a handler define both its route and its entry in `/v1/openapi.json`.
+//! Request bodies and query strings use the types of `vnode_api`. The doc comment and
+//! `utoipa::path` attribute of a handler define both its route and its entry in `/v1/openapi.json`.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 mod access;

@@ -1,7 +1,8 @@
 //! The node's metrics in Prometheus' text format, with the prefixes `vnode_` and `process_`.
 //!
 //! Each executor has its own counters for each service, and they are summed here on each scrape.
-//! Nothing here waits for an executor, so metrics are served even while every guest loops.
+//! Nothing here waits for an executor, so metrics are served even if every guest is stuck in an
+//! infinite loop.
 
 mod access;
 mod certificates;
@@ -67,8 +68,8 @@ impl CommandTotals {
         totals
     }
 
-    /// The totals of one command, with outcomes counted from the replies to this node's clients.
-    /// The durations are those measured by this node's vnodes.
+    /// Like [`of`](Self::of), but counts outcomes from the replies that this node sent to its
+    /// clients. The durations still come from this node's vnodes.
     pub(crate) fn answered(service: &Service, command: u16) -> CommandTotals {
         let total = |ended| service.traffic.total(command.into(), ended);
         CommandTotals {

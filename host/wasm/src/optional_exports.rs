@@ -1,4 +1,5 @@
-//! Bindings for a guest's optional exports, generated separately so that it may have any subset.
+//! Bindings for a guest's optional exports. Each is generated separately, so that a guest can
+//! implement any subset of them.
 
 #![allow(
     missing_docs,

@@ -60,11 +60,12 @@ pub(super) fn hash_map_seed(variant: u64) -> (u64, u64) {
     (half(0), half(1))
 }
 
-/// The kind of guest call. It gives calls with the same `Scope` different random streams.
+/// The kind of guest call. Calls of different kinds get different random streams, even if their
+/// `Scope` is the same.
 #[derive(Clone, Copy)]
 enum Call {
     Command,
-    /// A later page of a coverage command, by the hash of its cursor.
+    /// A call for a coverage command's second or later page. Holds the hash of the page's cursor.
     Page(u64),
     /// A call of `init` or a lifecycle hook, where a guest may seed its own random generator.
     Lifecycle,

@@ -35,7 +35,7 @@ pub enum Refusal {
         /// The limit.
         max: usize,
     },
-    /// The key hashes to another range.
+    /// The key is outside the range on which the command runs.
     #[error(
         "key {key:?} belongs to partition {there}, but this command runs on partition {here}; \
          give the keys the same {{tag}} to store them together"
@@ -65,10 +65,10 @@ pub enum Refusal {
          host 0.1.1 on every member; see `host cluster status`"
     )]
     ExpiryUnavailable,
-    /// The command wrote although its descriptor declares it read-only.
+    /// The command tried to write, but the descriptor declares it read-only.
     #[error("this command was declared as one that does not write")]
     ReadOnly,
-    /// The budget of host calls is used up.
+    /// The command exceeded its limit of host calls.
     #[error("the command made more than {max} calls to the host (host_calls_max)")]
     TooManyCalls {
         /// The limit.
@@ -107,7 +107,7 @@ pub enum Refusal {
         /// The newest schema that the version reads.
         to: u32,
     },
-    /// Counting a partition's rows exceeded the command's budget.
+    /// Counting a partition's rows exceeded the command's time budget.
     #[error("counting rows exceeded the command's time budget")]
     Overrun,
     /// A value changes when it is migrated up and back down, so a rollback would lose data.

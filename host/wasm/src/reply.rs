@@ -11,8 +11,9 @@ const RESP3: Protocol = Protocol::Resp3;
 /// Deepest nesting of a reply.
 const DEPTH_MAX: usize = 32;
 
-/// Appends the nodes to `out` as RESP3. Fails unless they are exactly `values` values (any number
-/// if none is given), well-formed and within `bytes_max`. Returns the number of values.
+/// Appends `nodes` to `out` as RESP3, and returns the number of top-level values. Fails if the
+/// nodes are malformed, if the output exceeds `bytes_max`, or if `values` is set and differs from
+/// that number.
 pub(super) fn encode(
     nodes: &[Node],
     values: Option<usize>,
@@ -38,8 +39,8 @@ pub(super) fn encode(
             }
             continue;
         }
-        // Counts the finished value in its enclosing aggregate, and closes every aggregate of which
-        // it was the last member.
+        // A value is complete. Decrement the enclosing aggregate's count of remaining members. An
+        // aggregate that reaches zero is complete too, so repeat for its parent.
         while let Some(rest) = open.last_mut() {
             *rest -= 1;
             if *rest > 0 {
@@ -62,7 +63,7 @@ pub(super) fn encode(
     }
 }
 
-/// Writes one node, and returns its number of members if it is an aggregate, or else 0.
+/// Writes one node. Returns the number of members for an aggregate, and 0 for any other node.
 fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
     let members = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
     match node {

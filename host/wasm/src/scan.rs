@@ -78,7 +78,8 @@ where
         Ok(next)
     }
 
-    /// Visits rows from `reached` on, or from just after it if that row was already `seen`.
+    /// Visits rows starting at the cursor `self.reached`. Skips the row at that cursor if `seen` is
+    /// set.
     fn read(
         &mut self,
         replica: &mut Replica,

@@ -4,8 +4,8 @@ use vnode_ring::Object;
 
 use super::Limits;
 
-/// A key's siblings may take at most the guest's memory limit divided by this number, because
-/// building a reply copies them several times.
+/// The total size of a key's siblings is limited to the guest's memory limit divided by this
+/// number. The margin is needed because building a reply copies the siblings several times.
 const MEMORY_SHARE: usize = 8;
 
 #[derive(Debug, thiserror::Error)]

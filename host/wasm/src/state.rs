@@ -1,11 +1,14 @@
 //! The host's state for one vnode: its [`Replica`], the running command's transaction, and limits.
 //!
-//! The state outlives the guest's instances: a trap discards the guest's memory and keeps this.
+//! The state outlives the guest's instances: a trap discards the guest's memory but not this state.
 //! Nothing reaches the store before [`VnodeState::commit`]. The typed interface buffers its writes
-//! in [`transaction`], while the batch interface stages them directly in the replica. [`dry_run`]
-//! lets a second guest run on the same rows without changing them. [`expiry`] has deadlines,
-//! [`range`] ordered reads within a tag, and [`deferred`] timers, messages and publications.
-//! [`savepoint`] lets several commands share one commit.
+//! in [`transaction`], while the batch interface stages them directly in the replica.
+//!
+//! - [`dry_run`] lets a second guest run on the same rows without changing them.
+//! - [`expiry`] implements deadlines.
+//! - [`range`] implements ordered reads within a tag.
+//! - [`deferred`] collects timers, messages and publications.
+//! - [`savepoint`] lets several commands share one commit.
 
 mod deferred;
 mod dry_run;
@@ -92,7 +95,7 @@ pub struct VnodeState {
     placement: Placement,
     node: Arc<str>,
     scope: Scope,
-    /// The running call has commands of several vnodes.
+    /// Whether the running guest call contains commands from several vnodes.
     shared: bool,
     pub(super) random: Random,
     /// Selects the order of the guest's hash maps.
@@ -119,7 +122,7 @@ pub struct VnodeState {
 }
 
 impl VnodeState {
-    /// The state of the vnode that serves `partition` on `node` with the rows of `store`.
+    /// Creates the state of the vnode for `partition` on `node`. `store` holds its rows.
     pub fn new(
         values: Values,
         placement: Placement,
@@ -162,7 +165,7 @@ impl VnodeState {
         &self.replica
     }
 
-    /// The vnode's rows, for work between commands that needs no guest.
+    /// Mutable access to the vnode's replica, for work that runs between commands without a guest.
     #[inline]
     pub fn replica_mut(&mut self) -> &mut Replica {
         &mut self.replica
@@ -195,7 +198,7 @@ impl VnodeState {
         self.replica.ring_size()
     }
 
-    /// The partition served.
+    /// The partition that this vnode serves.
     #[inline]
     pub fn partition(&self) -> PartitionId {
         self.replica.partition()
@@ -225,7 +228,7 @@ impl VnodeState {
         &self.scope
     }
 
-    /// Sets whether the next call has commands of several vnodes.
+    /// Sets whether the next guest call contains commands from several vnodes.
     #[inline]
     pub fn set_shared(&mut self, shared: bool) {
         self.shared = shared;
@@ -273,7 +276,7 @@ impl VnodeState {
         self.values.waited()
     }
 
-    /// Adds to [`waited`](Self::waited).
+    /// Adds `time` to [`waited`](Self::waited).
     pub(super) fn has_waited(&mut self, time: Duration) {
         self.values.has_waited(time);
     }
@@ -311,7 +314,7 @@ impl VnodeState {
         self.scope = scope;
     }
 
-    /// Counts one call from the guest.
+    /// Counts one host call by the guest. Fails if the command exceeds `host_calls_max`.
     pub(super) fn count_call(&mut self) -> Result<(), Refusal> {
         let max = self.limits().host_calls_max;
         self.calls = self.calls.saturating_add(1);
@@ -361,8 +364,8 @@ impl VnodeState {
         Ok(self.replica.stage(row, update)?)
     }
 
-    /// Stages the merge of a row with another replica's object under the guest's merge policy, and
-    /// notes values that need migrating.
+    /// Merges another replica's object into a row, using the guest's merge policy, and stages the
+    /// result. Records whether any received value needs migration.
     pub fn merge(&mut self, row: RowKey<'_>, object: &[u8]) -> Result<(), Refusal> {
         let policy = self.guest().descriptor().merge;
         let seen = self.replica.merge(row, object, policy)?;

@@ -22,7 +22,7 @@ use super::migration::Migrator;
 use super::optional_exports::Row;
 use super::refusal::Refusal;
 
-/// The number of rows that are migrated within one command budget.
+/// The number of rows in one migration chunk. Each chunk gets the time budget of one command.
 const ROWS_AT_ONCE: usize = 64;
 
 /// The schema constraints that all vnodes of a service share.
@@ -39,7 +39,7 @@ pub struct Schemas {
 }
 
 impl Default for Schemas {
-    /// No constraints, as when there is only one version.
+    /// No constraints, as for a service with only one guest version.
     fn default() -> Schemas {
         Schemas {
             ceiling: AtomicU32::new(u32::MAX),
@@ -97,7 +97,8 @@ impl Values {
     }
 
     /// Creates the converter for a dry run of `guest`. The dry run's writes are compared with the
-    /// serving version's, so they are encoded in a schema no newer than the serving version writes.
+    /// serving version's writes, so their schema is capped at the one that the serving version
+    /// writes.
     pub(super) fn dry_run(&self, guest: Arc<Guest>) -> Values {
         let schema = self.guest.descriptor().schema_writes;
         let schemas = Schemas::default();
@@ -129,7 +130,8 @@ impl Values {
     }
 
     /// Like [`allow`](Self::allow), for a batch call, where only merges and migrations use the
-    /// budget. Skips the clock read if the guest has neither.
+    /// budget. Does nothing if the guest neither merges nor migrates values, to avoid reading the
+    /// clock.
     pub(super) fn allow_values(&mut self, budget: Duration) {
         if self.joins() || self.guest.migration().is_some() {
             self.allow(budget);
@@ -284,7 +286,7 @@ impl Values {
         Ok((ceiling, Some(Cow::Owned(migrated))))
     }
 
-    /// Notes whether another replica has sent a value that background migration must upgrade.
+    /// Records whether another replica has sent a value that background migration must upgrade.
     pub(super) fn note_received(&self, seen: &SchemasSeen<'_>) {
         if self.guest.migration().is_none() {
             return;
@@ -334,9 +336,10 @@ impl Values {
         Ok(migrated)
     }
 
-    /// Upgrades rows to the schema that the guest writes, in chunks of one command budget each.
-    /// Checks that each value is unchanged when converted back to its stored schema. Returns the
-    /// rows that had another schema, with their causal histories unchanged.
+    /// Upgrades rows to the schema that the guest writes. The rows are processed in chunks, and
+    /// each chunk gets the time budget of one command. Checks that each value is unchanged when
+    /// converted back to its stored schema. Returns the upgraded rows, with their causal histories
+    /// unchanged.
     ///
     /// # Errors
     /// If a row cannot be read, upgraded or converted back.

@@ -1,4 +1,5 @@
-//! WASI 0.2 without capabilities: enough for the standard libraries of Rust, Python and JavaScript.
+//! A WASI 0.2 shim that gives no access to the system. It is enough for the standard libraries of
+//! Rust, Python and JavaScript.
 //!
 //! - `cli`: the environment is empty and there is no terminal.
 //! - `io`: stdin is closed, stdout and stderr go to the node's log, and sleeping traps.
@@ -102,7 +103,7 @@ pub(super) fn offers(import: &str) -> bool {
         .is_some_and(|(name, _)| IMPLEMENTED.contains(&name) || denied::covers(name))
 }
 
-/// Adds the shim under the versions that `component` imports.
+/// Adds the WASI shim to `linker`, once for each WASI version that `component` imports.
 pub(super) fn add_to_linker<T: WasiState>(
     linker: &mut Linker<T>,
     component: &Component,

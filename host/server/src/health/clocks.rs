@@ -18,14 +18,14 @@ use crate::observe::query_node;
 
 /// How often the clocks are compared for skew reports.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// How often the members' clocks are compared while this node's time is in doubt. The time is in
-/// doubt before the first check, and while the node ignores its system clock.
+/// How often the members' clocks are compared before this node has verified its time, and while it
+/// ignores its system clock.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Timeout for a clock RPC. A slower reply is too imprecise to use.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// Skew above this limit, after subtracting the measurement error, is reported as a problem.
 const SKEW_MS_MAX: u64 = 1000;
-/// A monotonic clock that, unlike `Instant`, runs on while the machine sleeps.
+/// A monotonic clock that, unlike `Instant`, keeps advancing while the machine is suspended.
 #[cfg(target_os = "linux")]
 const SINCE_BOOT: ClockId = ClockId::Boottime;
 #[cfg(not(target_os = "linux"))]

@@ -1,4 +1,4 @@
-//! Reports this node's problems to the other members each second, for as long as it has any.
+//! Gossips this node's health problems to the other members once a second, while it has problems.
 
 use std::sync::Arc;
 use std::time::Duration;

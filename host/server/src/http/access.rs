@@ -1,7 +1,7 @@
 //! Authentication and authorization middleware for every route.
 //!
-//! `routes` lists the role that each route needs. A handler whose resources are in the body or the
-//! query takes an [`Identity`] and checks them too.
+//! `routes` lists the role that each route needs. If a request names resources in its body or query
+//! string, the handler takes an [`Identity`] and authorizes access to them itself.
 
 mod audit;
 mod routes;

@@ -1,4 +1,5 @@
-//! HTTP routes for backups and exports. A node only streams rows; the CLI writes the destination.
+//! HTTP routes for backups and exports. A node only streams rows; the CLI writes them to the
+//! destination.
 
 pub(super) mod leases;
 pub(super) mod restore;
@@ -120,8 +121,8 @@ fn describe(
     }
 }
 
-/// Returns a warning if enough owners of some causal range are down to form a write quorum.
-/// Acknowledged writes may then exist only on those nodes.
+/// Returns a warning if at least `w` owners of any range of a causal service are down. Acknowledged
+/// writes may then exist only on those nodes.
 fn shortfall(view: &View, settings: &Settings) -> Option<String> {
     let (ring, w) = (view.ring(), settings.w);
     let mut ranges = ring

@@ -176,7 +176,8 @@ async fn uncancellable<T: Send + 'static>(
     ended.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))
 }
 
-/// Returns a requested ring size if this node has the resources for the resize.
+/// Checks that this node has the resources to resize the ring to `partitions`. Returns `partitions`
+/// unchanged.
 fn check_resize_capacity(node: &Shared, partitions: u16) -> Result<u16, Problem> {
     let view = node.runtime().view();
     let present = view.ring().size().get();

@@ -110,8 +110,8 @@ fn resize(resize: &vnode_ring::Resize) -> Resize {
     }
 }
 
-/// Lists the guests that a member serves. The list has the guest of each cluster service, and each
-/// of the member's startup guests that is not in the cluster map yet.
+/// Lists the guests that a member serves: one for each serving service in the cluster map, plus any
+/// guests that the member was started with and that are not in the map yet.
 fn guests(map: &ClusterMap, own: &BTreeMap<String, GuestCard>) -> Vec<MemberGuest> {
     let mut cards = own.clone();
     cards.retain(|name, _| map.services().get(name).is_none());

@@ -39,7 +39,7 @@ use crate::shared::Shared;
 
 /// The hint for a request that exceeds a size limit.
 const SIZE_LIMIT_HINT: &str = "send a smaller request; `host config show` lists the size limits";
-/// Number of stream parts buffered for a slow client.
+/// Number of chunks of a streamed response that are buffered for a slow client.
 const STREAM_PARTS: usize = 4;
 
 /// Run a command
@@ -240,7 +240,7 @@ fn target(node: &Shared, service: &str, command: &str) -> Result<GuestCommand, P
     Ok(target)
 }
 
-/// The text of an `Idempotency-Key`, which some clients send as a quoted string.
+/// Strips the quotes that some clients put around an `Idempotency-Key` value.
 fn unquoted(key: &[u8]) -> &[u8] {
     match key {
         [b'"', text @ .., b'"'] => text,
@@ -248,7 +248,8 @@ fn unquoted(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Converts an error reply to a problem, with an HTTP status and a hint chosen by its code.
+/// Converts an error reply to an HTTP error response. The error code determines the status and the
+/// hint.
 fn refused(code: String, message: String) -> Problem {
     let (status, hint) = match code.as_str() {
         "BUSY" | "TRYAGAIN" | "LOADING" => (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff"),

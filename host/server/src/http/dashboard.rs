@@ -6,7 +6,8 @@ use axum::response::{IntoResponse, Response};
 
 use super::problem::Problem;
 
-/// Allows only this node's own files and API. Trusted Types makes `innerHTML` throw.
+/// The dashboard may load files and call the API only from this node. The Trusted Types directives
+/// make any assignment to `innerHTML` throw.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
@@ -93,7 +94,8 @@ fn respond(path: &str, text: &'static str) -> Response {
         (header::CONTENT_TYPE, media_type),
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        // After an upgrade, a browser must not mix files of two versions.
+        // Make the browser refetch the files, so that it does not mix two versions after an
+        // upgrade.
         (header::CACHE_CONTROL, "no-cache"),
     ];
     (headers, text).into_response()

@@ -149,8 +149,8 @@ fn check_same_guest(removed: &Service, guest: &Guest) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::CONFLICT, detail).hint(hint))
 }
 
-/// Refuses a service if this process lacks the capacity for its instances in addition to the
-/// existing ones.
+/// Refuses to deploy a service if the process limits are too low for its guest instances plus those
+/// of the existing services.
 fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     let view = node.runtime().view();
     let others = node.serving().into_iter().filter(|one| one.name() != name);
@@ -159,8 +159,8 @@ fn check_capacity(node: &Shared, name: &str) -> Result<(), Problem> {
     checked.map_err(|shortage| invalid(shortage.to_string()).hint(shortage.hint()))
 }
 
-/// Refuses to lower `n` or to make a service strong if a replica may still be missing a write after
-/// waiting for `CATCH_UP_WITHIN`.
+/// Refuses to lower `n` or to make a service strong while a replica may be missing a write. Waits
+/// up to `CATCH_UP_WITHIN` for the replicas to catch up.
 async fn check_replicas(node: &Shared, name: &str, change: &Change) -> Result<(), Problem> {
     let service = node
         .runtime()
@@ -333,7 +333,7 @@ fn check_endpoint(url: &str) -> Result<(), Problem> {
     }
 }
 
-/// The component in the body of a request.
+/// Returns the component from a request body, or an error response if the body cannot be read.
 pub(super) fn component(body: Result<Bytes, BytesRejection>) -> Result<Bytes, Problem> {
     body.map_err(|rejection| {
         Problem::new(rejection.status(), rejection.body_text())

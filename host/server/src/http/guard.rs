@@ -47,7 +47,7 @@ pub(super) async fn same_site(State(node): Node, request: Request, next: Next) -
     }
 }
 
-/// The host of `HOST:PORT`.
+/// Returns the `HOST` part of `HOST:PORT`.
 fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn request_is_refused_if_its_host_or_origin_header_names_a_site_that_is_not_allowed() {
+    fn request_is_refused_if_its_host_or_origin_header_is_not_allowed() {
         let cases = [
             (Some("127.0.0.1:7380"), None, true),
             (Some("localhost:7380"), Some("http://localhost:7380"), true),

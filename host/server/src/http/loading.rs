@@ -35,7 +35,7 @@ pub(crate) struct Server {
     config: Config,
     peer_address: String,
     started: SystemTime,
-    /// Why the node does not serve yet.
+    /// Why the node is not ready yet.
     reason: watch::Receiver<String>,
     api: OnceLock<TowerToHyperService<Router>>,
 }

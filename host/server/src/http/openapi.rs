@@ -64,7 +64,8 @@ fn named_members(object: Option<&mut Value>) -> impl Iterator<Item = (&String, &
     object.and_then(Value::as_object_mut).into_iter().flatten()
 }
 
-/// Adds the role that a route needs in a cluster with users.
+/// Adds a `security` entry to an operation. It names the role that the route requires if the
+/// cluster has users.
 fn add_security(operation: &mut Value, method: &str, route: &str) {
     let method = method.to_ascii_uppercase().parse().unwrap_or_default();
     if let (Some(needs), Value::Object(operation)) =

@@ -274,7 +274,7 @@ fn transfers(
 }
 
 /// Describes a change that would spread the replicas over enough nodes and locations. If members
-/// have locations, the text also says in which location new nodes must be.
+/// have locations, the text also says where to add the new nodes.
 fn cure(cure: &Cure, located: bool) -> String {
     match cure {
         Cure::AddNodes { count, location } => {
@@ -357,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plan_advice_to_add_nodes_names_the_location_for_the_new_nodes() {
+    fn plan_advice_says_how_many_nodes_to_add_and_in_which_location() {
         let nodes = |count, location: Option<&str>, located| {
             let location = location.map(str::to_owned);
             cure(&Cure::AddNodes { count, location }, located)

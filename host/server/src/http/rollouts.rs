@@ -80,8 +80,8 @@ pub(super) async fn start_rollout(
         guest.descriptor(),
         guest.stores_from(),
     );
-    // Look for pending tasks that would lose their command. Removing a command always requires
-    // `force`, so the search is skipped for other changes.
+    // Look for pending tasks that call a command which the new version removes. Removing a command
+    // always requires `force`, so skip the search if no change requires it.
     if !changes.needs_force.is_empty() && (query.plan || !query.force) {
         let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
         let why = |tasks| format!("{tasks}; these tasks would become dead letters");

@@ -27,8 +27,9 @@ use crate::open_files::http_connections_max;
 /// Delay before retrying after `accept` fails, usually because file descriptors ran out.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// The deadline for a whole request body, as a multiple of the timeout for each chunk. It allows a
-/// slow component upload, but keeps a trickling client from holding a connection forever.
+/// The deadline for a whole request body, as a multiple of the timeout for each chunk. It is long
+/// enough for a slow component upload, but stops a client from holding a connection forever by
+/// sending very slowly.
 const BODY_TIMEOUT_FACTOR: u32 = 20;
 
 /// Maximum number of open connections beyond the connection limit.
@@ -38,8 +39,9 @@ const OVERFLOW_GRACE: Duration = Duration::from_millis(50);
 
 /// Serves the routes until `end` fires, then finishes the requests in progress.
 ///
-/// A connection beyond the limit gets one read-only request, so idle clients cannot lock out health
-/// checks. A connection that sends no request head within `request_read_timeout` is closed.
+/// A connection beyond the connection limit may still make one read-only request, so idle clients
+/// cannot block health checks. A connection that sends no request headers within
+/// `request_read_timeout` is closed.
 pub(super) async fn serve(
     listener: TcpListener,
     router: Router,

@@ -1,4 +1,5 @@
-//! Starting, reporting and stopping a shadow version. A shadow is local to one node.
+//! HTTP routes that start and stop a shadow run and report its results. A shadow run is local to
+//! one node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -39,7 +39,7 @@ pub(super) async fn stats(
     }))
 }
 
-/// An RFC 3339 time as milliseconds since 1970.
+/// Parses an RFC 3339 time into milliseconds since the Unix epoch.
 fn parse_since(text: &str) -> Result<u64, Problem> {
     let time = humantime::parse_rfc3339_weak(text).map_err(|_| {
         let detail = format!("since: {text:?} is not a time");

@@ -1,4 +1,4 @@
-//! Streams the messages that guests publish as server-sent events.
+//! Streams guests' published messages to clients, using server-sent events.
 
 use std::sync::Arc;
 

@@ -34,8 +34,8 @@ pub(super) async fn list_transfers(State(node): Node) -> Json<api::Transfers> {
     let found = coordinator.transfer_report().cluster_transfers().await;
     let view = coordinator.runtime.view();
     let mut kept = hints::kept(&coordinator.runtime);
-    // Drop hints for partitions that are not in this view's ring, which a concurrent resize can
-    // cause.
+    // Omit hints for partitions that are not in this view's ring. Such hints can exist during a
+    // concurrent resize.
     kept.retain(|hint| view.ring().size().contains(hint.partition));
     let runs = |one: &&TransferStatus| one.state == TransferState::Running;
     Json(api::Transfers {

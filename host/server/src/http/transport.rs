@@ -35,8 +35,9 @@ pub(super) struct OverTls;
 /// The TLS settings of the HTTP listener, and the peer address that it reports.
 pub(super) struct Transport {
     pub(super) tls: Option<ListenerTls>,
-    /// This node's peer address. It is included when a plaintext request is refused, so that a
-    /// joining node without the HTTP listener's CA can still find the peer port.
+    /// This node's peer address. It is sent in the response that refuses a plaintext request. A
+    /// joining node can then find the peer port even if it lacks the HTTP listener's CA
+    /// certificate.
     pub(super) peer_address: String,
 }
 

@@ -1,4 +1,4 @@
-//! The expiry of the node's certificates.
+//! The metric that reports when the node's certificates expire.
 
 use std::fmt;
 

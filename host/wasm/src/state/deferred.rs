@@ -17,8 +17,8 @@ use crate::{Refusal, TypedCommand};
 
 /// The maximum number of effects per command.
 const EFFECTS_MAX: usize = 1024;
-/// The maximum number of queued messages from one tag to one receiver, or requests to one URL,
-/// including dead letters.
+/// The maximum length of a queue, including its dead letters. A queue holds one tag's messages to
+/// one receiver, or its HTTP requests to one URL.
 const QUEUE_MAX: usize = 1000;
 /// The higher queue limit that applies while a backup pauses message delivery, so that a backup
 /// does not make commands fail.
@@ -78,8 +78,8 @@ pub(super) struct Deferrals {
     ran_for: Option<TaskVersion>,
     /// The message that caused the command.
     cause: Option<Cause>,
-    /// The uncommitted effects, each with its tag's hash, which may differ among commands that
-    /// share a commit.
+    /// The uncommitted effects, each with the hash of its tag. Commands that share a commit may
+    /// have different tags.
     pub(super) pending: Vec<(u64, Deferred)>,
     /// The effects of the last commit.
     committed: Vec<Deferred>,
@@ -107,7 +107,8 @@ fn check_size(what: &'static str, size: usize, max: usize) -> Result<(), EffectE
     }
 }
 
-/// Parses a URL as the HTTP client will, so that no request is stored that can never be made.
+/// Parses a URL the same way as the HTTP client, so that a request that can never be sent is not
+/// stored.
 fn check_url(url: &str) -> Result<(), EffectError> {
     let why = match url.parse::<http::Uri>() {
         _ if !url.bytes().all(|byte| byte.is_ascii_graphic()) => {
@@ -144,8 +145,8 @@ fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
 }
 
 impl VnodeState {
-    /// Records the tags of a command that has just begun, so that it can have effects or block on
-    /// them.
+    /// Records the tags of a command that has just begun. They determine where its effects are
+    /// stored and which tags it may block on.
     pub(crate) fn allow_effects(&mut self, command: &TypedCommand) {
         self.deferrals.owner = None;
         self.deferrals.awaitable.clear();
@@ -265,7 +266,8 @@ impl VnodeState {
         Some(timeout_ms)
     }
 
-    /// Makes the running command's commit complete a task of its tag.
+    /// Marks `task` to be completed when the running command commits. The task belongs to the
+    /// command's tag.
     pub fn complete_task(&mut self, task: TaskVersion) {
         self.deferrals.ran_for = Some(task);
     }

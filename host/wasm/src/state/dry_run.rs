@@ -13,7 +13,7 @@ use vnode_store::{Engine, RowKey, StoreError};
 use super::VnodeState;
 use crate::{Guest, Refusal};
 
-/// The keys that a command wrote, each with its values, latest first. A deleted key has none.
+/// The keys that a command wrote, each with its values, latest first. A deleted key has no values.
 pub type Written = Vec<(Vec<u8>, Vec<Vec<u8>>)>;
 
 impl VnodeState {

@@ -79,7 +79,7 @@ impl VnodeState {
         Ok(matches!(life, Life::Until(_)))
     }
 
-    /// The schema and bytes to store for a write; no bytes for a delete.
+    /// Returns the schema and bytes to store for a write. The bytes are `None` for a delete.
     #[inline]
     pub(super) fn encode_write<'a>(
         &mut self,
@@ -109,13 +109,13 @@ impl VnodeState {
         Ok((schema, value.map(|value| Cow::Owned(value.into_owned()))))
     }
 
-    /// The deadlines among the [pending writes](Self::pending_writes).
+    /// The lifetimes of the [pending writes](Self::pending_writes) that have a deadline.
     pub fn pending_lifetimes(&self) -> Lifetimes {
         let writes = self.writes.iter();
         lifetimes(writes.map(|(at, write)| (cursor::row(at).key, write.object.as_slice())))
     }
 
-    /// The deadlines among the writes of the last commit.
+    /// The lifetimes of the last commit's writes that have a deadline.
     pub fn committed_lifetimes(&self) -> Lifetimes {
         let changes = self.replica.committed().changes();
         lifetimes(changes.filter_map(|change| Some((change.row.key, change.object?))))

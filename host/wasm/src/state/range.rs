@@ -12,7 +12,7 @@ use crate::Refusal;
 
 /// The maximum number of stored rows that one page examines, including deleted and expired ones.
 const PAGE_ROWS_MAX: usize = 10_000;
-/// A page ends with the row that takes it past this many bytes.
+/// The size limit of a page, in bytes. The row that exceeds it is the last row of the page.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The keys from `start` up to, but not including, `end`. All these keys have the same hash.
@@ -175,9 +175,9 @@ impl VnodeState {
         Ok((rows.len(), rest))
     }
 
-    /// Reads committed rows from the start of a range until `limit` of them are live, and returns
-    /// their keys and objects without tombstones. Also returns the last key examined, or `None` if
-    /// the range has ended.
+    /// Reads committed rows from the start of a range until it has found `limit` live rows. Returns
+    /// the keys and objects read, skipping tombstones. Also returns the last key examined, or
+    /// `None` if the end of the range was reached.
     fn stored_rows(
         &mut self,
         range: &KeyRange,

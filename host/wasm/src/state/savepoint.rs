@@ -1,10 +1,11 @@
-//! Undoes one command among several that share a commit.
+//! Savepoints: roll back a single command when several commands share a commit.
 
 use super::{VnodeState, Write};
 
 /// The uncommitted state before a command.
 pub(super) struct Savepoint {
-    /// The buffer entries that writes since the savepoint have replaced, oldest first.
+    /// The undo log, oldest first: the previous write buffer entry for each write since the
+    /// savepoint.
     pub(super) replaced: Vec<(Vec<u8>, Option<Write>)>,
     effects: usize,
 }

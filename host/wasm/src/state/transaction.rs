@@ -233,11 +233,13 @@ impl VnodeState {
     }
 }
 
-/// The context of a writer that had seen `context` and has just written `dot` to `object`.
+/// Returns a client's new causal context after it has written `dot` to `object`. `context` is what
+/// the client had seen before the write.
 ///
 /// A context covers all dots of an actor up to a sequence number. If there are siblings, adding the
-/// new dot could cover them too, and the writer's next write would drop them unseen. In that case
-/// the dot is returned separately. Concurrent deletes do not count: dropping one loses nothing.
+/// new dot could cover them too. The client's next write would then overwrite siblings that it has
+/// never read. In that case the dot is returned separately. Concurrent deletes do not count as
+/// siblings, because overwriting one loses no data.
 fn seen_now(object: &Object, context: &Context, dot: Dot) -> ClientContext {
     match object.live().nth(1) {
         None => ClientContext::from(object.context().clone()),

@@ -1,10 +1,10 @@
-//! Files, sockets and HTTP. Interpreters import these interfaces whether or not the guest's code
-//! uses them. They are therefore linked, and every access fails with the interface's own
-//! "permission denied".
+//! Stubs that deny access to files, sockets and HTTP. Interpreters import these interfaces whether
+//! or not the guest's code uses them. They are therefore linked, and every access fails with the
+//! interface's own "permission denied" error.
 //!
-//! Each function's result is derived from its result type, so no function can be overlooked. A
-//! function that cannot report a denial returns an empty value, so that a library proceeds to a
-//! function that can.
+//! Each stub's result is derived from the function's result type, so no function can be overlooked.
+//! A function that cannot return an error returns an empty value. The guest's library then
+//! continues until it calls a function that returns the error.
 
 use wasmtime::component::types::Type;
 use wasmtime::component::{LinkerInstance, Val};
@@ -70,7 +70,8 @@ fn denial(error: &Type) -> Option<Val> {
     }
 }
 
-/// Drops the handles among `params`. wasmtime traps if a borrowed one outlives the call.
+/// Drops the resource handles in `params`, because wasmtime traps if a borrowed handle outlives the
+/// call.
 fn release(mut store: impl AsContextMut, params: &[Val]) -> Result<()> {
     for param in params {
         let param = match param {

@@ -1,4 +1,4 @@
-//! `wasi:io`: streams that never block, and pollables that are ready now or never.
+//! `wasi:io`: streams that never block, and pollables that are either always ready or never ready.
 
 use wasmtime::component::{ComponentType, Linker, LinkerInstance, Lower};
 use wasmtime::{Error, Result, StoreContextMut};
@@ -46,8 +46,8 @@ fn ready<T: WasiState>(mut store: StoreContextMut<'_, T>, all: &[Handle]) -> Res
     let ready = (0..).zip(all).filter(|(_, one)| !Kind::Timer.is(one));
     let ready: Vec<u32> = ready.map(|(position, _)| position).collect();
     if ready.is_empty() {
-        // A trap's message is taken from stderr if there is any, so the reason is written there
-        // too.
+        // If the guest has written to stderr, that output becomes the trap's message. Write the
+        // reason to stderr too, so that the message includes it.
         let state = store.data_mut();
         state.print(Stream::Stderr, CANNOT_SLEEP.as_bytes());
         return Err(Error::msg(CANNOT_SLEEP));

@@ -1,4 +1,4 @@
-//! The log line of an administrative or refused request.
+//! Audit logging of administrative requests and refused requests.
 
 use std::net::IpAddr;
 

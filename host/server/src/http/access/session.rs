@@ -1,6 +1,7 @@
 //! The dashboard's login: a password is exchanged for a cookie that scripts cannot read.
 //!
-//! `SameSite` and the check of `Origin` in `guard` keep other sites from using the cookie.
+//! Other sites cannot use the cookie, because it has the `SameSite` attribute and the `guard`
+//! module checks the `Origin` header.
 
 use axum::Json;
 use axum::extract::{FromRequest, Request, State};
@@ -52,7 +53,7 @@ pub(in crate::http) async fn log_in(
     let (client, headers) = (super::address(&parts), parts.headers.clone());
     let JsonBody::<Login>(login) = JsonBody::from_request(Request::from_parts(parts, body), &())
         .await
-        // The parser's error could quote the password.
+        // Discard the parser's error, because it could contain the password.
         .map_err(|_| {
             Problem::new(
                 StatusCode::UNPROCESSABLE_ENTITY,

@@ -1,4 +1,4 @@
-//! Describes rollouts and versions in the types of the API.
+//! Converts rollouts and guest versions to the API's response types.
 
 use std::collections::BTreeMap;
 
