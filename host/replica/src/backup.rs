@@ -22,17 +22,17 @@ const PAGE_BYTES: usize = 64 * 1024;
 const CHANGED_BYTES: usize = 1024 * 1024;
 /// The maximum number of backup readers for which a replica tracks changed rows at one time.
 const WATCHES_MAX: usize = 4;
-/// Change tracking for a backup reader stops if the cursors of the rows changed between two pages
-/// exceed this many bytes, counting duplicates. This also cleans up after a reader that has
-/// disappeared.
+/// The limit on the total size of the cursors that a change tracker records between two pages,
+/// counting duplicates. A tracker that exceeds it is dropped. This also frees the tracker of a
+/// backup reader that has disappeared.
 const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A request for a page of rows.
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Read {
-    /// The cursor of the first row.
+    /// The cursor at which the page starts, inclusive.
     pub from: Vec<u8>,
-    /// The last hash of the span.
+    /// The hash at which the span ends, inclusive.
     pub to_hash: u64,
     /// The reader's id and the page number, if the replica should track changes to the span between
     /// pages. Page 0 starts the tracking.
@@ -120,8 +120,8 @@ impl Replica {
         let Some(mut watch) = watch.filter(fits) else {
             return Ok(None);
         };
-        // Changed rows from `read.from` on need no tracking: the scan will read their current
-        // state.
+        // Stop tracking the rows at or after `read.from`. The scan has yet to read them, so it will
+        // see their current state.
         drop(watch.changed.split_off(&read.from));
         let changed = self.take_changed_rows(&mut watch.changed)?;
         let mut page = match watch.changed.is_empty() {
@@ -187,8 +187,8 @@ impl Replica {
         })
     }
 
-    /// Stages a row of a backup with its causal history. A strong replica overwrites and a causal
-    /// one merges, so repeating the call is safe.
+    /// Stages a row that is restored from a backup, keeping its causal history. The call is
+    /// idempotent: a strong replica overwrites the stored row, and a causal replica merges with it.
     pub fn stage_restored(
         &mut self,
         row: RowKey<'_>,
@@ -219,7 +219,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Stages a new write that gives a row the values of `object`.
+    /// Stages an imported row as a new write with the values of `object`.
     pub fn stage_imported(
         &mut self,
         row: RowKey<'_>,

@@ -60,8 +60,9 @@ impl ChangeTracker {
         }
     }
 
-    /// Takes changed rows, unconfirmed ones included, for as long as `wants` returns true. Returns
-    /// whether none are left, or `None` if the changes are unknown.
+    /// Marks changed rows as taken for as long as `wants` returns true. Rows that were taken
+    /// earlier but not confirmed are offered again. Returns whether all changed rows were taken, or
+    /// `None` if tracking is off or has overflowed.
     ///
     /// # Errors
     /// Propagates errors from `wants`; nothing is taken then.

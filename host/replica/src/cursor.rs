@@ -1,4 +1,5 @@
-//! A row's position in a scan as bytes: the hash (8 bytes, big-endian), then the key.
+//! Scan cursors. A cursor encodes a row's position as its hash (8 bytes, big-endian) followed by
+//! its key.
 //!
 //! Cursors sort like the rows that they name. They are sent to other nodes and given to guests, so
 //! the encoding must not change.

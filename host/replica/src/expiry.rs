@@ -54,7 +54,7 @@ impl ExpirySchedule {
 #[derive(Default)]
 pub(crate) struct Expiry {
     schedule: Arc<ExpirySchedule>,
-    /// The earliest deadline that was scheduled since the last sweep began.
+    /// The earliest time for which an expiry scan has been scheduled since the last scan began.
     earliest_ms: Option<u64>,
     /// The cursor of the running sweep; empty between sweeps.
     reached: Vec<u8>,
@@ -64,7 +64,8 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// Schedules a sweep for the deadlines in a batch that is about to be applied.
+    /// Schedules an expiry scan for the earliest row deadline in `batch`, which is about to be
+    /// applied.
     pub(crate) fn note_batch(&mut self, partition: PartitionId, batch: &Batch) {
         let objects = batch.changes().filter_map(|change| change.object);
         for object in objects.filter_map(|object| ObjectRef::parse(object).ok()) {
@@ -88,7 +89,7 @@ impl Expiry {
 }
 
 impl Replica {
-    /// Reports the deadlines of later writes to `schedule`.
+    /// Sets the schedule to which this replica adds the expiry deadlines of future writes.
     pub fn schedule_expiry_in(&mut self, schedule: Arc<ExpirySchedule>) {
         self.expiry.schedule = schedule;
     }

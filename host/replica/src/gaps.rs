@@ -97,7 +97,7 @@ impl Gaps {
     }
 
     /// A bit mask of the ranges for which `partition` is an idle alias. Bit `i` stands for the
-    /// range in whose preference list the partition has index `i`.
+    /// range that is `i` places before `partition` on the ring.
     pub fn idle_positions(&self, size: RingSize, partition: PartitionId) -> u8 {
         let is_idle = |at: &u16| self.is_idle(partition, size.before(partition, *at));
         (1..8).filter(is_idle).fold(0, |bits, at| bits | 1 << at)

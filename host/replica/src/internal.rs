@@ -103,11 +103,12 @@ impl Replica {
             .put_with(row, UNCOUNTED, |out| encode_successor(None, version, out))
     }
 
-    /// Stages a new version of an internal row, which replicates in either mode. `None` deletes it.
+    /// Stages a new version of an internal row. The write is replicated in both causal and strong
+    /// mode. A `value` of `None` deletes the row.
     ///
-    /// Its timestamp is exactly `now_ms`, even if the previous one is later: timestamps order
-    /// nothing here, and the task index uses them to recognise rows written while a clock was
-    /// ahead.
+    /// The version's timestamp is exactly `now_ms`, even if the previous version has a later one.
+    /// Timestamps do not order the versions of internal rows. The task index uses them to recognise
+    /// rows that were written while a clock was ahead.
     pub(crate) fn update_internal(
         &mut self,
         row: RowKey<'_>,

@@ -1,4 +1,5 @@
-//! Counts the keys of a range and their deadlines, for as long as the count is being read.
+//! Counts a range's keys and sums their expiry deadlines. A count is maintained only while it has
+//! readers.
 //!
 //! A [`KeyCounter`] is filled by an incremental scan, and every commit updates the scanned part.
 //! That costs a read for each write, so an unused counter is dropped.
@@ -35,7 +36,7 @@ pub struct KeyCount {
 }
 
 impl KeyCount {
-    /// The count of one range that has not been scanned.
+    /// The placeholder count for one range that has not been scanned.
     pub const UNKNOWN: KeyCount = KeyCount {
         keys: 0,
         expiring: 0,
@@ -83,7 +84,7 @@ impl KeyCount {
     }
 }
 
-/// The running count of one range in one replica, which any thread can read.
+/// The incrementally updated key count of one range in one replica. Any thread can read it.
 ///
 /// Keep only a weak reference: the replica drops a counter that it no longer updates.
 #[derive(Default)]

@@ -3,20 +3,21 @@
 //! A [`Replica`] owns the partition's store. Changes are staged in a write batch and applied by
 //! [`Replica::commit`]. Values are opaque bytes here, so nothing in this crate needs a guest.
 //!
-//! - `replica` has the type, the staging of local writes and the commit.
+//! - `replica` defines [`Replica`], and stages and commits local writes.
 //! - `writer` gives each local write its dot and timestamp.
 //! - `merge` stages the merges and conditional removals that other replicas request.
-//! - `read` answers their queries: digests, pages of rows, tombstones and tree leaves.
+//! - `read` answers other replicas' queries: digests, pages of rows, tombstones and tree leaves.
 //! - `trees` keeps the hash trees for anti-entropy, and `changes` tracks writes during a resize.
-//! - `tags` has the digests by which a quorum read covers all rows of a tag.
+//! - `tags` computes digests over all rows of a tag, which quorum reads compare.
 //! - `expiry` frees the rows whose deadlines have passed.
 //! - [`tasks`] stores timers and messages, and `watch` reports changes that commands wait for.
 //! - `key_counts` counts keys and deadlines for `INFO`, and `range_counters` feeds the metrics.
 //! - `surplus` detects rows of ranges that the partition does not replicate.
-//! - `log`, `overwrite`, `memo` and `internal` serve strong services: positions, copying without
-//!   merging, stored replies for safe retries, and the rows that hold those.
-//! - `backup` reads rows for a backup, and stages those of a restore.
-//! - `id` and `gaps` name replicas and list those that are incomplete or aliases.
+//! - `log` tracks a strong service's log position, and `overwrite` copies its rows without merging.
+//! - `memo` stores replies, so that retries in a strong service are safe.
+//! - `internal` implements the hidden rows that hold log positions and stored replies.
+//! - `backup` reads rows for a backup, and stages the rows of a restore.
+//! - `id` identifies replicas, and `gaps` lists those that are incomplete or are aliases.
 
 mod backup;
 mod changes;

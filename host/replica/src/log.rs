@@ -1,4 +1,5 @@
-//! The replica of a strong service: it holds one range, and every commit has a position.
+//! A replica in strong mode. It stores a single range, and every commit has a position in the
+//! replication log.
 
 use std::mem;
 
@@ -89,7 +90,7 @@ impl Replica {
         self.commit().map(drop)
     }
 
-    /// Allows commands to commit in `term`; `None` forbids commits.
+    /// Sets the term in which commands commit. With `None`, commands cannot commit.
     pub fn set_term(&mut self, term: Option<u64>) {
         if let Some(log) = &mut self.log {
             log.term = term;
@@ -106,7 +107,7 @@ impl Replica {
         self.log.iter_mut().flat_map(|log| log.written.drain(..))
     }
 
-    /// The position of the next log entry; `None` unless commands may commit.
+    /// The position of the next log entry, or `None` if commands cannot commit at present.
     pub(crate) fn next_position(&self) -> Option<Position> {
         let log = self.log.as_ref()?;
         Some(log.position?.next(log.term?))

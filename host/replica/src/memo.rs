@@ -1,8 +1,9 @@
-//! Stored replies (*memos*): the first reply to a command with an idempotency token, stored in the
-//! command's own write batch.
+//! Stored replies (*memos*). When a command with an idempotency token first runs, its reply is
+//! stored in the same write batch as its changes.
 //!
-//! Expiry does not use the wall clock. A stored reply carries the position of its log entry, and a
-//! primary removes it once it has known that position for long enough by its monotonic clock.
+//! Expiry does not use the wall clock. A stored reply records the position of its log entry. The
+//! primary removes the reply once the retention period has passed, on its monotonic clock, since it
+//! saw the log reach that position.
 
 use std::ops::{Bound, ControlFlow};
 use std::time::{Duration, Instant};

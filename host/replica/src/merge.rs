@@ -66,8 +66,9 @@ impl Replica {
 
     /// Stages the removal of a row if it still has this digest, and switches to a new actor.
     ///
-    /// Other replicas keep what the old actor wrote to the key. A later write by the same actor
-    /// would cover those versions without having seen them (riak_kv issue 679).
+    /// Other replicas still hold the versions that the old actor wrote to the key. If that actor
+    /// wrote the key again, its causal context would wrongly supersede those versions (riak_kv
+    /// issue 679).
     pub fn forget(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
         if let Some(object) = self.store.get(row)? {
             let object = ObjectRef::parse(object)?;
@@ -86,8 +87,8 @@ impl Replica {
     pub fn reap(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
         if let Some(object) = self.store.get(row)? {
             let object = ObjectRef::parse(object)?;
-            // Also accept a value with a deadline: another replica may see it as a tombstone
-            // already, while this replica has not freed it yet.
+            // Also remove a value that has an expiry deadline. Another replica may already treat it
+            // as a tombstone, although this replica has not freed it yet.
             let is_mortal = !matches!(object.life(0, true), Life::Until(None));
             if is_mortal && object.digest() == digest {
                 self.staged.remove(row, counts(row.key, &object))?;

@@ -21,7 +21,8 @@ impl Replica {
         self.store.misses().map_or(0, |misses| misses.count())
     }
 
-    /// Lets reads block on the disk again, and returns the loads that the failed reads need.
+    /// Lets reads block on the disk again. Returns the disk loads that must run before the failed
+    /// reads can be retried.
     pub fn take_misses(&mut self) -> Vec<Load> {
         self.store.misses().map(Misses::take).unwrap_or_default()
     }

@@ -106,7 +106,7 @@ impl Rows for Replica {
 }
 
 impl Replica {
-    /// The span of the range that a strong replica holds.
+    /// A span that covers this strong replica's entire hash range.
     pub fn whole_range(&self) -> Span {
         let (first, last) = self.ring_size.hash_range(self.partition);
         hash_span(first, last)
@@ -209,8 +209,8 @@ impl Replica {
             || self.drop_rows(REMOVALS_MAX)? == vnode_store::Page::Last)
     }
 
-    /// Removes one batch of the rows of other ranges, which are left from when the service was
-    /// causal.
+    /// Removes one batch of rows that lie outside this replica's range. Such rows are left over
+    /// from when the service was causal.
     pub fn discard_surplus(&mut self) -> Result<(), StoreError> {
         let own = self.whole_range();
         let before = Span {
@@ -285,7 +285,8 @@ fn scan_of(span: &Span, to_hash: u64) -> Scan<'_> {
     }
 }
 
-/// Whether a row lies in a span, given that it is not before the span's start.
+/// Whether `row` lies in `span`. Only the upper bound is checked, so the row must not be before the
+/// span's start.
 fn contains(span: &Span, row: RowKey<'_>) -> bool {
     span.until
         .as_ref()

@@ -53,8 +53,9 @@ impl Replica {
         })
     }
 
-    /// Reads a page of rows of all ranges, in ring order. The rows are also added to incomplete
-    /// hash trees, to save those a scan.
+    /// Reads one page of the partition's rows in ring order, across all its ranges. The rows are
+    /// also added to any hash trees that are still being built, so that those trees need not scan
+    /// them again.
     pub fn page(
         &mut self,
         from: &[u8],
@@ -81,8 +82,8 @@ impl Replica {
         Ok((rows, next))
     }
 
-    /// A page of the tombstones in `range` whose last value was deleted or expired before
-    /// `before_ms`.
+    /// Lists one page of the tombstones in `range`. A tombstone is included only if its key's last
+    /// value was deleted or expired before `before_ms`.
     pub fn tombstones(
         &mut self,
         range: PartitionId,
@@ -119,7 +120,7 @@ impl Replica {
         self.trees.leaves(range, self.store.as_mut())
     }
 
-    /// A page of the rows under one leaf of a range's hash tree.
+    /// Lists one page of digests for the rows that belong to `leaf` in the hash tree of `range`.
     pub fn leaf(
         &mut self,
         range: PartitionId,

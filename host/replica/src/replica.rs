@@ -66,7 +66,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// The replica of `partition` with the rows of `store`, where each key has `n` replicas.
+    /// Creates the replica of `partition`, backed by `store`. `n` is the replication factor.
     pub fn new(
         ring_size: RingSize,
         partition: PartitionId,
@@ -130,8 +130,8 @@ impl Replica {
         self.writer.actor()
     }
 
-    /// The dot that was reserved when the replica was opened. It is different each time that any
-    /// replica is opened.
+    /// The dot that was reserved when the replica was opened. It is unique across replicas and
+    /// across reopenings.
     pub fn first_dot(&self) -> vnode_store::Dot {
         self.first_dot
     }

@@ -39,7 +39,8 @@ struct Values {
 }
 
 impl Values {
-    /// `None` for a tombstone.
+    /// Summarizes the values of an encoded object. Returns `None` for a tombstone or an unreadable
+    /// object.
     fn of(object: &[u8]) -> Option<Values> {
         let object = ObjectRef::parse(object).ok()?;
         let versions = object.versions();

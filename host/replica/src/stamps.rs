@@ -26,8 +26,8 @@ pub struct Stamp {
     number: u64,
 }
 
-/// The current watch version numbers, by hash and key digest; a digest of `None` means the whole
-/// tag.
+/// The current watch version numbers, keyed by row hash and key digest. An entry without a key
+/// digest covers the whole tag.
 #[derive(Default)]
 pub(crate) struct Stamps {
     numbers: BTreeMap<(u64, Option<u64>), u64>,

@@ -22,7 +22,7 @@ impl Replica {
     }
 
     /// A bit mask of the ranges for which this partition is an idle alias. Bit `i` stands for the
-    /// range in whose preference list the partition has index `i`.
+    /// range that is `i` places before this partition on the ring.
     pub fn idle_positions(&self) -> u8 {
         self.idle
     }
@@ -55,7 +55,8 @@ impl Replica {
                 });
     }
 
-    /// Whether all rows belong to the range of which this partition is the first replica.
+    /// Whether the store holds rows of only one range: the one whose preference list starts at this
+    /// partition.
     pub(crate) fn holds_one_range(&self) -> bool {
         !self.surplus && !(1..self.n).any(|position| self.stores(position))
     }
@@ -71,7 +72,8 @@ impl Replica {
         position < self.n && self.idle.unbounded_shr(position.into()) & 1 == 0
     }
 
-    /// The hash of the first readable row from `hash` on.
+    /// The hash of the first row at or after `hash`, skipping the log position row. Returns `None`
+    /// if there is no such row or the scan fails.
     fn first_hash(&mut self, hash: u64) -> Option<u64> {
         let scan = Scan {
             from: Bound::Included(RowKey { hash, key: b"" }),

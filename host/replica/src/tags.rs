@@ -1,8 +1,8 @@
 //! Tag digests, which show a coordinating replica whether it has missed writes to any row of a tag.
 //!
-//! A digest covers the causal contexts of a tag's rows, except the entries of the coordinating
-//! replica's own actor. That replica has all of its own writes, and those still in flight to
-//! another replica must not count as a difference.
+//! A digest covers the causal contexts of a tag's rows, but omits the coordinating replica's own
+//! actor. The coordinating replica cannot have missed its own writes. Including them would make the
+//! digests differ while those writes are still being replicated.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -68,8 +68,8 @@ impl TagDigests {
 }
 
 impl Replica {
-    /// The digest of what actors other than `actor` have written to the rows with this hash; 0 if
-    /// they have written nothing.
+    /// The digest of the rows with this hash, ignoring the writes of `actor`. It is 0 if no other
+    /// actor has written to those rows.
     pub fn tag_digest(&mut self, hash: u64, actor: u64) -> Result<u64, StoreError> {
         if let Some(cached) = self.tags.0.get(&(hash, actor)) {
             return Ok(cached.digest);

@@ -69,8 +69,8 @@ pub struct StoredTask {
 pub enum Settlement {
     /// The task ran successfully.
     Succeeded,
-    /// An attempt has failed with this error. If the task itself was at fault, the second field is
-    /// the number of such failures after which the task becomes a dead letter.
+    /// An attempt failed with this error. The second field is set only if the task itself caused
+    /// the failure. It is the number of such failures after which the task becomes a dead letter.
     Failed(String, Option<u32>),
     /// An operator retries a dead letter. A message goes to the end of its queue.
     Revived,
@@ -119,9 +119,9 @@ impl Replica {
         Ok(self.task_at(version)?.is_some())
     }
 
-    /// Stages the timers, messages and HTTP requests that a command requested. `of` has the hash of
-    /// the command's tag, and the task that triggered the command, if any. That task is marked as
-    /// succeeded, unless the command replaced or cancelled it.
+    /// Stages the timers, messages and HTTP requests that a command created. `of` is a pair: the
+    /// hash of the command's tag, and the task that triggered the command, if any. That task is
+    /// marked as succeeded, unless the command replaced or cancelled it.
     pub fn stage_deferred(
         &mut self,
         of: (u64, Option<TaskVersion>),

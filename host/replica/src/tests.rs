@@ -83,7 +83,7 @@ fn foreign(actor: u64, seq: u64, schema: u32, value: Option<&str>) -> Vec<u8> {
     object
 }
 
-/// The root of the tree of `range()`, built to completion.
+/// Finishes building the hash tree of `range()` and returns its root hash.
 fn root(replica: &mut Replica) -> u64 {
     let mut steps = (0..100).map(|_| replica.leaves(range()).unwrap().map(|leaves| leaves.root()));
     steps.find_map(|root| root).expect("the tree completes")

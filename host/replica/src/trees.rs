@@ -50,8 +50,8 @@ impl Trees {
         self.by_range.get(&range)?.tree.live()
     }
 
-    /// Adds a page of rows that was read for another purpose to the incomplete hash trees, which
-    /// saves them from scanning those rows.
+    /// Adds a page of rows to the hash trees that are still being built. The page was read by
+    /// another scan, so the trees need not read those rows themselves.
     pub(crate) fn add_page(&mut self, after: Option<RowKey<'_>>, rows: &Batch, page: Page) {
         for entry in self.by_range.values_mut() {
             entry.add_page(after, rows, page);
@@ -186,7 +186,7 @@ fn of_object(key: &[u8], object: &ObjectRef<'_>) -> TreeRow {
     }
 }
 
-/// Rows reduced to what a hash tree needs, each with its cursor.
+/// The cursor, digest and liveness of each scanned row.
 type TreeRows = Vec<(Vec<u8>, TreeRow)>;
 
 /// Scans one page. Fails at an unreadable object.
@@ -256,8 +256,8 @@ mod tests {
     }
 
     proptest! {
-        /// For any page size, and however far the tree's own scan has got, the tree is complete
-        /// after the last page and contains each row once.
+        /// The tree is complete after the last page and contains each row once. This holds for any
+        /// page size, and regardless of how many rows the tree had already scanned itself.
         #[test]
         fn hash_tree_can_be_built_from_row_pages_that_another_scan_has_read(
             rows in prop::collection::btree_set(row(), 0..40),

@@ -1,4 +1,4 @@
-//! Reports the next change of a tag for which a command waits.
+//! Watches the tags that blocked commands are waiting on, and reports when one changes.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,8 @@ impl Watched {
 }
 
 impl Replica {
-    /// Reports the next change of the tag with this hash to the [`Agenda`], once.
+    /// Registers a one-shot watch on the tag with this hash. Its next change is reported to the
+    /// [`Agenda`].
     pub fn watch(&mut self, hash: u64) {
         if self.is_dry_run() {
             return;

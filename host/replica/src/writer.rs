@@ -73,8 +73,8 @@ impl Writer {
         })
     }
 
-    /// The timestamp of the next write: later than `seen`, and later than this replica's earlier
-    /// writes unless those were stamped far in the future.
+    /// Returns the timestamp for the next write, which is later than `seen`. It is also later than
+    /// this replica's earlier writes, unless their timestamps are far in the future.
     #[inline]
     pub(crate) fn tick(&mut self, seen: Option<Hlc>, now_ms: u64) -> Hlc {
         if self.clock.millis() > now_ms.saturating_add(AHEAD_MAX_MS) {
@@ -111,8 +111,8 @@ impl Writer {
         Some((version, live))
     }
 
-    /// Accounts for an object received from another replica, so that later local writes are ordered
-    /// after it regardless of wall clocks.
+    /// Advances the hybrid logical clock to the timestamp of an object received from another
+    /// replica. Later local writes are then ordered after that object, regardless of wall clocks.
     #[inline]
     pub(crate) fn observe(
         &mut self,
@@ -139,7 +139,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Learns the sequence number of a new actor, so that a dry run can predict the next dot.
+    /// If the actor's last sequence number is unknown, gets it by allocating a dot from the store.
+    /// A dry run needs it to predict the next dot.
     pub(crate) fn learn_seq(&mut self, store: &mut dyn Store) {
         if self.last_seq.is_none() {
             self.last_seq = store.next_dot().ok().map(|dot| dot.seq);

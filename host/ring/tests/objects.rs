@@ -19,7 +19,8 @@ const CLIENTS: usize = 3;
 enum Step {
     /// A client reads from a replica and remembers the context.
     Read { client: usize, replica: usize },
-    /// A client writes with its remembered context, or with none if `blind`.
+    /// A client writes with the context from its last read. If `blind` is set, it writes with an
+    /// empty context.
     Write {
         client: usize,
         replica: usize,
@@ -103,7 +104,8 @@ fn encoded(object: &Object) -> Vec<u8> {
     bytes
 }
 
-/// An arbitrary object, with small numbers so that dots collide, possibly with different contents.
+/// Generates an arbitrary object. Actor ids and sequence numbers are small, so that two objects
+/// often share a dot, possibly with different values.
 fn object() -> impl Strategy<Value = Object> {
     let version = (
         0..3u32,
@@ -159,7 +161,7 @@ proptest! {
     }
 
     #[test]
-    fn object_supersedes_another_exactly_if_merging_the_other_changes_nothing(a in object(), b in object()) {
+    fn supersedes_is_true_if_and_only_if_merging_the_other_object_changes_nothing(a in object(), b in object()) {
         let (a_bytes, b_bytes) = (encoded(&a), encoded(&b));
         let (a_ref, b_ref) = (ObjectRef::parse(&a_bytes).unwrap(), ObjectRef::parse(&b_bytes).unwrap());
         prop_assert_eq!(a_ref.supersedes(&b_ref), merged(&a, &b) == a);

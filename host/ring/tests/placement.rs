@@ -36,7 +36,7 @@ fn hash() -> impl Strategy<Value = KeyHash> {
     any::<[u8; 20]>().prop_map(KeyHash)
 }
 
-/// The partitions that hold keys whose first replica is `first`.
+/// The `n` partitions of the preference list that starts at `first`.
 fn holders(ring: &Ring, first: PartitionId, n: u16) -> Vec<PartitionId> {
     let width = n.min(ring.size().get());
     (0..width)
@@ -97,7 +97,8 @@ proptest! {
             prop_assert_eq!(&fallback.kind, &kind);
         }
 
-        // A node is repeated as a fallback only when every owner that is up is in the list.
+        // A node appears twice in the list only if the list already has every partition owner that
+        // is up.
         let owners_up = ring.nodes().into_iter().filter(|node| up.contains(*node)).count();
         let mut listed: BTreeSet<&NodeName> = head.iter().map(|r| &r.node).collect();
         let fresh = list.iter().skip(head.len()).filter(|r| listed.insert(&r.node)).count();

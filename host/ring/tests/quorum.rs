@@ -170,7 +170,8 @@ struct State {
     next: Vec<(usize, Answer, usize)>,
 }
 
-/// All combinations of responses from these replicas. In the first, no replica has responded.
+/// Returns all combinations of responses from these replicas. The first state is the one with no
+/// responses.
 fn states(holders: &[Holder]) -> Vec<State> {
     let start = vec![Answered::Nothing; holders.len()];
     let mut known = BTreeMap::from([(start.clone(), 0)]);

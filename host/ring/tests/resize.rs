@@ -98,7 +98,7 @@ fn clean(map: &mut ClusterMap, id: u64) {
     assert_eq!(map.resize(), None);
 }
 
-/// The nodes that hold the keys with a hash, sorted.
+/// The sorted list of nodes that replicate keys with the given hash.
 fn holders(ring: &Ring, hash: u64) -> Vec<NodeName> {
     let size = ring.size();
     let range = size.range_of(hash);
@@ -324,7 +324,7 @@ fn resize_does_not_wait_for_down_members_and_they_clean_up_when_they_return() {
 }
 
 #[test]
-fn a_node_can_join_a_ring_of_equal_size_and_another_generation() {
+fn a_node_can_join_if_its_ring_size_matches_but_its_ring_generation_differs() {
     let mut map = cluster(1, 16);
     let (fresh, hash) = (map.ring().size(), map.ring().hash());
     for partitions in [32, 16] {

@@ -672,14 +672,15 @@ fn a_version_that_needs_much_more_memory_is_rolled_back() {
     let judged = |new, old| judge(&uses(new), &uses(old), &THRESHOLDS);
     assert_eq!(judged(80, 10), Verdict::Good);
     assert!(matches!(judged(81, 10), Verdict::Breach(why) if why.contains("81 %")));
-    // The old version uses as much memory.
+    // High memory use is accepted if the old version uses just as much.
     assert_eq!(judged(81, 81), Verdict::Good);
     assert_eq!(
         judged(81, 0),
         Verdict::Good,
         "no old instance to compare with"
     );
-    // Memory is the maximum over all instances, and is a current value rather than a difference.
+    // Memory use is a gauge. Samples combine by taking the maximum, and the baseline is not
+    // subtracted.
     assert_eq!(uses(90).and(&uses(20)).memory_percent, 90);
     let mut baseline = Baseline::default();
     baseline.since(&BTreeMap::from([(node("a"), [uses(80); 2])]));

@@ -165,8 +165,8 @@ fn differing_results_are_tolerated_only_if_the_old_version_is_nondeterministic()
         (false, true) => Distance::Reordered,
         (false, false) => Distance::Different,
     };
-    // `new` is the new version's result; `unordered` makes the old version's order depend on the
-    // seed.
+    // `new` is the new version's result. If `unordered` is set, the order of the old version's
+    // result depends on the hash seed.
     let cause = |new: &'static str, unordered: bool| {
         diagnose((&"ab", &new), distance, |probe: Probe| {
             Some(match (probe.new, unordered && probe.hash_seed % 2 == 1) {

@@ -192,7 +192,7 @@ proptest! {
         prop_assert_eq!(judged.is_some(), differ >= 3 && differ * 1000 > whole * per_mille);
     }
 
-    /// For any arrival pattern, no second admits more commands than the limit.
+    /// For any arrival pattern, the throttle admits at most `per_second` commands in each second.
     #[test]
     fn the_throttle_admits_at_most_its_limit_in_each_second(
         per_second in 0_u32..20,

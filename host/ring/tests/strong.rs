@@ -10,7 +10,7 @@ use vnode_ring::{
     Addresses, Card, ClusterId, ClusterMap, HashId, MapError, MapEvent, NodeName, Release, RingSize,
 };
 
-/// A cluster of the members 1 to `count`, whose transfers have not begun.
+/// A cluster with members numbered 1 to `count`, in which no partition transfer has begun.
 fn cluster(count: u64) -> ClusterMap {
     let name = |number| NodeName::new(&format!("n{number}")).unwrap();
     let card = |number| Card {
@@ -51,7 +51,8 @@ fn apply(map: &mut ClusterMap, event: ServiceEvent) -> Result<u64, MapError> {
     map.apply(&MapEvent::Service(Box::new(event)))
 }
 
-/// A cluster of `count` members with a service `s` whose settings follow the nodes' flags.
+/// A cluster of `count` members with a service `s`. The service's settings are not pinned, so they
+/// come from the nodes' command-line flags.
 fn serving(count: u64, mode: Mode) -> ClusterMap {
     let release = Release {
         digest: "d".into(),

@@ -43,7 +43,8 @@ fn row() -> impl Strategy<Value = TreeRow> {
     (0..6_u64, any::<bool>()).prop_map(|(digest, live)| TreeRow { digest, live })
 }
 
-/// Makes the row's digest unique to `key`, as real digests are, since they include dots.
+/// Mixes `key` into the row's digest, so that different keys have different digests. Real digests
+/// differ too, because they include dots.
 fn of_key(key: &[u8], row: TreeRow) -> TreeRow {
     let number = key
         .iter()

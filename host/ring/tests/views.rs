@@ -51,7 +51,8 @@ fn map(ring: Ring, nodes: u8) -> ClusterMap {
     bincode::serde::decode_from_slice(&bytes, config).unwrap().0
 }
 
-/// A view of one of up to twelve members, some of which own nothing and some of which are down.
+/// Generates one node's view of a cluster with up to 14 members. Some members own no partition, and
+/// some are down.
 fn view() -> impl Strategy<Value = View> {
     let sizes = proptest::sample::select(&[8_u32, 16, 64][..]);
     (sizes, 1..12u8, 0..4u8).prop_flat_map(|(partitions, owners, idle)| {
@@ -102,7 +103,8 @@ proptest! {
                 prop_assert_eq!(holders, expected(&view, range, n), "{} of {}", range, n);
                 let preferred: Vec<Holder> = list.iter().map(|one| holder(&view, one)).collect();
                 prop_assert_eq!(view.preferred(range, n), preferred, "{} of {}", range, n);
-                // The list has its owners first, so its head is the coordinating replica.
+                // Owners come before fallbacks in the preference list, so its first entry is the
+                // coordinating replica.
                 let head = list.first().map(|replica| holder(&view, replica));
                 let coordinator = view.coordinator(range, n);
                 prop_assert_eq!(coordinator.map(|c| c.role), head.map(|h| h.role));

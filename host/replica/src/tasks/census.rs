@@ -1,5 +1,5 @@
-//! Counts pending tasks by the command that they will run, so that an operation that removes a
-//! command can report the tasks that would be stranded.
+//! Counts pending tasks by the command that they will run. An operation that removes a command uses
+//! these counts to report the tasks that could no longer run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! Pauses the delivery of a range's messages while a backup reads their senders and receivers. Such
 //! a pause is called a *hold*.
 //!
-//! Holds are stored in a row of the range, so they survive a change of the node that dispatches its
-//! tasks. An expired hold is removed in the same commit that dispatches the next messages. A backup
-//! that still finds its hold therefore knows that no message was dispatched, regardless of clocks.
+//! Holds are stored in a row of the range, so they persist if another node takes over dispatching
+//! the range's tasks. An expired hold is removed in the same commit that dispatches the next
+//! messages. So if a backup's hold is still stored, no message has been dispatched. This guarantee
+//! does not depend on clocks.
 
 use bincode::{Decode, Encode};
 use vnode_ring::PartitionId;
@@ -29,8 +30,8 @@ pub(crate) fn is_hold(key: &[u8]) -> bool {
 pub enum HoldStep {
     /// Stops dispatching messages.
     Begin,
-    /// Extends the pause of message delivery. After the first renewal, messages that were delivered
-    /// meanwhile are also not deleted from the sender's rows.
+    /// Extends the pause of message delivery. From the first renewal on, the sender also keeps the
+    /// rows of messages whose delivery completes during the pause.
     Renew,
     /// Ends the pause of message delivery.
     End,

@@ -39,10 +39,11 @@ impl Ticket {
         [KEY_PREFIX, format!("{:x}", self.stream).as_bytes()].concat()
     }
 
-    /// Given the `last` attempt that the receiver ran and its `receipt`, returns the result to send
-    /// for this attempt, or `None` if this attempt has to run. A rejection also applies to earlier
-    /// attempts that arrive late, so a message is never applied after its sender has given up on
-    /// it.
+    /// Returns the result to send for this attempt, or `None` if this attempt has to run. `last` is
+    /// the last attempt that the receiver ran, and `receipt` is its result.
+    ///
+    /// If `last` was rejected, earlier attempts that arrive late are rejected too. So a message is
+    /// never applied after its sender has given up on it.
     fn after(&self, last: &Ticket, receipt: Receipt) -> Option<Receipt> {
         let is_same = self.nonce == last.nonce;
         match self.seq.cmp(&last.seq) {

@@ -1,7 +1,7 @@
-//! Finds the tasks that are due, without reading rows that are not.
+//! An in-memory index that finds the due tasks without reading any other rows.
 //!
-//! A replica indexes a range's tasks only once it is polled for them. It scans the range once, and
-//! then updates the index on every commit.
+//! A replica builds a range's index when the range is first polled for tasks. It scans the range
+//! once, and then updates the index on every commit.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -46,7 +46,8 @@ struct RangeIndex {
     queues: Queues,
     /// The cursor of the scan.
     reached: Vec<u8>,
-    /// Until the scan is complete a queue may lack its first task, so no task may run.
+    /// Whether the scan has finished. No task may run before then, because the first task of a
+    /// queue may not be indexed yet.
     is_complete: bool,
     /// A backup has paused the range's message delivery, and the resulting backlog has not been
     /// delivered yet.
@@ -103,8 +104,7 @@ impl Index {
 }
 
 impl Replica {
-    /// Makes this replica report the tasks that it writes from now on to the timer schedule
-    /// `agenda`.
+    /// Sets the timer schedule that this replica notifies of the tasks it writes from now on.
     pub fn report_tasks_to(&mut self, agenda: Arc<Agenda>) {
         self.tasks.agenda = agenda;
     }
@@ -184,8 +184,8 @@ impl Replica {
         self.list(range, 0, next, |_, id| after.set(Some(id)))
     }
 
-    /// Reads the tasks that `next` yields, until one is not due yet. `pass` is called for each
-    /// task, and must make `next` move on to the following one.
+    /// Reads the tasks that `next` yields, and stops at the first one that is not due yet. `pass`
+    /// is called for each task, and must advance `next` to the following task.
     fn list(
         &mut self,
         range: PartitionId,

@@ -1,4 +1,5 @@
-//! The tasks of one range in memory: which may run next, and when. No I/O.
+//! The in-memory task queues of one range. They determine which task may run next, and when. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -24,7 +25,8 @@ pub(super) struct Due {
 }
 
 impl Due {
-    /// If the due time was set by a clock that was ahead, returns the same delay counted from now.
+    /// Corrects a due time that was set by a clock that was ahead: the original delay is counted
+    /// from `now_ms` instead. Returns `None` if no correction is needed.
     pub(super) fn corrected(self, now_ms: u64) -> Option<Due> {
         // A due time long before the time at which it was set (`since_ms`) was not computed as a
         // delay, so it needs no correction.
@@ -108,8 +110,8 @@ impl Queues {
         is_ahead(since_ms, self.latest_ms)
     }
 
-    /// Corrects the due times that were set by a clock that was ahead. Returns false if no due time
-    /// can have needed correction.
+    /// Corrects the due times that were set by a clock that was ahead. Returns false, without
+    /// examining any task, if `latest_ms` shows that there are no such due times.
     pub(super) fn correct(&mut self, now_ms: u64) -> bool {
         if !is_ahead(self.latest_ms, now_ms) {
             return false;

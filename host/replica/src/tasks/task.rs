@@ -1,5 +1,5 @@
-//! The task types, and the keys and encoding of their rows. Field and variant order is stored
-//! format.
+//! The task types, and the keys and encoding of their rows. The order of fields and variants is
+//! part of the stored format.
 
 use std::fmt;
 
@@ -160,7 +160,7 @@ pub struct HttpRequest {
 /// The work that a task performs.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Action {
-    /// Runs a command of the owning tag.
+    /// Runs a command on the tag that set the timer.
     Timer {
         /// The timer's name, unique within the tag.
         name: Vec<u8>,
@@ -293,8 +293,8 @@ impl Task {
 pub(super) struct Row {
     pub(super) task: Task,
     /// The identity of the task's next run, from which idempotency keys are derived; see
-    /// [`Cause`](super::Cause). It is stored only from feature level 3 on, after the task. If it is
-    /// `None`, the identity is derived from the task's id or its row's version.
+    /// [`Cause`](super::Cause). It is encoded after `task`, and only at feature level 3 or higher.
+    /// If it is `None`, the identity is derived from the task's id or its row's version.
     pub(super) identity: Option<u64>,
 }
 

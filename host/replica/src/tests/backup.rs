@@ -64,7 +64,7 @@ fn requesting_a_backup_page_twice_ends_change_tracking_for_that_reader() {
 }
 
 #[test]
-fn restoring_a_causal_row_again_commits_each_time_and_keeps_the_newer_value() {
+fn repeated_restores_of_a_causal_row_each_commit_and_keep_the_newest_value() {
     let (mut replica, [old, new]) = (
         replica(),
         [1, 2].map(|seq| foreign(9, seq, 1, Some(&seq.to_string()))),

@@ -29,7 +29,7 @@ pub(super) fn write_until(replica: &mut Replica, nth: u16, deadline_ms: u64) {
 }
 
 #[test]
-fn an_expiry_sweep_is_scheduled_for_each_deadline_until_none_is_left() {
+fn expiry_sweeps_are_scheduled_at_row_deadlines_and_stop_after_the_last_deadline() {
     let (mut replica, schedule) = (replica(), Arc::<ExpirySchedule>::default());
     replica.schedule_expiry_in(Arc::clone(&schedule));
     write(&mut replica, row(0), Some("lasting"));
@@ -81,7 +81,7 @@ fn tombstone_grace_period_of_an_expired_row_starts_at_its_deadline() {
 }
 
 #[test]
-fn primary_replicates_an_expired_rows_removal_before_writes_that_depend_on_it() {
+fn primary_replicates_the_removal_of_an_expired_row_before_dependent_writes() {
     let (mut first, mut follower) = (primary(), primary());
     for nth in 1..=3 {
         write_until(&mut first, nth, DEADLINE_MS);

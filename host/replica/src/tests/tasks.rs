@@ -202,7 +202,7 @@ fn chained_timers_send_messages_with_the_same_ids_after_a_restore() {
 }
 
 #[test]
-fn each_run_of_a_repeating_timer_has_a_unique_id_that_skipped_runs_do_not_change() {
+fn repeating_timer_ids_are_unique_per_run_and_stay_the_same_if_runs_are_skipped() {
     let [mut original, mut restored] = original_and_restored(timer(NOW_MS, Some(100)));
     let send = [message(1, "a")];
     let all = [0, 100, 200, 300].map(|ms| fire(&mut original, &send, NOW_MS + ms));
