@@ -5,8 +5,8 @@ use crate::StoreError;
 /// Loads the data that a read needs into memory. It blocks, and needs no access to the store.
 pub type Load = Box<dyn FnOnce() + Send>;
 
-/// Controls whether a store's reads may wait for the disk. While they may not, collects the disk
-/// loads that the failed reads need.
+/// Controls whether a store's reads may block on disk I/O. In non-blocking mode, a read that needs
+/// the disk fails, and its [`Load`] is collected here.
 #[derive(Default)]
 pub struct Misses {
     deferred: Option<Vec<Load>>,

@@ -49,8 +49,8 @@ impl Overlay {
     }
 
     /// Applies a change and updates the partition's totals. If the overlay does not have the row,
-    /// `elsewhere` is called for the old size of its key and object, and returns `None` if that is
-    /// unknown.
+    /// calls `elsewhere` to get the row's previous size (key plus object). `elsewhere` returns
+    /// `None` if that size is unknown.
     pub(super) fn apply(&mut self, change: &Change<'_>, elsewhere: impl FnOnce() -> Option<usize>) {
         let after = change
             .object

@@ -20,8 +20,8 @@ const INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 300
 /// The pause after reclamation fails. It is long because each failed attempt may cost a whole
 /// compaction.
 const RETRY: Duration = Duration::from_secs(300);
-/// While disk space is short, one round of rewriting tables without their garbage may run for this
-/// long. A round that frees nothing is followed by a pause of the same length.
+/// The time limit of one garbage removal round while disk space is low. Also the length of the
+/// pause after a round that frees nothing.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
 /// The time limit of one round of table rewriting (thinning) while disk space is not short. Each
 /// round ends by reopening the tables, which blocks reads.
@@ -32,8 +32,8 @@ const GARBAGE_PERCENT: u64 = 25;
 /// The percentage of garbage at which space is reclaimed under heavy writes. It is higher because
 /// leveled compaction then removes garbage anyway.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
-/// After writes have filled the write buffer or the journal, the write load counts as heavy for
-/// this many garbage estimates.
+/// The write load counts as heavy for this many garbage estimation intervals after writes have
+/// filled the write buffer or the journal.
 const BUSY_ESTIMATES: u32 = 3;
 
 /// A breakdown of disk usage, in bytes.

@@ -20,8 +20,8 @@ use super::error::io_error;
 use super::journal::{Head, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head};
 use super::sealed::sync_directory;
 
-/// A limit on a segment's first commit that no real store reaches. It keeps later commit numbers
-/// from overflowing.
+/// The highest number accepted for a segment's first commit. No real store reaches it. The limit
+/// keeps later commit numbers from overflowing.
 const FIRST_COMMIT_MAX: u64 = u64::MAX / 2;
 
 /// The state of the journal after recovery.
@@ -29,9 +29,9 @@ const FIRST_COMMIT_MAX: u64 = u64::MAX / 2;
 pub(super) struct Recovered {
     /// The newest segment, 0 if there is none.
     pub(super) last_segment: u64,
-    /// The last commit.
+    /// The number of the last commit.
     pub(super) commit: u64,
-    /// Bytes of all segments.
+    /// The total size of all segments, in bytes.
     pub(super) bytes: u64,
 }
 
@@ -91,8 +91,8 @@ pub(super) fn recover(directory: &Path, replay: &mut Replay<'_>) -> Result<Recov
     Ok(recovered)
 }
 
-/// Deletes the segments up to `sealed`, oldest first, so that the rest has no gap. Subtracts their
-/// sizes from `file_bytes`.
+/// Deletes the segments up to and including `sealed`, and subtracts their sizes from `file_bytes`.
+/// The oldest is deleted first, so that the remaining segments are always consecutive.
 pub(super) fn delete(
     directory: &Path,
     sealed: u64,

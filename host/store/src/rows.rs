@@ -73,12 +73,13 @@ impl Row {
             .then_with(|| self.parts().0.cmp(row.key))
     }
 
-    /// Bytes of key and object.
+    /// The combined size of the key and the object, in bytes.
     fn size(&self) -> usize {
         self.bytes.len().saturating_sub(2)
     }
 
-    /// Overwrites the object in place when the lengths agree, which saves the allocation.
+    /// Replaces the row's object. If the length is unchanged, overwrites it in place to avoid an
+    /// allocation.
     fn set(&mut self, row: RowKey<'_>, object: Option<&[u8]>) {
         let value = object.unwrap_or_default();
         if self.bytes.len() != 2 + row.key.len() + value.len() {
@@ -114,8 +115,8 @@ fn place(rows: &[Row], bounds: (u64, u64), row: RowKey<'_>) -> Result<usize, usi
     let Some(probe) = rows.get(at).filter(|probe| probe.hash == row.hash) else {
         return Err(at);
     };
-    // All rows of a tag have the same hash, so interpolation cannot locate a key among them. Their
-    // keys are compared instead.
+    // Keys with the same tag have the same hash, so interpolation cannot tell their rows apart. A
+    // binary search by key finds the row instead.
     let (from, to) = match probe.parts().0.cmp(row.key) {
         cmp::Ordering::Equal => return Ok(at),
         cmp::Ordering::Greater => (0, at),
@@ -171,8 +172,9 @@ impl Default for Recent {
 }
 
 impl Recent {
-    /// The cached chunk and index that may belong to `hash`. An entry packs three bytes of the
-    /// hash, four for the chunk and one for the index.
+    /// Returns the cached position (chunk and index) for `hash`; it may be stale or belong to
+    /// another row. A cache entry packs three bytes of the hash, a four-byte chunk number and a
+    /// one-byte index.
     fn get(&self, hash: u64) -> Option<(usize, usize)> {
         let entry = self.slot(hash)?.load(Ordering::Relaxed);
         let [place, a, b, c, d, ..] = entry.to_le_bytes();

@@ -61,9 +61,9 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), StoreError> {
     vnode_cluster::directory::sync(path).map_err(io_error("sync the directory", path))
 }
 
-/// A 64-bit checksum that detects accidental damage; it is not cryptographic. The state starts from
-/// `seed` and the length. Each eight bytes are folded in by a 128-bit multiplication, the last ones
-/// padded with zeros.
+/// A 64-bit checksum that detects accidental damage; it is not cryptographic. The state is
+/// initialized from `seed` and the input length. Each 8-byte word is then mixed in by a 128-bit
+/// multiplication. The last word is padded with zeros.
 pub(super) fn checksum(seed: u64, bytes: &[u8]) -> u64 {
     let fold = |state: u64, word: u64| {
         let wide = u128::from(state ^ word ^ 0x9e37_79b9_7f4a_7c15) * 0xd6e8_feb8_6659_fd93;

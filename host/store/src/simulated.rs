@@ -13,7 +13,7 @@ pub struct Simulated {
     pub open: Box<dyn Fn(&str, u16) -> Box<dyn Store> + Send + Sync>,
     /// Lists the partitions that have been opened and not removed since.
     pub partitions: Box<dyn Fn() -> Vec<(String, u16)> + Send + Sync>,
-    /// Removes a partition whose rows were dropped from the list of partitions.
+    /// Removes a partition from the partition list, after its rows have been dropped.
     pub forget: Box<dyn Fn(&str, u16) + Send + Sync>,
     /// The last commit that is durable on the simulated disk.
     pub durable: watch::Receiver<Durable>,

@@ -28,8 +28,8 @@ const TABLE_BYTES_MIN: u64 = 256 << 10;
 /// The free space that is kept for deletes (the headroom), as a number of tables. An ordinary merge
 /// writes about sixteen tables.
 const HEADROOM_TABLES: u64 = 24;
-/// The free space that a small store keeps for deletes is capped at the store's size plus this many
-/// bytes.
+/// The headroom (free space kept for deletes) is capped at the store's size plus this many bytes.
+/// The cap matters only for small stores.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
 /// The maximum size of the reserve file, as a number of tables.
 const RESERVE_TABLES: u64 = 4;
@@ -76,8 +76,8 @@ pub(super) enum Level {
 }
 
 impl Level {
-    /// The new fullness level for this much free `room`. A full store needs an extra margin of free
-    /// space before it accepts new data again.
+    /// Computes the next level from `room`, the free disk space. With hysteresis: a full store
+    /// needs an extra margin of free space before it accepts new data again.
     fn next(self, room: u64, headroom: u64) -> Level {
         let margin = if self >= Level::Full { headroom / 8 } else { 0 };
         match room {
@@ -219,7 +219,8 @@ impl Space {
         self.grant();
     }
 
-    /// Keeps the reserve at about an eighth of the `stored` bytes, as far as there is room.
+    /// Resizes the reserve file to about an eighth of the store's size (`stored`), if the disk has
+    /// enough free space.
     pub(super) fn fit_reserve(&self, stored: u64) {
         let bytes = (stored / 8).next_power_of_two();
         let bytes = bytes.min(RESERVE_TABLES * self.table_bytes);

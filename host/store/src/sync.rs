@@ -30,7 +30,8 @@ const QUIET: Duration = Duration::from_millis(100);
 /// A segment is extended by this many zeros at a time, which later records overwrite. Syncing a
 /// file whose size is unchanged is much faster.
 const ALLOCATE_BYTES: u64 = 256 * 1024;
-/// A buffer that grew beyond this for one large write batch is freed.
+/// The largest buffer that is kept for reuse. A buffer that a large write batch has grown beyond
+/// this size is freed.
 const SPARE_BYTES_MAX: usize = 4 * WRITE_EARLY_BYTES;
 
 /// The segment being written.
@@ -45,7 +46,7 @@ pub(super) struct Writer {
     pending: Vec<u8>,
     /// Last commit in `pending` or in the file.
     target: u64,
-    /// The file has bytes that were not synced.
+    /// Whether the file has bytes that are not synced yet.
     unsynced: bool,
     /// When the pending and unsynced bytes must be on disk.
     deadline: Option<Instant>,
@@ -63,7 +64,7 @@ struct SyncSteps {
 }
 
 impl Writer {
-    /// Starts a segment, whose first commit will be the one after `last`.
+    /// Creates a journal segment. Its first commit number will be `last + 1`.
     pub(super) fn start(journal: &Journal, segment: u64, last: u64) -> Result<Self, StoreError> {
         let path = segment_path(&journal.directory, segment);
         let file = Self::create(journal, &path, segment, last).inspect_err(|_| {

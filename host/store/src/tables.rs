@@ -43,10 +43,11 @@ pub(super) use self::thin::Walk;
 /// fjall's default of 4 would write about a third more data, and save only one table lookup per
 /// read.
 const RUNS_PER_MERGE: u8 = 8;
-/// The maximum number of unmerged runs. Beyond it, flushes wait for compaction.
+/// The maximum number of uncompacted (level 0) sorted runs. At this limit, flushes wait for
+/// compaction.
 const RUNS_MAX: usize = 24;
-/// The maximum number of unmerged runs during a full compaction, or while a merge does not fit on
-/// the disk. Slower reads are better than refused writes.
+/// Replaces [`RUNS_MAX`] during a full compaction, or while the disk has no space for the next
+/// compaction. The limit is higher because slower reads are better than refused writes.
 const RUNS_MAX_UNMERGED: usize = 128;
 /// How long a compaction waits for reads to finish with the tables that it has replaced.
 const READS_WITHIN: Duration = Duration::from_millis(200);
@@ -64,14 +65,15 @@ pub(super) struct Tables {
     settings: DiskSettings,
     /// `None` only while the tables are being reopened.
     open: RwLock<Option<Open>>,
-    /// Writing a table has failed. Its partial file takes up space until the tables are reopened.
+    /// Whether a failed table write has left a partial file. The file takes up space until the
+    /// tables are reopened.
     has_partial_files: AtomicBool,
     /// The free space needed to retry a merge that failed on a full disk; otherwise 0.
     retry_room: AtomicU64,
     /// Whether a full compaction is running, or tables are being rewritten one by one to remove
     /// garbage.
     compacting: AtomicBool,
-    /// The next merge may not fit on the disk.
+    /// Whether the disk may have too little free space for the next compaction.
     lacks_merge_room: AtomicBool,
     /// Size of all tables.
     bytes: AtomicU64,
@@ -128,7 +130,7 @@ impl Open {
         Arc::clone(&self.snapshot.read())
     }
 
-    /// Lets reads see the current tables.
+    /// Publishes a new snapshot, so that reads see the current tables.
     fn publish(&self) {
         // The lock is held for the whole function, so that an older snapshot cannot replace a newer
         // one.
@@ -276,7 +278,8 @@ impl Tables {
         })
     }
 
-    /// The rows of a partition from `from` to the end of `to_hash`, in order.
+    /// Scans a partition's rows in order, from the bound `from` up to and including the rows with
+    /// hash `to_hash`.
     pub(super) fn range(
         &self,
         place: PartitionKey,
@@ -340,7 +343,8 @@ impl Tables {
         self.bytes.store(snapshot.disk_bytes(), Ordering::Relaxed);
     }
 
-    /// Whether merging is so far behind that another run would slow reads down.
+    /// Whether compaction has fallen behind: level 0 has so many sorted runs that another flush
+    /// would slow down reads.
     pub(super) fn is_behind(&self) -> bool {
         let is_unmerged = self.compacting.load(Ordering::Relaxed)
             || self.lacks_merge_room.load(Ordering::Relaxed);
@@ -353,7 +357,7 @@ impl Tables {
             .is_some_and(|open| open.rows.l0_table_count() >= runs_max)
     }
 
-    /// Whether merging is behind and will stay so until the disk has more room.
+    /// Whether compaction has fallen behind and cannot catch up until more disk space is free.
     pub(super) fn is_starved(&self) -> bool {
         self.lacks_merge_room.load(Ordering::Relaxed) && self.is_behind()
     }
@@ -391,7 +395,7 @@ impl Tables {
     }
 
     /// Rewrites all tables without their garbage. The new tables replace the old ones atomically.
-    /// Only for the thread that calls [`Tables::merge`].
+    /// Only the thread that calls [`Tables::merge`] may call this.
     pub(super) fn compact_fully(&self) -> Result<(), StoreError> {
         self.compacting.store(true, Ordering::Relaxed);
         let table_bytes = self.settings.table_bytes;
@@ -432,7 +436,8 @@ impl Tables {
         self.cancellation.cancel();
     }
 
-    /// Replaces a sample if the tables have changed since it was taken.
+    /// Resamples the rows for the garbage estimate, if the tables have changed since `sample` was
+    /// taken.
     pub(super) fn refresh(&self, sample: &mut Sample) -> Result<(), StoreError> {
         self.call("sample", |open| {
             if sample.version != open.version() {
@@ -466,7 +471,7 @@ impl Tables {
         changed
     }
 
-    /// Bytes on disk.
+    /// The total size of the table files, in bytes.
     pub(super) fn disk_bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -575,7 +580,7 @@ mod tests {
     };
     const ROWS: u64 = 4000;
 
-    /// Tables of `ROWS` rows, of which the first half has been removed.
+    /// Creates tables with `ROWS` rows, then deletes the first half of the rows.
     fn half_removed(path: &Path) -> Tables {
         let tables = Tables::open(path, &DiskSettings::default()).unwrap();
         for (count, object) in [(ROWS, Some([7; 1000].as_slice())), (ROWS / 2, None)] {

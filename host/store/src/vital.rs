@@ -1,4 +1,4 @@
-//! Aborts the process when a thread that the node cannot work without panics.
+//! Aborts the process when one of the node's essential threads panics.
 
 /// A guard held by an essential thread. If the thread panics, the process aborts: acknowledged
 /// writes are on disk, clients switch to other nodes, and the supervisor restarts the process.

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_in_a_service_log_has_one_line_for_each_stack_frame() {
+    fn trap_is_logged_with_one_line_per_stack_frame() {
         let frames = GuestBacktrace(vec!["inner (lib.rs:7)".into(), "outer".into()]);
         let (log, why) = (crate::GuestLog::default(), "panicked".into());
         log.trap(3, "1.0", &crate::GuestError::Trap { why, frames });

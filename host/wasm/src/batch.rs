@@ -6,7 +6,8 @@ use vnode_ring::PartitionId;
 
 use super::{GuestError, Lifetime};
 
-/// The capacity that a cleared writer keeps. There is one writer per executor and per shadow.
+/// The maximum buffer capacity that a [`FrameWriter`] keeps after it is cleared. Each executor has
+/// one writer, and so does each shadow run.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
 /// Writes frames into a reusable buffer.
@@ -28,7 +29,7 @@ pub struct FrameHead {
     pub partition: PartitionId,
     /// Whether the vnode is a fallback.
     pub fallback: bool,
-    /// Position of the command in the descriptor.
+    /// The command's index in the guest's descriptor.
     pub command: u16,
 }
 
@@ -126,10 +127,10 @@ pub enum Answer<'a> {
     Deferred,
 }
 
-/// One write of a frame.
+/// One write (a put or a delete) made by a command in the batch.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Effect<'a> {
-    /// Position among the frame's declared keys.
+    /// The index of the written key in the command's list of declared keys.
     pub key: usize,
     /// The value to store; `None` deletes the key.
     pub value: Option<&'a [u8]>,
@@ -151,7 +152,7 @@ impl<'a> Iterator for Effects<'a> {
 }
 
 impl<'a> Effects<'a> {
-    /// Each effect with the lifetime of its value.
+    /// Iterates over the effects, each paired with its value's expiry setting ([`Lifetime`]).
     pub fn with_lifetimes(mut self) -> impl Iterator<Item = (Effect<'a>, Lifetime)> {
         std::iter::from_fn(move || self.next_with_lifetime())
     }

@@ -1,8 +1,9 @@
 //! Caches compiled guests on disk, so that a restart does not compile them again.
 //!
-//! A compiled guest is machine code, so loading a foreign file would execute it. Each file carries
-//! an HMAC under a key that only this data directory has, and its name covers the engine's version
-//! and settings. On any mismatch the guest is compiled again. Loading the code needs `unsafe`.
+//! A compiled guest is machine code, so loading an untrusted file would execute arbitrary code.
+//! Each file therefore carries an HMAC, whose key is unique to this data directory. The file name
+//! depends on the engine's version and settings. On any mismatch the guest is compiled again.
+//! Loading the code needs `unsafe`.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;

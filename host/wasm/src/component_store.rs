@@ -100,7 +100,8 @@ impl ComponentStore {
         self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores a component for the next start and for other nodes.
+    /// Saves a component on disk, so that this node can load it after a restart and other nodes can
+    /// fetch it.
     pub fn keep(&self, guest: &Guest, bytes: &[u8]) -> Result<(), ComponentStoreError> {
         if let Some(cache) = &self.cache {
             cache.keep(guest);

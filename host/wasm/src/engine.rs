@@ -9,11 +9,12 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(5);
 
 /// The size of the full 32-bit address space. An instance that reserves this much needs no bounds
-/// checks. In a benchmark that gave 3 to 9 % more SETs per second at pipeline depth 16, and no
-/// significant change for GETs.
+/// checks. In a benchmark, removing them gave 3 to 9 % more SETs per second at pipeline depth 16,
+/// and no significant change for GETs.
 const WHOLE_MEMORY: u64 = 4 << 30;
-/// The number of instances whose [`WHOLE_MEMORY`] reservations fit into half of a process's address
-/// space on x86-64. Other architectures may have a far smaller address space.
+/// The maximum number of instances for which each may reserve [`WHOLE_MEMORY`]. On x86-64, these
+/// reservations fill half of the process's address space. The limit is 0 on other architectures,
+/// whose address space may be far smaller.
 const INSTANCES_WITH_WHOLE: usize = if cfg!(target_arch = "x86_64") {
     1 << 14
 } else {
@@ -65,8 +66,8 @@ impl Engine {
         Engine::with_gc(limits, instances_max, true)
     }
 
-    /// Like [`new`](Self::new), but `gc` controls the garbage collection proposal, which is a large
-    /// attack surface.
+    /// Like [`new`](Self::new), but `gc` enables or disables the WebAssembly GC feature, which has
+    /// a large attack surface.
     #[doc(hidden)]
     pub fn with_gc(limits: Limits, instances_max: usize, gc: bool) -> wasmtime::Result<Engine> {
         let address_space = match instances_max <= INSTANCES_WITH_WHOLE {
@@ -77,7 +78,8 @@ impl Engine {
         config
             .epoch_interruption(true)
             .max_wasm_stack(limits.stack_bytes_max)
-            // No call is async, but wasmtime refuses a guest stack larger than this.
+            // No call is async, but wasmtime requires the async stack to be at least as large as
+            // the guest stack.
             .async_stack_size(limits.stack_bytes_max)
             .memory_reservation(address_space)
             .memory_guard_size(64 * 1024)

@@ -25,7 +25,7 @@ use super::migration::Migration;
 use super::state::VnodeState;
 use super::{GuestError, bindings, one_line, optional_exports, wasi};
 
-/// The contract's package and version.
+/// The names and versions of the WIT package and its interfaces.
 pub mod interface {
     /// The package name and version, for display.
     pub const NAME: &str = "vnode:host@0.1.0";
@@ -93,13 +93,13 @@ pub enum LoadError {
     /// The imports and exports have the right names but the wrong types.
     #[error("the types of the component's imports or exports do not match {expected}: {why}")]
     Types {
-        /// The contract.
+        /// The required WIT package and version.
         expected: &'static str,
         /// wasmtime's description of the mismatch.
         why: String,
     },
-    /// The guest sleeps. Only host 0.1.0 reports this; later hosts load the guest and fail the
-    /// command that sleeps.
+    /// The guest calls a sleep function. Only host version 0.1.0 reports this error; later versions
+    /// load the guest and fail the command that sleeps.
     #[error(
         "the guest sleeps (for example with `std::thread::sleep`), which is not allowed; use a \
          timer instead"
@@ -335,7 +335,7 @@ impl Guest {
         imports.any(|name| name.starts_with(interface::EFFECTS))
     }
 
-    /// Whether the guest can give rows a deadline.
+    /// Whether the guest can set expiry times on rows.
     pub fn uses_expiry(&self) -> bool {
         let mut imports = self.imports.iter();
         imports.any(|name| name.starts_with(interface::EXPIRY))
@@ -455,7 +455,8 @@ fn check_file(bytes: &[u8], limits: &Limits) -> Result<String, LoadError> {
             max: limits.component_bytes_max,
         });
     }
-    // A core module has version 1 and layer 0 after the magic, a component has layer 1.
+    // The four bytes after the magic number hold a version and a layer. A core module has version 1
+    // and layer 0; a component has layer 1.
     match bytes.split_at_checked(8) {
         Some((b"\0asm\x01\0\0\0", _)) => return Err(LoadError::CoreModule),
         Some((head, _)) if head.starts_with(b"\0asm") => {}

@@ -18,8 +18,8 @@ const MESSAGE_BYTES_MAX: usize = 8 * 1024;
 /// A log line or a trap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// The entry's id. Ids are consecutive within one run of the node, and higher than the ids of
-    /// earlier runs.
+    /// The entry's id. Ids are consecutive until the node restarts. Ids assigned after a restart
+    /// are higher than all earlier ones.
     pub id: u64,
     /// Milliseconds since 1970.
     pub time_ms: u64,
@@ -53,7 +53,7 @@ pub struct GuestLog(Mutex<Buffer>);
 struct Buffer {
     entries: VecDeque<LogEntry>,
     bytes: usize,
-    /// The id just before the first id that this run of the node assigns.
+    /// One less than the first id assigned since the node started.
     origin: u64,
     last_id: u64,
 }
@@ -110,8 +110,9 @@ impl GuestLog {
         }
     }
 
-    /// The first `limit` entries after the id `after`, or the last `limit` entries if it is `None`.
-    /// An id from an earlier run of the node reads from the start of this run.
+    /// Returns the first `limit` entries after the id `after`, or the last `limit` entries if
+    /// `after` is `None`. If the id is from before the node's last restart, the page starts at the
+    /// oldest entry.
     pub fn page(&self, after: Option<u64>, limit: usize) -> LogPage {
         let buffer = self.lock();
         let dropped_to = buffer.last_id - buffer.entries.len() as u64;

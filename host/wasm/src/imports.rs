@@ -212,7 +212,7 @@ impl MemoryLimiter {
         }
     }
 
-    /// Linear memory of the instance, bytes.
+    /// The size of the instance's linear memory, in bytes.
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }

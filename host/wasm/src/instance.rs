@@ -51,7 +51,7 @@ pub enum Done<T> {
 /// the guest refused it.
 pub type Prepared<T> = Result<T, (String, String)>;
 
-/// One page of a coverage command.
+/// One page of results from a coverage command.
 #[derive(Debug)]
 pub struct CoveragePage {
     /// Concatenated RESP3 values.
@@ -67,11 +67,12 @@ pub struct CoveragePage {
 /// A lifecycle event for a guest that exports the hooks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Hook {
-    /// The vnode's rows are about to be sent to this node. The guest may refuse for now.
+    /// The vnode's rows are about to be sent to the named node. The guest may postpone the handoff
+    /// by refusing.
     HandoffStarting(String),
-    /// This node now owns the partition.
+    /// The named node now owns the partition.
     HandoffFinished(String),
-    /// The handoff to this node was cancelled, and the vnode remains the owner.
+    /// The handoff to the named node was cancelled, and this vnode remains the owner.
     HandoffCancelled(String),
     /// The vnode's local rows were removed.
     Deleted,
@@ -174,7 +175,7 @@ impl Instance {
         state
     }
 
-    /// Linear memory of the guest, bytes.
+    /// The size of the guest's linear memory, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.store.data().memory.memory_bytes()
     }
@@ -184,7 +185,8 @@ impl Instance {
         self.guest.batch.is_some()
     }
 
-    /// Whether any instance of this guest can run the batch interface commands of any vnode.
+    /// Whether the instance keeps no per-vnode state, so that it can run any vnode's commands
+    /// through the batch interface.
     pub fn serves_any(&self) -> bool {
         self.guest.serves_any
     }
@@ -266,7 +268,7 @@ impl Instance {
         Ok(done)
     }
 
-    /// Runs one page of a coverage command and commits what it wrote.
+    /// Runs a coverage command to get one page of results, and commits the command's writes.
     pub fn coverage(
         &mut self,
         command: &TypedCommand,
@@ -361,7 +363,8 @@ impl Instance {
         }))
     }
 
-    /// Runs `calls` with `caller` as the user whom the guest sees as the sender of its commands.
+    /// Runs `calls` on behalf of the user `caller`. The guest sees that user as the sender of the
+    /// commands.
     pub fn with_caller<T>(
         &mut self,
         caller: Option<&Arc<str>>,
@@ -377,7 +380,7 @@ impl Instance {
         let state = self.store.data_mut();
         state.allow(budget);
         // Seeds `wasi:random` with the request id. The command then gets the same random bytes as
-        // it would as the first command of a call through the batch interface.
+        // if it ran first in a batch.
         state.begin_next(Scope {
             seed: command.request_id,
             ..command.scope

@@ -85,8 +85,8 @@ pub enum GuestError {
 }
 
 impl GuestError {
-    /// Classifies a wasmtime error. `stderr` is the guest's last output there, usually its panic
-    /// message.
+    /// Classifies a wasmtime error. `stderr` is what the guest last wrote to stderr, usually its
+    /// panic message.
     fn from_wasmtime(error: &wasmtime::Error, stderr: Option<String>) -> GuestError {
         let trap = error.downcast_ref::<wasmtime::Trap>();
         if trap == Some(&wasmtime::Trap::Interrupt) {

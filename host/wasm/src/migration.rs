@@ -15,7 +15,8 @@ use super::imports::Scratch;
 use super::optional_exports::{MigrationExport, MigrationExportIndices, Row};
 use super::{GuestBacktrace, GuestError, bindings, one_line};
 
-/// The maximum number of older schemas to which a guest's `migrate` is probed when the guest loads.
+/// When a guest loads, the host tests which older schemas its `migrate` can convert to. At most
+/// this many schemas are tested.
 const BACK_MAX: u32 = 64;
 
 /// A guest's ability to migrate values between schemas.

@@ -39,7 +39,7 @@ pub fn check(input: &[u8]) {
     if let Some((fewer, ..)) = read(&bytes[..good - good / 4], true) {
         assert!(commits.starts_with(&fewer));
     }
-    // The truncated segment must read the same at the next start.
+    // Reading the truncated segment at the next startup must give the same result.
     assert_eq!(read(&bytes[..good], false), Some((commits, last, good)));
 }
 

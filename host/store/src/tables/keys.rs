@@ -87,7 +87,8 @@ pub(super) fn decode_totals(bytes: &[u8]) -> Option<Totals> {
     })
 }
 
-/// The rows of a partition from `from` to the end of `to_hash`.
+/// The key range of a partition's rows, from the bound `from` up to and including the rows with
+/// hash `to_hash`.
 pub(super) fn span(place: PartitionKey, from: Bound<RowKey<'_>>, to_hash: u64) -> Span {
     let start = match from {
         Bound::Included(row) => key(place, row),

@@ -77,7 +77,8 @@ impl Sample {
     }
 }
 
-/// The index entry of the data block at an offset; it names the last row of that block.
+/// Finds the index entry of the data block that contains the file offset `offset`. The entry holds
+/// the block's last key.
 pub(super) fn block_at(table: &Table, offset: u64) -> lsm_tree::Result<Option<KeyedBlockHandle>> {
     let file = File::open(&*table.path)?;
     let read = |handle: BlockHandle| -> lsm_tree::Result<Vec<KeyedBlockHandle>> {

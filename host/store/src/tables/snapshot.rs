@@ -64,7 +64,8 @@ impl Snapshot {
         Ok(self.newest(run, key, Io::Blocking)?.is_some())
     }
 
-    /// The newest entry of a key in the first `runs` runs.
+    /// Looks up the newest entry for `key`. Only the newest sorted runs are searched; `runs` is
+    /// their number.
     fn newest(&self, runs: usize, key: &[u8], io: Io) -> Result<Option<InternalValue>> {
         let hash = Bloom::get_hash(key);
         for run in self.runs.iter().take(runs) {
@@ -159,7 +160,8 @@ impl Snapshot {
         self.entries(run, &span, Io::Blocking)
     }
 
-    /// All entries of a span in the first `runs` runs, in order.
+    /// Iterates over all entries in a key range, in order. Only the newest sorted runs are read;
+    /// `runs` is their number.
     fn entries(
         self: &Arc<Self>,
         runs: usize,
@@ -193,7 +195,7 @@ fn is_partitioned(table: &Table) -> bool {
     table.regions.index.is_some()
 }
 
-/// One table's part of a scan.
+/// A scan of a key range in a single table.
 struct TableScan {
     /// Declared before `snapshot` so that it is dropped first. The scan then never holds the
     /// table's last reference, whose drop would delete the file on the reader's thread.

@@ -146,8 +146,8 @@ pub(super) fn remove_copies(tables: &Path) {
     drop(fs::remove_dir_all(tables.join(DIRECTORY)));
 }
 
-/// Writes the current rows of a table to `path`, if it has enough garbage and the copy takes at
-/// most `room` bytes.
+/// Copies a table to `path` without its garbage. Skips the table if it has too little garbage, or
+/// if the copy would exceed `room` bytes.
 fn copy_table(
     snapshot: &Arc<Snapshot>,
     id: TableId,

@@ -1,4 +1,4 @@
-//! The limit of the `memory` backend.
+//! Tests of the `memory` backend's size limits.
 
 use super::*;
 

@@ -194,7 +194,7 @@ fn kill_many_times(sync_ms: &[u64]) {
             engine.close().unwrap();
         }
     }
-    // Each child writes under new actors.
+    // Each child process gets new actor ids, so there are more actors than partitions.
     assert!(reported.dots.len() > usize::from(PARTITIONS));
 }
 

@@ -43,7 +43,7 @@ fn partition_dropped_before_a_crash_reopens_with_zero_row_count_and_size() {
     while store.drop_rows(30).unwrap() == Page::More {}
     drop(store);
     engine.forget("kv", 5).unwrap();
-    // The copy simulates a kill before any flush.
+    // Copying the files of the open store simulates a crash before any flush.
     copy_all(&path, &copy);
     let engine = Engine::disk(&copy, tiny(Durability::Always)).unwrap();
     let store = engine.open("kv", 5).unwrap();

@@ -1,5 +1,5 @@
-//! Guarantees specific to the `disk` backend: write ids, durability, refusals, and behaviour on a
-//! full disk.
+//! Tests of the guarantees specific to the `disk` backend: unique write ids, durability, error
+//! handling, and behaviour on a full disk.
 
 use std::fs;
 

@@ -38,7 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// An engine and its store; `None` while a test reopens them.
+/// The engine and store under test. Both are `None` while a test reopens them.
 struct Subject {
     directory: Option<tempfile::TempDir>,
     engine: Option<Engine>,

@@ -15,7 +15,7 @@ const LINE_BYTES_MAX: usize = 4096;
 /// The maximum number of lines that are logged per command.
 const LINES_MAX: usize = 64;
 
-/// The labels of a guest's line in the log.
+/// The source of a guest's log line: the service, partition and version that it is labelled with.
 #[derive(Clone, Default)]
 pub(super) struct Origin {
     pub(super) service: String,
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guest_log_line_limit_scales_with_the_command_count_and_dropped_lines_are_counted() {
+    fn guest_log_lines_over_the_per_command_limit_are_dropped_and_counted() {
         let mut output = GuestOutput::new();
         let left_out = |output: &mut GuestOutput, lines: usize| {
             for _ in 0..lines {
