@@ -1,4 +1,5 @@
-//! The services of a cluster: which exist, their settings, and who owns each short command name.
+//! The services of a cluster: their names, their settings, and which service owns each unprefixed
+//! command name.
 //!
 //! This is part of the cluster map. The versions of a service's guest are kept beside it, in
 //! [`Versions`]. Hosts of release 0.1.0 cannot decode a map that has services.
@@ -36,7 +37,8 @@ pub struct Services(BTreeMap<String, Entry>);
 pub struct Entry {
     /// Identifies the service until it is purged. Services deployed later have higher ids.
     pub id: u64,
-    /// Rises with every purge or restore of a service of this name; see [`storage_name`].
+    /// A counter that increases each time a service of this name is purged or restored; see
+    /// [`storage_name`].
     pub generation: u32,
     /// Whether the service is serving, removed or purged.
     pub state: State,
@@ -45,8 +47,8 @@ pub struct Entry {
     /// Whether an operator has set the service's settings. If not, they follow the command-line
     /// flags of the nodes that were started with the service.
     pub pinned: bool,
-    /// How many of each key's replicas have existed since before the service's first write. It is 0
-    /// if the service ran on a node before it was added to the cluster map.
+    /// The number of replicas per key that existed before the service's first write. It is 0 if the
+    /// service already ran on a node before the cluster map recorded it.
     pub founding_replicas: u16,
     /// Whether any version of the guest was able to create timers or messages. If so, the service's
     /// rows may contain pending ones.
@@ -70,7 +72,8 @@ pub struct Entry {
 pub enum State {
     /// Clients can call the service.
     Serving,
-    /// Clients cannot call the service, but its rows are still replicated and follow the ring.
+    /// Clients cannot call the service, but its rows are still replicated, and handed off when
+    /// partitions move.
     Removed,
     /// The service's rows are deleted, and only its name is remembered.
     Purged,
@@ -121,7 +124,8 @@ pub struct Adoption {
     pub pinned: bool,
 }
 
-/// A change to the services. Variant order is wire format.
+/// A change to the cluster's services. Do not reorder the variants: their order is part of the wire
+/// format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceEvent {
     /// An operator adds a service, or brings a removed one back.
@@ -149,8 +153,8 @@ pub enum ServiceEvent {
         /// Whether the rollout is guarded.
         guarded: bool,
     },
-    /// Ends the guard of a rollout, given its service and id, because enough commands have been
-    /// compared between the two versions.
+    /// Ends the guard of a rollout, because enough commands have been compared between the two
+    /// versions. The fields are the service name and the rollout id.
     GuardLifted(String, u64),
     /// A service's conversion from causal to strong is complete: the owner of each range has
     /// collected the range's rows. The fields are the service, an epoch and the owners. The event
@@ -160,8 +164,8 @@ pub enum ServiceEvent {
     UsesTasks(String),
     /// An operator starts to restore a service from a backup. The service is added without rows.
     RestoreBegun(Restoration),
-    /// The restore with this id has loaded the rows of these services. Each service comes with its
-    /// unprefixed command names; `None` leaves the service in the removed state.
+    /// The restore with this id has loaded all rows. The map gives each restored service's
+    /// unprefixed command names, or `None` to leave the service in the removed state.
     RestoreFinished(u64, BTreeMap<String, Option<BTreeSet<String>>>),
 }
 
@@ -248,8 +252,9 @@ impl Services {
         names.find(|name| self.get(name).is_some_and(has_rows))
     }
 
-    /// For the storage name of a purged service, the numbers of the members that must delete its
-    /// rows. A node that joined later keeps its rows, which are unrelated.
+    /// The numbers of the members that must delete the rows stored under `stored`, if that is the
+    /// storage name of a purged service. A node that joined after the purge is not listed, because
+    /// its rows under that name are unrelated.
     #[must_use]
     pub fn purged_on(&self, stored: &str) -> Option<&BTreeSet<u64>> {
         let (name, generation) = split_storage_name(stored);
@@ -367,8 +372,8 @@ impl Services {
     fn new_entry(&self, deployment: &Deployment) -> Result<Entry, ServiceError> {
         let name = &deployment.name;
         self.check_case(name)?;
-        // For the limits, a service being restored and the service that it will replace count as
-        // one.
+        // A service being restored and the service that it will replace count as one toward
+        // `SERVICES_MAX` and `NAMES_MAX`.
         let others = || {
             self.0
                 .iter()

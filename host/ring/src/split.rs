@@ -1,16 +1,20 @@
 //! Doubling and halving a ring without moving any key to another node.
 //!
-//! The vnode of a partition holds `n` consecutive ranges. On a ring twice as large the same rows
-//! are `2n` ranges, held by two partitions: 2p has the upper half and 2p - n the lower. If both go
-//! to the owner of p, every key keeps its nodes, and each node only splits its own rows. For an odd
-//! `n` one of the two is even and the other odd, so every partition of the larger ring is part of
-//! exactly one of the smaller. For an even `n` both are even, which would leave the odd partitions
-//! without a source. Halving is the reverse, and requires that 2p and 2p - n have the same owner.
+//! The vnode of partition p holds `n` consecutive ranges. On a ring twice as large, the same rows
+//! form `2n` ranges, held by two partitions: 2p has the upper half and 2p - n the lower half. If
+//! both are assigned to the owner of p, every key stays on the same nodes, and each node only
+//! splits its own rows.
 //!
-//! A *resize target* is a partition of the new ring that takes over a source's rows.
-//! Between rings of equal size and different generations, each partition maps to the same position.
+//! This requires an odd `n`. Then 2p is even and 2p - n is odd, so each partition of the larger
+//! ring comes from exactly one partition of the smaller ring. With an even `n` both numbers are
+//! even, so the odd partitions would have no source. Halving is the reverse, and requires that 2p
+//! and 2p - n have the same owner.
 //!
-//! Only the arithmetic is here; `map/resize.rs` drives a resize.
+//! A *resize target* is a partition of the new ring that takes over rows from a *source* partition
+//! of the old ring. Between rings of equal size and different generations, each partition maps to
+//! the same position.
+//!
+//! This module has only the arithmetic; `map/resize.rs` drives a resize.
 
 use std::cmp::Ordering;
 
@@ -84,9 +88,9 @@ impl Split {
         self.targets(source)
     }
 
-    /// The partition of the new ring that takes over the row with this hash from the old partition
-    /// `source`. If the row is outside the ranges of `source` (for example, written with a larger
-    /// `n`), it goes to the first replica of its new range.
+    /// The partition of the new ring to which a row moves, given the row's `hash` and its old
+    /// partition `source`. If the row is outside the ranges of `source` (for example, because it
+    /// was written with a larger `n`), it moves to the first replica of its new range.
     #[must_use]
     pub fn target(&self, source: PartitionId, hash: u64) -> PartitionId {
         self.target_of_range(source, self.to.range_of(hash))
@@ -132,7 +136,8 @@ impl Split {
         targets.collect()
     }
 
-    /// The owners that the old ring needs, in ring order, so that halving it results in `after`.
+    /// The partition owners that the old ring must have, in ring order, for the halved ring to have
+    /// the owners `after`.
     #[must_use]
     pub fn owners_before(&self, after: &[NodeName]) -> Vec<NodeName> {
         let sources = self.from.partitions();
@@ -241,8 +246,8 @@ mod tests {
         }
     }
 
-    /// riak's `future_index` (`riak_core_ring`): the partition at the same place of the preference
-    /// list on the other ring.
+    /// A port of `future_index` from Riak's `riak_core_ring`. Returns the partition of the new ring
+    /// that has the same preference list index for `hash` as `source` has in the old ring.
     fn future_index(split: &Split, hash: u64, source: PartitionId) -> Option<PartitionId> {
         let index = |size: RingSize, partition: PartitionId| {
             u128::from(partition.number()) * (1 << 64) / u128::from(size.get())

@@ -1,13 +1,14 @@
 //! The replication protocol of strong services: a primary and its followers, configured by the
 //! cluster map.
 //!
-//! This is PacificA (Lin et al., 2008) without leases, with Kafka's lower bound on the in-sync set.
-//! `host/docs/internals/strong.md` states its rules, which comments here cite by number.
+//! This is PacificA (Lin et al., 2008) without leases, with a minimum in-sync set size as in Kafka.
+//! Comments cite the numbered rules in `host/docs/internals/strong.md`.
 //!
-//! - [`Group`] is the configuration of one range in the map, and [`Groups`] that of a service.
-//! - [`Machine`] is one node's copy of one range. It performs no I/O: rows are behind [`Rows`], and
-//!   messages and proposals are values.
-//! - `model` checks these same types with stateright.
+//! - [`Group`] is the configuration of one range in the cluster map. [`Groups`] holds those of all
+//!   ranges of a service.
+//! - [`Machine`] is the state machine for one node's copy of one range. It performs no I/O: it
+//!   accesses rows through [`Rows`], and returns messages and proposals to its caller.
+//! - `model` model-checks these same types with stateright.
 
 mod follower;
 mod group;
@@ -72,8 +73,8 @@ pub trait Rows {
 pub enum Installed {
     /// Everything was applied.
     Done,
-    /// The page replaces too many rows for one write batch. Some were deleted, and the position was
-    /// cleared.
+    /// The page replaces too many rows for one write batch. Only some of the old rows were deleted,
+    /// and the stored log position was cleared.
     Partly,
     /// Nothing was applied.
     Failed,
@@ -97,11 +98,11 @@ enum Rule {
     ConfirmReads,
     /// Rule 6: the copy with the highest log position becomes primary.
     Furthest,
-    /// Rule 6: if some members do not respond, a new primary does not assume that one restarted
-    /// copy has every acknowledged write.
+    /// Rule 6: if some members do not respond, a new primary does not rely on a single restarted
+    /// copy to have every acknowledged write.
     Evidence,
-    /// Rule 6: if the primary's disk is known to be restored from an old image, even two restarted
-    /// copies are not assumed to have every acknowledged write.
+    /// Rule 6: if the primary knows that its disk was restored from an old image, it does not rely
+    /// even on two restarted copies to have every acknowledged write.
     KnownRestore,
     /// Rule 7: client replies also wait for a copy that is about to be added to the in-sync set.
     AwaitNewcomer,

@@ -1,11 +1,13 @@
-//! Hash trees: find where two replicas of a range differ, without sending the range.
+//! Hash trees: find where two replicas of a range differ, without sending all of its rows.
 //!
 //! A tree covers one range of one vnode. It is updated on every write, and can be built by a scan
-//! while writes continue. This module does no I/O. Replicas compare roots, then leaves, then list
-//! the rows of the differing leaves, as in Dynamo (DeCandia and others 2007, §4.7) and riak's
-//! `hashtree`. Unlike in riak, a leaf is the XOR of one hash per row (the incremental hash of
-//! Bellare and Micciancio, 1997), so a write updates it in constant time and no node is ever dirty.
-//! This detects loss and damage, but not an attacker who picks hashes that cancel out.
+//! while writes continue. This module does no I/O.
+//!
+//! Replicas compare roots, then leaves, then list the rows of the differing leaves, as in Dynamo
+//! (DeCandia and others 2007, §4.7) and riak's `hashtree`. Unlike in riak, a leaf is the XOR of one
+//! hash per row (the incremental hash of Bellare and Micciancio, 1997). A write therefore updates
+//! the tree in constant time, and nothing needs rehashing later. This detects lost and corrupted
+//! rows, but not an attacker who picks hashes that cancel out.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -72,15 +74,15 @@ impl Leaves {
         Leaves(vec![0; LEAVES.into()].into())
     }
 
-    /// The root hash: the XOR of all leaves. A row's hash determines its leaf, so hashing the
-    /// leaves again would add nothing.
+    /// The root hash: the XOR of all leaves. The leaves need no further hashing, because each row's
+    /// key hash already determines which leaf it is in.
     #[must_use]
     pub fn root(&self) -> u64 {
         self.0.iter().fold(0, |root, leaf| root ^ leaf)
     }
 
-    /// The leaves in which two replicas of a range differ, ascending. [`Tree::leaf_range`] gives
-    /// their rows.
+    /// The indices of the leaves that differ between two replicas of a range, in ascending order.
+    /// [`Tree::leaf_range`] gives the hashes that each leaf covers.
     #[must_use]
     pub fn differing(&self, other: &Leaves) -> Vec<u16> {
         let pairs = (0..).zip(self.0.iter().zip(&other.0));
@@ -120,9 +122,10 @@ impl Leaves {
 
 /// The hash tree of one range of one vnode.
 ///
-/// A tree is either complete or being built. While it is being built, it receives rows from a scan
-/// in ascending order of hash and key, and applies only updates to rows that the scan has passed;
-/// the scan will see the others. So the scan can be slow while writes continue.
+/// A tree is either complete or being built. While it is being built, a scan supplies rows in
+/// ascending order of hash and key. A write updates the tree only if the scan has already passed
+/// its row; otherwise the scan will read the new row later. A slow scan therefore never blocks
+/// writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tree {
     /// The first hash of the range.
@@ -163,8 +166,8 @@ impl Tree {
         Tree::with(size, range, Progress::Complete)
     }
 
-    /// A tree that is to be filled by a scan: [`Tree::advance`] and [`Tree::scanned`] for each
-    /// page, then [`Tree::finish`].
+    /// Creates an incomplete tree for a scan to fill. Call [`Tree::advance`] and [`Tree::scanned`]
+    /// for each page of rows, then [`Tree::finish`].
     #[must_use]
     pub fn building(size: RingSize, range: PartitionId) -> Tree {
         Tree::with(size, range, Progress::Building { upto: None })
@@ -209,8 +212,7 @@ impl Tree {
         self.is_complete().then_some(live)
     }
 
-    /// The first and the last hash prefix (both included) of the rows of a leaf; `None` if there is
-    /// no such leaf.
+    /// The inclusive range of hash prefixes that a leaf covers; `None` if there is no such leaf.
     #[must_use]
     pub fn leaf_range(&self, leaf: u16) -> Option<(u64, u64)> {
         if leaf >= LEAVES {
@@ -236,14 +238,16 @@ impl Tree {
         }
     }
 
-    /// Advances the scan through the row of `key`, or through all rows of `hash` if `key` is
-    /// `None`. It never moves backwards.
+    /// Moves the scan position to just after the row of `key`, or after all rows of `hash` if `key`
+    /// is `None`. The position never moves backwards.
     ///
-    /// From now on, updates up to that point are applied. Each row in the newly covered part must
-    /// be passed to [`Tree::scanned`] once, in its state at this call; that may happen later, even
-    /// after the row has changed. So either read a page and advance to its last row with no write
-    /// in between, or advance to a chosen point ([`Tree::leaf_range`]), take a snapshot and read it
-    /// in the background.
+    /// From now on, writes to rows before this position update the tree. The caller must pass each
+    /// newly covered row to [`Tree::scanned`] exactly once, as the row was at the time of this
+    /// call. It may do so later, even after the row has changed. There are two ways to meet this
+    /// rule:
+    /// - Read a page and advance to its last row, with no write in between.
+    /// - Advance to a chosen position (see [`Tree::leaf_range`]), take a snapshot, and read the
+    ///   snapshot in the background.
     pub fn advance(&mut self, hash: u64, key: Option<&[u8]>) {
         if let Progress::Building { upto } = &mut self.progress {
             let through = key.map_or(Through::All, |key| Through::Key(key.to_vec()));
@@ -378,7 +382,8 @@ mod tests {
         for (at, one) in roots.iter().enumerate() {
             assert!(roots[at + 1..].iter().all(|other| other != one));
         }
-        // Nodes of different builds compare roots. The expected value was computed independently.
+        // The root must never change, because nodes running different builds compare roots. The
+        // expected value was computed independently.
         assert_eq!(root(1, 1), Some(0x8567_1091_eda7_5eb5));
     }
 

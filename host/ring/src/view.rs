@@ -1,7 +1,7 @@
 //! A node's snapshot of the cluster, and the command routing derived from it.
 //!
-//! A view may be stale. The node that a command is sent to corrects that: it has a newer view, or
-//! waits for one.
+//! A view may be stale, so a command may be sent to the wrong node. That node corrects the routing
+//! with its own newer view, or waits until it has one.
 
 mod lists;
 
@@ -174,20 +174,21 @@ impl View {
         self.my_position
     }
 
-    /// Whether a vnode is one of this node's.
+    /// Whether the replica `holder` is on this node.
     #[must_use]
     pub fn is_here(&self, holder: &Holder) -> bool {
         self.my_position == Some(holder.node)
     }
 
-    /// The vnodes that hold the keys of `range`: for each of the `n` partitions from `range` on, in
-    /// ring order, its owner if that is up, otherwise its fallback.
+    /// The preference list of `range`, in ring order. It covers the `n` consecutive partitions that
+    /// start at `range`. Each is served by its owner if the owner is up, and otherwise by a
+    /// fallback.
     ///
-    /// These are the vnodes of [`preflist_from`](crate::preflist_from) (which lists owners first),
-    /// except that the partitions of dead members get the first fallbacks. Partitions without an
-    /// available node are omitted. `n` is clamped between 1 and the smaller of the ring size and
-    /// [`REPLICAS_MAX`]. The first call for an `n` computes the lists of all ranges; later calls
-    /// are two look-ups.
+    /// These are the same vnodes as in [`preflist_from`](crate::preflist_from) (which lists owners
+    /// first), except that fallbacks are assigned to the partitions of dead members first.
+    /// Partitions without an available node are omitted. `n` is clamped between 1 and the smaller
+    /// of the ring size and [`REPLICAS_MAX`]. The first call for an `n` computes the lists of all
+    /// ranges; later calls take two array lookups.
     #[inline]
     #[must_use]
     pub fn holders(&self, range: PartitionId, n: u16) -> &[Holder] {

@@ -74,7 +74,8 @@ fn moves_least(before: &[NodeName], after: &[NodeName]) -> usize {
         .sum()
 }
 
-/// The numbers of preference lists that span too few nodes and too few locations.
+/// Returns two counts: the preference lists that span too few nodes, and those that span too few
+/// locations.
 fn bad(safety: &Safety) -> (usize, usize) {
     (safety.nodes.bad.len(), safety.locations.bad.len())
 }
@@ -113,7 +114,7 @@ fn five_nodes_on_sixteen_partitions_give_four_distinct_nodes_per_preference_list
 }
 
 #[test]
-fn riaks_known_hard_cases_get_only_safe_preference_lists() {
+fn ring_claim_makes_all_preference_lists_safe_in_riaks_known_hard_cases() {
     // The first four cases are the known_hard_tests of riak_core_claim_swapping, for which riak
     // leaves unsafe preference lists. The other cases cannot be both safe and balanced. The last
     // column is the expected difference between the nodes' partition counts.
@@ -193,7 +194,7 @@ fn each_suggested_cluster_change_makes_all_preference_lists_safe() {
 }
 
 #[test]
-fn a_location_with_one_node_does_not_get_a_replica_of_everything() {
+fn a_node_alone_in_its_location_owns_at_most_twice_its_fair_share() {
     let claimers = located(&[10, 10, 1]);
     let ring = fresh(64, &claimers, 3);
     // The only node of the third location has a fair share of 64 / 21 partitions, and may own at
@@ -259,7 +260,8 @@ mod small_rings {
                 .flat_map(|location| vec![location; sizes[location]])
                 .collect();
             let mut search = Search {
-                // To balance locations, a node owns at most twice its share.
+                // When balancing locations, the claim gives a node at most twice its fair share of
+                // partitions.
                 load_max: (2 * PARTITIONS).div_ceil(location_of.len()),
                 location_of,
                 sizes: sizes.to_vec(),
@@ -322,7 +324,8 @@ mod small_rings {
         }
     }
 
-    /// All ways to put `count` nodes into locations, the largest location first.
+    /// All ways to divide `count` nodes among locations of at most `largest` nodes. Each result
+    /// lists the location sizes in descending order.
     fn partitions_of(count: usize, largest: usize) -> Vec<Vec<usize>> {
         if count == 0 {
             return vec![Vec::new()];

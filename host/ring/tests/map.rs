@@ -269,7 +269,7 @@ fn invalid_membership_changes_are_rejected_and_leave_the_cluster_map_unchanged()
 }
 
 #[test]
-fn cluster_plan_becomes_stale_once_committing_it_would_have_a_different_effect() {
+fn cluster_plan_becomes_stale_after_another_join_but_not_after_an_address_change() {
     let mut map = cluster(16, &["a", "b"]);
     assert_eq!(map.plan().unwrap_err(), MapError::NothingStaged);
     map.apply(&join(&map, "c")).unwrap();
@@ -458,7 +458,7 @@ fn event(map: &ClusterMap, kind: u8, which: usize, other: usize) -> MapEvent {
     }
 }
 
-/// Asserts the invariants between a map and its successor.
+/// Asserts the invariants that relate the cluster map before an event to the map after it.
 fn check_step(
     before: &ClusterMap,
     event: &MapEvent,

@@ -102,9 +102,9 @@ pub struct Findings {
 pub struct Tolerance {
     /// The number of traps allowed per thousand commands.
     pub traps_per_mille: u64,
-    /// The limit on differing results per thousand commands. The default of 1 allows no difference
-    /// at all, because the guard reruns a differing command to rule out noise before it counts the
-    /// difference.
+    /// The number of differing results allowed per thousand commands. Values 0 and 1 (the default)
+    /// both allow none. That is safe because a differing command is first rerun to rule out
+    /// nondeterminism.
     pub divergence_per_mille: u64,
 }
 
@@ -121,7 +121,7 @@ impl Findings {
         self
     }
 
-    /// The counts of all commands.
+    /// The outcome counts, summed over all commands.
     #[must_use]
     pub fn total(&self) -> Tally {
         let tallies = self.commands.values().map(|seen| &seen.tally);
@@ -153,8 +153,10 @@ impl Findings {
     }
 
     /// Describes how many more commands must be compared before the rollout may stop running both
-    /// versions; `None` if there are enough. Reads do not test the stored values, so if the service
-    /// has comparable `writes`, those must make up half of `commands_min`.
+    /// versions. Returns `None` if enough have been compared.
+    ///
+    /// Reads do not test what the new version stores. So if `writes` names any deterministic write
+    /// command, at least half of `commands_min` must be such writes.
     #[must_use]
     pub fn shortfall(&self, commands_min: u64, writes: &BTreeSet<String>) -> Option<String> {
         let compared = self.total().compared;

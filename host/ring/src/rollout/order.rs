@@ -15,8 +15,8 @@ pub struct Order {
     pub partitions: Vec<PartitionId>,
     /// How many of the leading partitions are canaries.
     pub canaries: u16,
-    /// How many of the leading partitions can move while every preference list keeps a quorum on
-    /// the old version.
+    /// How many of the first `partitions` can switch to the new version while every preference list
+    /// keeps a quorum on the old version.
     pub spared: u16,
 }
 
@@ -30,8 +30,8 @@ impl Order {
         let size = owners.len();
         let n = usize::from(n).clamp(1, size.max(1));
         let movable = n.saturating_sub(usize::from(w)).max(1);
-        // For the preference list that starts at each partition, the number of its partitions
-        // chosen so far.
+        // `moved_of[i]` counts the partitions chosen so far in the preference list that starts at
+        // partition `i`.
         let mut moved_of = vec![0_usize; size];
         let mut chosen = vec![false; size];
         let mut partitions = Vec::with_capacity(size);

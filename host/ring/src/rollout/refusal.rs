@@ -111,7 +111,7 @@ pub enum RolloutError {
         /// The reason for the pause.
         why: String,
     },
-    /// The rollout cannot be finalized before it is done.
+    /// The rollout cannot be finalized until all partitions run the new version.
     #[error(
         "the rollout is not done ({stage}): it can be finalized only when all partitions run the \
          new version"

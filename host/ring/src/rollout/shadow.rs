@@ -1,4 +1,5 @@
-//! Shadow runs: counts how often two guest versions agree, judges the counts, and limits the cost.
+//! Shadow runs: counts how often two guest versions agree, decides whether to roll back, and limits
+//! the cost of the runs.
 //!
 //! The *running* version answers clients. Its *shadow* gets the same commands on the same rows, and
 //! its results are discarded. No guest is executed here.
@@ -13,9 +14,11 @@ use super::times::Times;
 /// A command must give at least this many differing results before it can cause a rollback,
 /// whatever their rate. Fewer may be noise.
 const DIFFERENCES_MIN: u64 = 3;
-/// The percentiles at which the call durations of two versions are compared, each with a slowdown
-/// that is always tolerated. Cold caches and a busy machine add a few microseconds even to the
-/// fastest calls, and more to the median. Such delays are negligible next to a client's round trip.
+/// Pairs of a percentile and an absolute slowdown. Call durations of the two versions are compared
+/// at each percentile, and a slowdown up to the paired amount is always tolerated.
+///
+/// Cold caches and a busy machine add a few microseconds even to the fastest calls, and more to the
+/// median. Such delays are negligible compared with a client's round trip.
 const COMPARED_AT: [(u64, Duration); 2] = [
     (5, Duration::from_micros(20)),
     (50, Duration::from_micros(100)),
@@ -72,7 +75,7 @@ pub struct Difference {
     pub command: String,
     /// The command's first key.
     pub key: String,
-    /// Whether the replies or the writes differ.
+    /// Which part of the result differs: the reply or the writes.
     pub what: Side,
     /// The running version's result.
     pub running: String,

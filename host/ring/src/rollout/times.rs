@@ -1,7 +1,7 @@
 //! A histogram of call durations, so that percentiles can be computed across nodes.
 //!
-//! Buckets are as in an HDR histogram: each power of two is cut into sixteen, so a percentile is at
-//! most a sixteenth too high.
+//! As in an HDR histogram, each power of two is divided into 16 buckets. A reported percentile
+//! therefore exceeds the true value by at most 1/16.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const DIGITS: u32 = 4;
 /// A cumulative histogram of call durations, with at most a thousand buckets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
-    /// Call counts by the bucket's lower bound, in nanoseconds.
+    /// Maps each bucket's lower bound, in nanoseconds, to the number of calls in the bucket.
     counts: BTreeMap<u64, u64>,
     total_ns: u64,
 }

@@ -87,7 +87,7 @@ pub(crate) struct ClusterState<'a> {
     pub(crate) epoch: u64,
     /// The current partition owners.
     pub(crate) ring: &'a Ring,
-    /// For each member that a rollout waits for, the digest of the guest that the member serves.
+    /// Maps each member that a rollout waits for to the digest of the guest version that it serves.
     pub(crate) serving: BTreeMap<&'a NodeName, &'a str>,
     /// The number of transfers in progress.
     pub(crate) transfers: usize,

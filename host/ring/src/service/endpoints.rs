@@ -57,8 +57,8 @@ impl Endpoints {
     }
 }
 
-/// Whether a URL is free of characters and escapes that could let it reach outside its apparent
-/// path.
+/// Whether a URL has no characters or escapes that could allow path traversal, such as `/..` or
+/// `%2e`.
 fn is_plain(url: &str) -> bool {
     let path = url.split('?').next().unwrap_or(url).to_ascii_lowercase();
     let escapes = ["/..", "%2e", "%2f", "%5c", "%25"];

@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{NAMES_MAX, SERVICES_MAX};
 
-/// Why a [`ServiceEvent`](super::ServiceEvent) is refused. Variant order is wire format.
+/// Why a [`ServiceEvent`](super::ServiceEvent) is refused. Do not reorder the variants: their order
+/// is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ServiceError {
     /// The name is taken.

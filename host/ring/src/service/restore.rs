@@ -9,7 +9,7 @@ use super::{Deployment, Entry, ServiceError, Services, State};
 use crate::ClusterId;
 use crate::rollout::Versions;
 
-/// A service of a backup, before its rows are loaded.
+/// A service to restore from a backup, described without its rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restoration {
     /// The restore's id.
@@ -22,7 +22,8 @@ pub struct Restoration {
     pub has_tasks: bool,
 }
 
-/// A service's record of the restore that added it.
+/// Identifies the restore that created a service, and keeps the service's sender generation from
+/// the backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Restored {
     id: u64,
@@ -30,9 +31,11 @@ pub(super) struct Restored {
 }
 
 impl Entry {
-    /// A number that identifies this service as a sender of messages. It distinguishes the service
-    /// from others of the same name in any cluster, whose delivery receipts a backup may contain. A
-    /// restored service keeps its old number, so that receivers still detect duplicate messages.
+    /// A number that identifies this service as a sender of messages.
+    ///
+    /// A backup may contain delivery receipts for another service of the same name, from any
+    /// cluster. This number distinguishes the two services. A restored service keeps its old
+    /// number, so that receivers still detect duplicate messages.
     #[must_use]
     pub fn sender_generation(&self, cluster: ClusterId) -> u32 {
         let own = cluster.sender_generation(self.generation);
@@ -73,8 +76,8 @@ impl Services {
         Ok(())
     }
 
-    /// Completes a restore; repeating the call changes nothing. Each service comes with its
-    /// unprefixed command names, or with `None` to leave it in the removed state.
+    /// Completes a restore. This is idempotent. `services` maps each service to its unprefixed
+    /// command names, or to `None` to leave it in the removed state.
     pub(crate) fn finish_restore(
         &mut self,
         id: u64,

@@ -1,4 +1,4 @@
-//! The settings that a service has in the whole cluster.
+//! The cluster-wide settings of a service.
 
 use std::collections::BTreeMap;
 
@@ -25,9 +25,9 @@ pub struct Settings {
     pub r: u32,
     /// The number of replicas that a write waits for.
     pub w: u32,
-    /// How many replicas of a read must be owners rather than fallbacks.
+    /// How many of the replicas that answer a read must be owners rather than fallbacks.
     pub pr: u32,
-    /// How many replicas of a write must be owners rather than fallbacks.
+    /// How many of the replicas that acknowledge a write must be owners rather than fallbacks.
     pub pw: u32,
     /// The number of replicas that must have a write on disk before it is acknowledged.
     pub dw: u32,
@@ -58,7 +58,7 @@ pub enum Placement {
 }
 
 impl Placement {
-    /// The hash function of a service with this placement, on a ring that uses `ring`.
+    /// The hash function for a service with this placement. `ring` is the ring's own hash function.
     #[must_use]
     pub fn hash(self, ring: HashId) -> HashId {
         match self {

@@ -1,11 +1,13 @@
-//! Staged services: a restore loads its rows beside the service that it will replace.
+//! Staged services: temporary services into which a restore loads rows, while the service to be
+//! replaced still exists.
 //!
-//! A staged service is an ordinary removed service whose name is its storage name, such as `kv#4`.
-//! It is replicated like any other, but no client can call it and none of its tasks runs. Giving it
-//! the name `kv` moves no rows.
+//! A staged service is an ordinary service in the removed state. Its name is its storage name, such
+//! as `kv#4`. It is replicated like any other, but no client can call it and none of its tasks
+//! runs. Renaming it to `kv` moves no rows.
 //!
-//! A name has at most one staged entry. An abandoned one stays as purged, so that its generation is
-//! not used again and a node that was down still deletes its rows.
+//! A service name has at most one staged entry. If the restore is abandoned, the entry remains in
+//! the purged state. Its generation is therefore not reused, and a node that was down still deletes
+//! its rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +39,7 @@ impl Services {
         (serving_name(key) == name).then_some((key, entry))
     }
 
-    /// Forgets the staged entry of a service. Returns the highest generation that the name has had.
+    /// Removes the staged entry for `name`. Returns the highest generation that the name has had.
     pub(super) fn forget_staged(&mut self, name: &str) -> u32 {
         let key = self.staged(name).map(|(key, _)| key.to_owned());
         let staged = key.and_then(|key| self.0.remove(&key));

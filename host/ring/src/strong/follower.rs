@@ -46,13 +46,13 @@ enum Stage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct InFlight {
-    /// The sequence number of the primary's latest pending reply when the request was sent.
-    /// `position` is the primary's log position at that time.
+    /// The sequence number of the last client reply that the primary had queued when it sent this
+    /// request. `position` is the primary's log position at that time.
     ticket: u64,
     position: Option<Position>,
 }
 
-/// The primary's state from which the next request is built.
+/// The part of the primary's state that is needed to build the next request.
 pub(super) struct Source<'a> {
     pub(super) window: &'a Window,
     /// The primary's rows are known to include every acknowledged write.

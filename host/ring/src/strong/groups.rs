@@ -67,9 +67,10 @@ impl Groups {
         self.ranges.get(usize::from(range.number()))
     }
 
-    /// The initial log position of a node's copy of a range that the last resize created. `sources`
-    /// has the node's positions in the old ranges that the rows come from. Returns `None` unless
-    /// each of those is the old range's final position.
+    /// Returns this node's initial log position in a range that the last resize created.
+    ///
+    /// `sources` lists the old ranges that the rows come from, each with this node's log position
+    /// in it. Returns `None` unless the node had reached the final position in all of them.
     #[must_use]
     pub fn inherited(&self, sources: &[(PartitionId, Option<Position>)]) -> Option<Position> {
         let (term, sealed) = self.resized.as_ref()?;
@@ -89,8 +90,8 @@ impl Groups {
         }
     }
 
-    /// Returns the groups without the nodes that have left the cluster, and with their minimum
-    /// sizes adjusted for `copies` possible copies. Returns `None` if nothing changes.
+    /// Returns the groups with departed nodes removed, and with each minimum in-sync size adjusted
+    /// to a cluster that can hold `copies` copies. Returns `None` if nothing changes.
     pub(crate) fn fitted(
         &self,
         members: &BTreeSet<MemberId>,
@@ -144,7 +145,7 @@ impl Groups {
         }
     }
 
-    /// Drops the record of the last resize. `None` if there is no such record.
+    /// Returns these groups with `resized` cleared, or `None` if it is already clear.
     pub(crate) fn after_resize(&self) -> Option<Groups> {
         let ranges = self.resized.as_ref().map(|_| self.ranges.clone())?;
         Some(Groups {

@@ -18,9 +18,9 @@ pub struct Context {
     pub me: MemberId,
     /// The range's entry in the newest map that the node has.
     pub group: Group,
-    /// An epoch that the cluster map had at some time after this node started. The node takes part
-    /// only in later terms. It therefore cannot contradict what it acknowledged before a restart,
-    /// even if its disk has lost that data.
+    /// A cluster map epoch that was current at some time after this node started. The node takes
+    /// part only in terms above this epoch. It therefore cannot contradict what it acknowledged
+    /// before a restart, even if its disk has lost that data.
     pub started: u64,
     /// The nodes that should hold the range, the preferred primary first.
     pub wanted: Vec<MemberId>,
@@ -30,7 +30,7 @@ pub struct Context {
     pub can_reconfigure: bool,
     /// This node should leave the in-sync set, because it is shutting down or its disk is failing.
     pub is_resigning: bool,
-    /// The range should stop, because the ring is about to be resized.
+    /// The range should stop serving commands, because the ring is about to be resized.
     pub is_sealing: bool,
     /// The number of ticks without a response after which a member counts as too slow.
     pub patience: u16,
@@ -88,7 +88,7 @@ pub struct Machine<R> {
     window: Window,
     /// See [`Report::trusted`].
     trusted: bool,
-    /// The rows are known to come from an older copy of the disk.
+    /// This node's disk is known to have been restored from an older image.
     is_restored: bool,
     primary: Option<Primary>,
     session: Session,

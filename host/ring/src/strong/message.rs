@@ -1,4 +1,5 @@
-//! Messages between a primary and its followers. Field and variant order is wire format.
+//! Messages between a primary and its followers. The order of fields and variants is part of the
+//! wire format.
 //!
 //! A primary has at most one request in flight to each follower. Writes made meanwhile go into the
 //! next request, so commands share round trips and disk syncs.
@@ -71,7 +72,8 @@ pub struct Page {
 pub struct Request {
     /// The primary's term. A follower in another term rejects the request.
     pub term: u64,
-    /// Increases within a term, so that an abandoned request cannot overtake a later one.
+    /// The request's sequence number. It increases within a term, so that a follower never applies
+    /// a delayed request after a newer one.
     pub seq: u64,
     /// The requested operation.
     pub body: Body,
@@ -126,7 +128,7 @@ pub enum Answer {
     /// The follower's hash tree is not complete yet. The primary must send [`Body::Summarize`]
     /// again.
     Again,
-    /// The rows are installed.
+    /// The log entries or rows have been applied and are durable.
     Installed,
 }
 
@@ -135,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_message_that_claims_a_huge_length_is_refused_before_allocation() {
+    fn decoder_rejects_a_huge_length_field_in_a_short_message_before_allocating() {
         let claim = encode(&(150_u64 << 20));
         let read = decode_prefix::<Vec<u8>>(&claim);
         assert!(matches!(read, Err(DecodeError::LimitExceeded)));

@@ -103,7 +103,7 @@ struct State {
     /// The group and the store as they were before the first fault. A node whose disk is restored
     /// reverts to this state.
     first: (Group, Store),
-    /// Delayed messages that faults have left in the network.
+    /// Requests that an injected fault has delayed. They may still be delivered.
     late_requests: Vec<(MemberId, Request)>,
     late_answers: Vec<(MemberId, MemberId, (u64, u64), Answer)>,
     late_proposals: Vec<Reconfiguration>,
@@ -123,7 +123,7 @@ struct State {
 enum Action {
     Write(MemberId),
     Read(MemberId),
-    /// The node performs its nth pending I/O operation and receives the result.
+    /// The node performs the pending I/O operation at this index and receives the result.
     Perform(MemberId, usize),
     Learn(MemberId),
     Commit(MemberId),
@@ -135,8 +135,8 @@ enum Action {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
-    /// The node's nth pending request times out and is retried. The original request may still
-    /// arrive later.
+    /// The node's pending request at this index times out and is retried. The original request may
+    /// still arrive later.
     TimeOut(usize),
     DelayAnswer(usize),
     DelayProposal,
@@ -173,8 +173,8 @@ impl Fault {
 }
 
 impl State {
-    /// An initial state in which the first `members` nodes are in sync, and the range should be on
-    /// all three nodes.
+    /// An initial state in which the first `members` nodes are in sync. All three nodes are
+    /// assigned to store the range.
     fn serving(members: usize, lagging: bool) -> State {
         let group = Group::new(1, NODES[..members].to_vec(), NODES.len());
         let store = Store {
@@ -497,8 +497,8 @@ impl Model for Bounds {
             if state.forgetful == 0 {
                 faults.extend([Fault::Empty, Fault::Restore { is_noticed: false }]);
             }
-            // Any number of disk rollbacks is safe if each is detected and one in-sync member keeps
-            // its rows.
+            // Any number of disk rollbacks is safe, provided that each is detected and at least one
+            // in-sync member has not lost rows.
             let forgetful = state.forgetful | 1 << id;
             let members = &state.group.members;
             if state.forgetful == state.aware && members.iter().any(|id| forgetful & 1 << id == 0) {

@@ -18,7 +18,7 @@ pub(super) struct Primary {
     /// The primary has proposed another node as primary. That proposal may be committed at any time
     /// until the term ends.
     pub(super) is_handing_over: bool,
-    /// The primary's rows are known to come from an older copy of the disk.
+    /// The primary's disk is known to have been restored from an older image.
     pub(super) is_restored: bool,
     /// The number of ticks since the term began, capped at `Context::patience`.
     pub(super) age: u16,
@@ -33,8 +33,8 @@ pub(super) struct Primary {
 pub(super) struct Disk {
     durable: Option<Position>,
     confirmed: u64,
-    /// The disk sync in progress, as the sequence number of the last client reply and the log
-    /// position that the sync will make durable.
+    /// The disk sync in progress, if any. Holds the sequence number of the last client reply that
+    /// the sync covers, and the log position that it makes durable.
     syncing: Option<(u64, Option<Position>)>,
     /// The last disk sync failed, so the next sync is delayed until the next tick.
     has_failed: bool,
@@ -223,8 +223,8 @@ impl Primary {
             is_complete && in_sync && context.group.is_enough(context.group.members.len());
     }
 
-    /// Drops the log entries that no copy needs. Returns the last entry number that every member
-    /// has.
+    /// Drops the log entries that no copy needs. Returns the number of the last log entry that
+    /// every in-sync member has.
     fn trim(&self, context: &Context, window: &mut Window) -> u64 {
         let number = |at: Option<Position>| at.map_or(0, |at| at.number);
         let awaited = self.awaited(context).map(Follower::at);

@@ -113,9 +113,10 @@ pub(super) fn of_primary(
     if context.wanted.iter().all(|id| members.contains(id)) {
         shrink(context, &mut members, |id| !context.wanted.contains(&id));
     }
-    // Two states last until the term ends: replies wait for a follower that may join the in-sync
-    // set, and a primary that proposed to stop for a resize must not write. Start a new term if
-    // that follower is failing, or if the range no longer needs to stop.
+    // Start a new term to clear either of two states that otherwise last for the whole term:
+    // - Client replies wait for a follower that is joining the in-sync set, but that follower is
+    //   failing.
+    // - The primary stopped writing for a resize, but the range no longer needs to stop.
     let is_stuck =
         newcomers().any(|(id, _)| is_failing(*id)) || primary.is_sealing && !context.is_sealing;
     if members != group.members || is_stuck {

@@ -58,8 +58,8 @@ impl Lists {
         let mut absent: Vec<u16> = absent.map(|(steps, _)| steps).collect();
         let mut fallbacks = Vec::new();
         if !absent.is_empty() {
-            // Assign fallbacks to dead members first, so that their substitutes do not change when
-            // another owner goes down.
+            // Assign fallbacks to the partitions of dead members first, so that those fallbacks do
+            // not change when another owner goes down.
             absent.sort_by_key(|steps| {
                 let owner = map.ring().owner(size.after(range, *steps));
                 map.death_rank(owner).unwrap_or(usize::MAX)
