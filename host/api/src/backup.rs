@@ -1,5 +1,5 @@
-//! Request and response types for backup, restore, export and import. The CLI sends these requests
-//! step by step.
+//! Request and response types for backup, restore, export and import. The CLI performs each of
+//! these operations as a sequence of requests.
 
 use std::collections::BTreeSet;
 
@@ -65,12 +65,12 @@ pub struct ServiceDefinition {
     pub is_removed: bool,
     /// Whether the service may have timers, messages or HTTP requests.
     pub has_tasks: bool,
-    /// The service's generation number as the sender of messages. Receiving services use it to
-    /// identify the sender.
+    /// The number that identifies the service as a message sender. It distinguishes services that
+    /// have the same name, and lets receivers detect duplicate messages after a restore.
     pub sender_generation: u32,
 }
 
-/// The query of a request that reads a page of rows.
+/// The query parameters for reading a page of rows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
@@ -87,7 +87,7 @@ pub struct ReadQuery {
     pub bytes: Option<u64>,
 }
 
-/// The query of a request that loads rows during a restore.
+/// The query parameters for loading rows during a restore.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
@@ -109,8 +109,8 @@ pub struct HoldRequest {
     pub services: Vec<String>,
 }
 
-/// An action on a pause of message delivery. The pause expires 30 seconds after it was begun or
-/// last renewed.
+/// Whether to begin, renew or end a pause of message delivery. A pause expires 30 seconds after it
+/// was begun or last renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum HoldAction {
@@ -176,7 +176,7 @@ pub struct RestoreQuery {
     pub pause_effects: bool,
 }
 
-/// The query of an import.
+/// The query parameters of an import request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(default)]

@@ -52,8 +52,8 @@ pub struct ChangeRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub weight: Option<u16>,
-    /// For `resize`: twice or half the number of partitions. The current number cancels a resize in
-    /// progress.
+    /// For `resize`: the new number of partitions, which must be twice or half the current number.
+    /// Passing the current number cancels a resize in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub ring_size: Option<u16>,
@@ -141,7 +141,8 @@ pub struct ChangeOutcome {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub address: Option<String>,
-    /// For `join`: whether the node resumed its earlier membership, which needs no plan.
+    /// For `join`: whether the node rejoined as an existing member. In that case no plan has to be
+    /// committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub returned: Option<bool>,

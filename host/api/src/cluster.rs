@@ -38,11 +38,11 @@ pub struct Cluster {
     /// are up, and that node is itself an active member.
     #[schema(required = true, nullable = false)]
     pub ready: Option<bool>,
-    /// The number of ranges of strong services whose in-sync set or primary is changing. A range
-    /// counts while it is copied to a node, removed from a node, or about to return to its
-    /// preferred primary.
+    /// The number of ranges whose in-sync set or primary is changing, over all strong services.
+    /// This includes ranges that are being copied to a node, being removed from a node, or about to
+    /// return to their preferred primary.
     pub moving_ranges: usize,
-    /// The members, by name.
+    /// The members, sorted by name.
     pub members: Vec<Member>,
     /// Changes that are staged but not committed.
     pub staged: Vec<Change>,

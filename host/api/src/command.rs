@@ -82,7 +82,7 @@ pub struct TraceStep {
     pub partition: u16,
     /// Whether the node owns the partition.
     pub kind: ReplicaKind,
-    /// `ok`, or the first word of the error.
+    /// `ok`, or the error code (the first word of the error message).
     pub outcome: String,
     /// The time from the request to the vnode's response, in microseconds.
     pub microseconds: u64,

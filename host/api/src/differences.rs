@@ -23,6 +23,7 @@ pub struct CommandDifferences {
     pub command: String,
     /// The comparison counts for the command.
     pub tally: Tally,
-    /// The first call that differed, if any. `running` is the new version, `shadow` the old one.
+    /// The first call for which the two versions gave different results, if any. In it, `running`
+    /// is the new version and `shadow` is the old version.
     pub example: Option<Difference>,
 }

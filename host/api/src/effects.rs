@@ -31,8 +31,8 @@ pub struct Effects {
     pub requests: u64,
     /// Number of timers, messages and HTTP requests that have failed too often.
     pub dead_letters: u64,
-    /// Descriptions of the pending effects that call a command which no longer exists, or which the
-    /// current rollout removes.
+    /// Descriptions of the pending effects whose target command no longer exists or is being
+    /// removed by the current rollout.
     pub stranded: Vec<String>,
     /// Whether every range has answered. If not, the counts are too low.
     pub complete: bool,

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Deserializer};
 
-/// Defines an enum that is a string in JSON and keeps values that this version does not know.
+/// Defines an enum that is serialized as a JSON string. Unknown strings are preserved in an `Other`
+/// variant.
 macro_rules! string_enum {
     (
         $(#[doc = $doc:literal])+

@@ -151,8 +151,8 @@ pub struct Spread {
     /// The preference lists that span fewer than `wanted` nodes or locations. Each list is
     /// identified by its first partition.
     pub bad: Vec<u16>,
-    /// The number of preference lists that must span too few nodes or locations, however the
-    /// partitions are assigned to these members.
+    /// A lower bound on the number of preference lists that span too few nodes or locations. No
+    /// assignment of partitions to these members can do better.
     pub unavoidable: usize,
     /// The number of preference lists that would span too few nodes or locations after the
     /// worst-case loss of one node or location.

@@ -33,7 +33,8 @@ pub struct RolloutQuery {
     /// Proceed even if the new version removes commands or cannot read some stored values.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
-    /// Comma-separated commands that are meant to behave differently, or `*` for all.
+    /// A comma-separated list of the commands that are expected to behave differently in the new
+    /// version, or `*` for all commands.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub expect_divergence: Option<String>,
@@ -57,7 +58,8 @@ pub struct ActionQuery {
     pub restore: bool,
 }
 
-/// The keys that the new version wrote during a guarded rollout without a check by the old version.
+/// The keys that the new version wrote during a guarded rollout, in commands that the old version
+/// did not check.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Writes {
@@ -230,7 +232,7 @@ pub struct Rollout {
     /// The step number of the rollout. It increases whenever the nodes have new work to do for the
     /// rollout.
     pub step: u32,
-    /// The number of partitions that are assigned the new version.
+    /// The number of partitions that have been told to run the new version.
     pub moved: usize,
     /// The number of partitions of the ring.
     pub partitions: u16,

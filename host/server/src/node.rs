@@ -69,7 +69,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(5);
 /// Why a node failed to start. Each message says what failed, where, and what to do next.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// A guest cannot be served.
+    /// A guest cannot be loaded.
     #[error(transparent)]
     Guest(#[from] GuestError),
     /// A listener cannot bind its address.

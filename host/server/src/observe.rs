@@ -20,7 +20,7 @@ use crate::coordinator::Coordinator;
 /// Timeout for a member's RPC response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// Monitoring state that no other component owns.
+/// The node's monitoring state: the log filter handle and the count of ring changes.
 #[derive(Default)]
 pub(crate) struct Observer {
     /// The handle that changes the log filter. Unset if the node is embedded in another program,
@@ -64,7 +64,8 @@ pub(crate) fn answer(runtime: &Runtime, request: &Observe) -> Vec<u8> {
     }
 }
 
-/// Sends a monitoring RPC to a node. `None` if it is down, times out or is too old to know the RPC.
+/// Sends a monitoring RPC to a node. Returns `None` if the node is down, times out, or runs an
+/// older release that does not support the RPC.
 pub(crate) async fn query_node<T: DeserializeOwned>(
     runtime: &Runtime,
     node: &NodeName,

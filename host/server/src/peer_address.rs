@@ -1,4 +1,4 @@
-//! Finds the peer address of a member that was named by its HTTP or peer address.
+//! Finds a member's peer address, given either its HTTP address or its peer address.
 #![allow(clippy::disallowed_methods, reason = "not simulated")]
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Dispatches the RPCs of other nodes to the managers that handle them.
+//! Dispatches incoming RPCs from other nodes to their handlers.
 
 #[cfg(test)]
 mod golden;

@@ -76,7 +76,7 @@ impl Shared {
         &self.coordinator.handoff
     }
 
-    /// Deploys services and rolls guests out.
+    /// The manager that deploys services and runs guest rollouts.
     pub fn rollouts(&self) -> &Arc<RolloutManager> {
         &self.coordinator.rollouts
     }

@@ -196,8 +196,8 @@ pub async fn keep(stats: Arc<Stats>, coordinator: Arc<Coordinator>) {
         ticks.tick().await;
         let after = totals(&coordinator, CommandTotals::answered);
         let ran = totals(&coordinator, CommandTotals::of);
-        // Poll the problems so that their first-seen times are recorded even without status
-        // requests.
+        // Run the health checks, so that the time when each problem first appeared is recorded even
+        // if no client requests the status.
         drop(coordinator.health.problems());
         let services: Vec<_> = coordinator.runtime.registry.all().collect();
         let ran_since = by_service(&growth(&ran_before, &ran), services.len());

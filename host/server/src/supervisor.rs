@@ -20,7 +20,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// A task that has run for this long since its last panic counts as recovered.
 const RECOVERED_AFTER: Duration = Duration::from_secs(300);
 
-/// The panics of one task.
+/// A task's panic count, and the message and time of its last panic.
 #[derive(Clone, Debug)]
 pub(crate) struct Panics {
     pub(crate) count: u64,

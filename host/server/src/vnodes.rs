@@ -1,4 +1,4 @@
-//! The status of the vnodes of any node, for operators.
+//! Reports the status of a local or remote node's vnodes to operators.
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ pub async fn of_node(runtime: &Runtime, node: &NodeName) -> Option<Vec<VnodeStat
     }
 }
 
-/// The vnodes that this node owns or that hold rows for other nodes.
+/// The status of this node's vnodes: those whose partition it owns, and fallbacks that hold rows.
 pub(crate) fn local(runtime: &Runtime) -> Vec<VnodeStatus> {
     let view = runtime.view();
     let here = |cell: &CellView| cell.owned || cell.figures.store.live > 0;

@@ -24,8 +24,9 @@ pub enum Argument {
     Text(String),
     /// Any bytes.
     Binary(Binary),
-    /// A number that is not an integer of up to 64 bits. It is refused, because parsing may have
-    /// lost digits. Integers of up to 64 bits are converted to decimal text instead.
+    /// A floating-point number, or an integer that does not fit in 64 bits. It is refused, because
+    /// parsing may have lost digits. Integers that fit in 64 bits are converted to decimal text
+    /// instead.
     Inexact(f64),
 }
 

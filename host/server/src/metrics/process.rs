@@ -1,5 +1,5 @@
-//! The standard `process_` metrics of Prometheus clients. Those that need `/proc` are left out
-//! where there is none.
+//! The standard `process_*` metrics that Prometheus client libraries export. Metrics read from
+//! `/proc` are omitted on systems without it.
 
 use std::fmt;
 use std::fs;

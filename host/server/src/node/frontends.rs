@@ -107,7 +107,7 @@ async fn once_open(mut stage: watch::Receiver<Stage>, serve: impl Future<Output 
     }
 }
 
-/// Waits until the node serves. `None` if it failed to start.
+/// Waits until the node is ready to serve clients. Returns `None` if the node failed to start.
 async fn serving(stage: &mut watch::Receiver<Stage>) -> Option<Arc<About>> {
     loop {
         if let Stage::Serving(about) = &*stage.borrow_and_update() {

@@ -33,7 +33,7 @@ pub const BUILT_IN: &[(&str, &[u8])] = &[
 /// Why a guest could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum GuestError {
-    /// No guest was named.
+    /// No guest was specified.
     #[error(
         "a node needs a guest\n  next: pass --vnode FILE.wasm, or name a built-in guest: {}",
         names()
@@ -108,8 +108,8 @@ pub fn lacks_guests(config: &Config, path: &Path) -> bool {
 /// Loads every configured guest and opens the data directory.
 ///
 /// A new data directory is created only after all guests have loaded. An existing directory is
-/// opened before the guests are loaded, so that its cache of compiled code can be used. A cache
-/// that was placed at the path of a new directory in advance is also used.
+/// opened before the guests are loaded, so that its cache of compiled code can be used. A new
+/// directory may also contain a pre-populated cache, which is then used.
 pub(super) fn load(
     config: &Config,
     path: &Path,

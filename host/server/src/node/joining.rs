@@ -46,7 +46,7 @@ pub(super) struct Search {
     listener: JoinSet<()>,
     /// The decision to join or create a cluster, if it has been made but not yet carried out.
     outcome: Option<Outcome>,
-    /// The reason, reported to clients, why the node does not serve yet.
+    /// Why the node is not serving yet. Clients see this text in `LOADING` errors.
     reason: watch::Sender<String>,
     warn_at: Instant,
 }

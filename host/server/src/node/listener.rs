@@ -34,7 +34,7 @@ pub(super) async fn accept(
             Ok((socket, _)) => socket,
             Err(error) => {
                 // The process has most likely run out of file descriptors. Retry, because
-                // disconnecting clients free them.
+                // descriptors are freed when clients disconnect.
                 tracing::warn!(%error, "a client could not be accepted");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;

@@ -121,7 +121,8 @@ impl Membership {
         DataLinkDialer::new(&self.cluster)
     }
 
-    /// Starts accepting peer connections and following the cluster map. Needs a tokio runtime.
+    /// Starts accepting peer connections and reacting to changes of the cluster map. Needs a tokio
+    /// runtime.
     pub(super) fn take_part(
         self,
         listener: TcpListener,

@@ -1,4 +1,4 @@
-//! The services that a node starts with: those of `--vnode`, and those of its last cluster map.
+//! Creates a node's services at startup, from the `--vnode` guests and the last known cluster map.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use vnode_wasm::component_store::ComponentStore;
 
 use super::Shared;
 
-/// How long a starting node waits to install the cluster's services before it serves without the
-/// missing ones.
+/// How long a starting node waits for the cluster's services to be installed. After that, it serves
+/// clients even if some services are missing.
 const INSTALL_WITHIN: Duration = Duration::from_secs(60);
 /// How often the installation is checked for completion.
 const INSTALL_POLL: Duration = Duration::from_millis(10);
@@ -25,7 +25,8 @@ pub(super) fn flags_of(config: &Config, guest: &Guest) -> Settings {
     settings::from_flags(config, &guest.descriptor().name, guest)
 }
 
-/// Whether the store has keys of a service whose vnodes have not started yet.
+/// Whether the store has keys for `service`, whose vnodes have not started yet. Also returns true
+/// if the service's partitions cannot be opened.
 fn may_have_keys(engine: &Engine, service: &str) -> bool {
     let stored = engine
         .partitions()

@@ -28,8 +28,8 @@ pub(super) fn redis_maxmemory(engine: &Engine) -> Option<(String, String)> {
 /// Computes the memory limits for stored rows.
 ///
 /// By default, client writes may fill half of the cgroup's limit. The rest is left for guests,
-/// connections, hash trees and the allocator. Replicated writes have a higher limit, so that a node
-/// that held more data before it was limited can still be refilled after a restart.
+/// connections, hash trees and the allocator. Replicated writes have a higher limit. This lets a
+/// restarted node recover its rows from other replicas even if they exceed a newly set limit.
 fn memory_limits(config: &Config, cgroup_limit: Option<u64>) -> Option<MemoryLimits> {
     match config.memory_max.map(|bytes| bytes as u64) {
         None => cgroup_limit.map(|limit| MemoryLimits {

@@ -70,8 +70,8 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
     });
 }
 
-/// Starts adding the `--vnode` services to the cluster map. A standalone node normally finishes
-/// before this returns.
+/// Starts adding the `--vnode` services to the cluster map. On a standalone node, they have
+/// normally been added when this function returns.
 pub(super) async fn start_adoption(node: &Shared) {
     if node.cluster.is_standalone() {
         // On failure, the task spawned below retries.

@@ -22,7 +22,8 @@ use crate::about::About;
 use crate::capacity::Capacity;
 use crate::coordinator::Coordinator;
 
-/// Starts the executors' threads. Each creates its own vnodes, so that they start in parallel.
+/// Starts the executor threads. Each thread creates its own vnodes, so that vnodes start in
+/// parallel.
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 pub(super) fn start(
     config: &Config,
@@ -121,7 +122,7 @@ pub(super) fn start(
     Ok(handles)
 }
 
-/// Every pair of a service and a partition.
+/// All combinations of service and partition.
 pub(super) fn service_partitions(coordinator: &Coordinator) -> Vec<(Arc<Service>, PartitionId)> {
     let mut pairs = Vec::new();
     for service in coordinator.runtime.services() {

@@ -54,7 +54,8 @@ fn attributes() -> Option<libc::sched_attr> {
 #[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "neither std nor rustix wraps this system call")]
 fn set(attributes: &libc::sched_attr) -> bool {
-    // SAFETY: the kernel only reads `attributes`, which holds its own size. Pid 0 is this thread.
+    // SAFETY: the kernel only reads `attributes`, whose `size` field gives the struct's size. Pid 0
+    // is this thread.
     let outcome = unsafe {
         libc::syscall(
             libc::SYS_sched_setattr,

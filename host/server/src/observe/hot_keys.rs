@@ -1,4 +1,4 @@
-//! Adds up the hot keys of all members.
+//! Finds the cluster's hot keys by summing the per-key request rates of all members.
 
 use std::collections::BTreeMap;
 

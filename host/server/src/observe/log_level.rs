@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 type Apply = dyn Fn(&str) -> Result<(), String> + Send + Sync;
 
-/// The node's handle on the logging of its process.
+/// A handle for reading and changing the log filter of the process.
 pub struct LogLevel {
     current: Mutex<String>,
     apply: Box<Apply>,

@@ -1,4 +1,4 @@
-//! RESP while a node is joining: every command is answered `LOADING`.
+//! Handles RESP clients while the node is joining a cluster. Every command gets a `LOADING` error.
 
 use std::io;
 use std::sync::Arc;
@@ -48,8 +48,8 @@ pub(super) async fn accept(
     }
 }
 
-/// Refuses commands with `LOADING` until the node has started. The connection is then passed to an
-/// executor between two requests.
+/// Refuses commands with `LOADING` until the node has started. Then passes the connection to an
+/// executor, but only at a request boundary.
 async fn serve(
     socket: TcpStream,
     tls: Option<ListenerTls>,

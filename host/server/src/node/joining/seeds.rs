@@ -1,4 +1,4 @@
-//! The addresses given with `--join`: resolving them, and probing the nodes behind them.
+//! Resolves the seed addresses given with `--join`, and probes the nodes at those addresses.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
