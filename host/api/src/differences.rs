@@ -11,7 +11,7 @@ use crate::shadow::{Difference, Tally};
 pub struct Differences {
     /// The id of the rollout.
     pub rollout: u64,
-    /// The commands, by name.
+    /// The results for each command, sorted by command name.
     pub commands: Vec<CommandDifferences>,
 }
 
