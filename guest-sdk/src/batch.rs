@@ -9,7 +9,8 @@ use crate::door::Instance;
 use crate::frame;
 use crate::vnode::{Vnode, not_active};
 
-/// Initial capacity of the argument list, counting the name. It fits most commands.
+/// The initial capacity of the argument list, including the command's name. It is enough for most
+/// commands.
 const USUAL_WORDS: usize = 8;
 
 /// Runs the commands in `frames` in order and returns their encoded answers.

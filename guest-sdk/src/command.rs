@@ -50,7 +50,8 @@ pub struct Identity {
     pub service: String,
     /// The partition that the instance serves.
     pub partition: u32,
-    /// The partition's boundary in the 160-bit ring, as a decimal number.
+    /// The partition's position in the 160-bit hash space (`partition * 2^160 / ring_size`), as a
+    /// decimal number.
     pub partition_index: String,
     /// Number of partitions of the ring.
     pub ring_size: u32,
@@ -89,7 +90,8 @@ impl<'a> Command<'a> {
         }
     }
 
-    /// The name as `COMMANDS` spells it, whatever case the client used.
+    /// The command's name as `COMMANDS` lists it, regardless of the letter case that the client
+    /// used.
     pub fn name(&self) -> &'a str {
         self.spec.name
     }

@@ -24,7 +24,7 @@ pub fn get(key: &str) -> Result<Option<String>> {
     source::get(key)
 }
 
-/// The value of a key as a number or another type, if it is set. An error names the key.
+/// Parses the value of a key as `T`, if the key is set. A parse error includes the key's name.
 pub fn parse<T: FromStr<Err: Display>>(key: &str) -> Result<Option<T>> {
     let invalid = |why| Error::new("ERR", format!("configuration key {key}: {why}"));
     get(key)?

@@ -1,4 +1,4 @@
-//! Command properties that [`CommandSpec`](crate::CommandSpec) lacks.
+//! Extra command properties that are not part of [`CommandSpec`](crate::CommandSpec).
 
 use std::ops::Range;
 

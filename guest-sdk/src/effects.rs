@@ -1,8 +1,8 @@
 //! Effects that run after a command commits: timers, messages, HTTP requests and publications.
 //!
-//! Each is part of the command's transaction, so it is dropped if the command fails. The command
-//! must be a `write` with a key, whose `{tag}` owns the timers and sends the messages. Guests that
-//! use this module need host 0.1.1.
+//! Each effect is part of the command's transaction, so it is dropped if the command fails. The
+//! command must be a `write` with a key. Timers belong to that key's `{tag}`, and the tag counts as
+//! the sender of messages. Guests that use this module need host 0.1.1.
 //!
 //! ```
 //! use std::time::Duration;

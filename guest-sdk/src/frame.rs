@@ -15,8 +15,8 @@ thread_local! {
     static FRAME: RefCell<Frame> = const { RefCell::new(Frame::closed()) };
 }
 
-/// The maximum capacity of the write buffer that is kept between commands, so that one large value
-/// does not pin memory for the life of the instance.
+/// The maximum capacity that the write buffer keeps between commands. The limit prevents one large
+/// value from holding memory for the life of the instance.
 const WRITTEN_BYTES_KEPT: usize = 64 * 1024;
 
 /// One command's declared keys. The vectors are reused between frames to avoid allocations.
@@ -36,7 +36,7 @@ struct Slot {
     key: Range<usize>,
     value: Value,
     effect: Effect,
-    /// The lifetime of the value that `effect` writes.
+    /// When the value that `effect` writes expires.
     lifetime: Lifetime,
 }
 
@@ -284,7 +284,8 @@ fn length(length: usize) -> [u8; 4] {
     u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-/// Encodes a key position. The host sent the key count as 16 bits, so it fits.
+/// Encodes a key position as 16 bits. The position always fits, because the host sent the key count
+/// as 16 bits.
 fn short(position: usize) -> [u8; 2] {
     u16::try_from(position).unwrap_or(u16::MAX).to_le_bytes()
 }

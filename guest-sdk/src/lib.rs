@@ -81,8 +81,8 @@ pub mod bindings {
     });
 }
 
-/// Bindings of the optional `lifecycle` interface, separate so that only guests that opt in export
-/// it.
+/// Bindings of the optional `lifecycle` interface. They are generated separately, so that a guest
+/// exports the interface only if it opts in.
 #[doc(hidden)]
 #[allow(
     missing_docs,

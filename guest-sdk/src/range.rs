@@ -1,12 +1,12 @@
-//! The rows of one `{tag}` in the order of their keys.
+//! Reads and deletes the rows of one `{tag}` in key order.
 
 use crate::Result;
 use crate::bindings::vnode::host::ranges as wit;
 use crate::store::{Projection, Row, defer_if_batched, rows};
 
-/// Keys with one prefix, which must contain a whole `{tag}` or start with a
-/// [private prefix](crate::store::private_prefix). They compare byte by byte, so pad
-/// numbers with zeros or store them big-endian.
+/// A range of keys with a common prefix. The prefix must contain a whole `{tag}` or start with a
+/// [private prefix](crate::store::private_prefix). Keys compare byte by byte, so pad numbers with
+/// zeros or store them big-endian.
 ///
 /// Reading costs one seek plus the rows visited, however many rows the tag has.
 ///
@@ -105,8 +105,8 @@ impl Range {
         Ok(all)
     }
 
-    /// Calls `page` with the remaining range and limit until either runs out. Returns the total
-    /// number of rows.
+    /// Calls `page` repeatedly with the remaining range and limit, until the range is exhausted or
+    /// the limit is reached. Returns the total number of rows.
     fn for_each_page(
         self,
         mut page: impl FnMut(&wit::Range, u32) -> Result<(u32, Option<wit::Range>)>,

@@ -231,7 +231,7 @@ impl<T: Into<Reply>> From<Option<T>> for Reply {
     }
 }
 
-/// A text or bulk reply equals the text that it holds, which makes tests short.
+/// Compares a text or bulk reply with a string, which keeps test assertions short.
 impl PartialEq<str> for Reply {
     fn eq(&self, text: &str) -> bool {
         self.as_bytes() == Some(text.as_bytes())

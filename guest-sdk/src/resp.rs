@@ -98,8 +98,8 @@ fn end(out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Appends the decimal digits. The formatting machinery would cost more than the rest of a short
-/// reply.
+/// Appends `number` in decimal. Avoids `std::fmt`, which would take longer than encoding the rest
+/// of a short reply.
 fn digits(mut number: u64, out: &mut Vec<u8>) {
     let start = out.len();
     loop {

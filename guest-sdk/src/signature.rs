@@ -6,8 +6,9 @@ use crate::{CommandSpec, Kind};
 /// Defines commands as methods, and derives their names, arity, keys and syntax from the
 /// signatures.
 ///
-/// Each method takes `&mut self` and plainly named parameters. It has a line of documentation,
-/// which becomes its summary, and then its kind: `#[read]`, `#[write]`, `#[each]` or `#[any]`.
+/// Each method takes `&mut self` and parameters that are identifiers, not patterns. It needs a doc
+/// comment, whose first line becomes the command's summary. An attribute after the comment gives
+/// the command's kind: `#[read]`, `#[write]`, `#[each]` or `#[any]`.
 /// Options of [`CommandSpec`] follow in parentheses, as in `#[write(blind)]` and `#[read(sum)]`.
 /// [`args`](crate::args) lists the parameter types, and the result is anything that converts to a
 /// [`Reply`](crate::Reply).
@@ -183,7 +184,7 @@ pub fn names(method: &str, command: &str) -> bool {
     unraw(method).eq_ignore_ascii_case(command)
 }
 
-/// An identifier without `r#`.
+/// Strips the raw identifier prefix `r#` from `name`.
 const fn unraw(name: &str) -> &str {
     match name.as_bytes() {
         [b'r', b'#', ..] => name.split_at(2).1,

@@ -73,7 +73,7 @@ pub enum Aggregate {
     Concat,
     /// The first reply is returned if all replies are ok.
     AllOk,
-    /// A page of a scan with a cursor as in Redis' SCAN.
+    /// Each call returns one page of results and a cursor, as Redis' SCAN does.
     Cursor,
 }
 
@@ -162,8 +162,8 @@ impl CommandSpec {
     /// Declares keys at positions `first` to `last` (-1 is the last argument), `step` apart.
     ///
     /// With [`sum`](Self::sum), [`concat`](Self::concat) or [`all_ok`](Self::all_ok), the command
-    /// runs once per key. Each run gets one key with the arguments up to the next key, plus all
-    /// arguments before the first key and after the last.
+    /// runs once per key. Each run gets one key and the arguments between it and the next key. It
+    /// also gets all arguments before the first key and after the last.
     pub const fn keys(mut self, first: u32, last: i32, step: u32) -> Self {
         self.keys = Some(Keys {
             first,

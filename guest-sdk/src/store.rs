@@ -33,8 +33,8 @@ pub struct Row {
 pub struct Scan {
     /// The rows in ring order, not key order.
     pub rows: Vec<Row>,
-    /// The cursor of the next page; `None` if this is the last page. A short page may not be the
-    /// last.
+    /// The cursor of the next page; `None` if this is the last page. More pages can follow even if
+    /// this one has fewer rows than requested.
     pub next: Option<Vec<u8>>,
 }
 
@@ -64,7 +64,8 @@ pub enum Lifetime {
     /// The value lasts until this deadline, in milliseconds since 1970 like
     /// [`now_ms`](crate::Context::now_ms). A deadline in the past deletes the key.
     Until(u64),
-    /// The value keeps the deadline of the value that it replaces; unlimited if there is none.
+    /// The new value keeps the deadline of the value that it replaces. If there is no such
+    /// deadline, the new value never expires.
     Unchanged,
 }
 

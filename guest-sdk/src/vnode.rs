@@ -42,12 +42,13 @@ pub trait Vnode: Default {
     /// value and then decides what to write needs [`Consistency::Strong`].
     const CONSISTENCY: Consistency = Consistency::Causal;
 
-    /// The commands whose unqualified name (`GET` rather than `KV.GET`) goes to another service if
-    /// that service has a command of the same name, regardless of which service was deployed first.
-    /// They stay available as `SERVICE.COMMAND`.
+    /// The commands that have low priority in a name conflict. If another service has a command of
+    /// the same name, the unqualified name (`GET` rather than `KV.GET`) is routed to that service,
+    /// regardless of which service was deployed first. These commands stay available as
+    /// `SERVICE.COMMAND`.
     const YIELDS: &'static [&'static str] = &[];
 
-    /// The commands that may [wait](crate::effects::wait) for their tag to change.
+    /// The commands that may [wait](crate::effects::wait) until a row with their tag changes.
     const WAITS: &'static [&'static str] = &[];
 
     /// How concurrent versions of a key are resolved. A causal vnode with a write command must set
@@ -57,7 +58,7 @@ pub trait Vnode: Default {
     /// The guest's human-readable version. `None` uses the version of the exporting crate.
     const VERSION: Option<&'static str> = None;
 
-    /// The schemas of stored values that this vnode reads. It writes the last one.
+    /// The range of schema versions that this vnode can read. It writes values in the newest one.
     const SCHEMA: RangeInclusive<u32> = 1..=1;
 
     /// Overrides the cluster's default replication settings.
@@ -216,7 +217,8 @@ pub struct Page {
 }
 
 impl Page {
-    /// A page with the cursor of the next page, if there is one.
+    /// Creates a page from `items`. `next` is the cursor of the next page, or `None` if this page
+    /// is the last.
     pub fn new<R: Into<Reply>>(items: impl IntoIterator<Item = R>, next: Option<Vec<u8>>) -> Self {
         Self {
             items: items.into_iter().map(Into::into).collect(),
@@ -230,8 +232,8 @@ impl Page {
     }
 }
 
-/// Fails to compile when the host would refuse the vnode. `export!` and the test kit evaluate it as
-/// a constant.
+/// Causes a compile error if the host would reject the vnode. `export!` and the test kit evaluate
+/// this function at compile time.
 #[expect(
     clippy::panic,
     reason = "evaluated by the compiler only, where a panic is a compile error"

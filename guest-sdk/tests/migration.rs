@@ -1,4 +1,4 @@
-//! Which schema conversions a vnode accepts and which it rejects.
+//! Tests which schema conversions a vnode accepts and which it rejects.
 
 use guest_sdk::door::migrate;
 use guest_sdk::migration_bindings::exports::vnode::host::migration::Row;

@@ -9,7 +9,7 @@ use crate::{Error, Result};
 const PERIOD_MIN_MS: u64 = 10;
 const EFFECTS_MAX: usize = 1024;
 
-/// The properties of the running command that its effects are validated against.
+/// Information about the running command, used to validate its effects.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     /// The hash of the command's first key.

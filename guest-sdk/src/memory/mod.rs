@@ -38,8 +38,8 @@ pub(crate) struct Memory {
     access: Access,
     /// The current time, against which deadlines are checked.
     pub(crate) now_ms: u64,
-    /// The properties of the running command, against which its effects are validated. `None` if it
-    /// may not have effects.
+    /// Information about the running command, used to validate its effects. `None` if the command
+    /// is not allowed to have effects.
     pub(crate) owner: Option<Owner>,
     pub(crate) effects: Vec<Effect>,
     /// The previous state of each row that the running command wrote, for rollback.
@@ -187,7 +187,7 @@ impl Memory {
         }
     }
 
-    /// The rows by key, with the value that `get` returns.
+    /// Returns all live keys in sorted order, each with the value that `get` returns.
     pub(crate) fn sorted(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let live = self.live().map(|(_, key)| key);
         live.filter_map(|key| Some((key.clone(), self.get(key)?)))
@@ -226,8 +226,8 @@ impl Memory {
         self.live().filter(|(_, key)| private_hash(key).is_none())
     }
 
-    /// Rejects a key outside the command's tags, because on a real ring it would probably be in
-    /// another partition.
+    /// Rejects a key that shares no tag with the command's keys. On a real ring, such a key would
+    /// probably be in another partition.
     fn check_access(&self, key: &[u8]) -> Result<()> {
         let near = self.access.near.as_ref();
         if near.is_none_or(|hashes| hashes.contains(&hash(key))) {

@@ -26,7 +26,7 @@ enum Id {
 #[derive(Clone, Debug)]
 struct Task {
     due_ms: u64,
-    /// For a repeating timer: its next run and its period.
+    /// The scheduled time and the period of a repeating timer, in milliseconds.
     repeats: Option<(u64, u64)>,
     failures: u32,
     call: Call,
@@ -97,9 +97,9 @@ impl Later {
 }
 
 impl<T: Vnode> TestVnode<T> {
-    /// Advances the clock, which otherwise stands still. Meanwhile rows expire, timers fire and
-    /// messages to this service are delivered. Failed timers and messages are retried as in a host.
-    /// `Duration::ZERO` runs the tasks that are already due.
+    /// Advances the simulated clock, which never moves by itself. During that time, rows expire,
+    /// timers fire and messages to this service are delivered. Failed timers and messages are
+    /// retried as in a host. `Duration::ZERO` runs the tasks that are already due.
     pub fn advance(&mut self, time: Duration) {
         let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let until_ms = self.memory.now_ms.saturating_add(ms);
@@ -136,7 +136,7 @@ impl<T: Vnode> TestVnode<T> {
         }
     }
 
-    /// Removes and returns the published channels and messages, as text.
+    /// Removes and returns the published messages, as `(channel, message)` strings.
     pub fn take_published(&mut self) -> Vec<(String, String)> {
         mem::take(&mut self.later.published)
     }

@@ -80,7 +80,7 @@ impl<T: Vnode> Default for TestVnode<T> {
 }
 
 impl<T: Vnode> TestVnode<T> {
-    /// A vnode without rows, on the first partition of a ring of 64.
+    /// Creates an empty vnode on the first partition of a 64-partition ring.
     pub fn new() -> Self {
         Self::with(Identity {
             service: T::NAME.to_owned(),
@@ -115,8 +115,8 @@ impl<T: Vnode> TestVnode<T> {
     }
 
     /// Sends a command as a client would; `"GET a"` and `["GET", "a"]` are equivalent. A coverage
-    /// command returns all its pages combined. A command that aggregates several keys runs once per
-    /// key, so one failure does not undo the other runs.
+    /// command returns all its pages combined. A multi-key command with aggregated replies runs
+    /// once per key, so a failure for one key does not undo the writes for the others.
     pub fn call(&mut self, words: impl Words) -> Result<Reply> {
         let words = words.words();
         let spec = Self::spec(&words)?;
@@ -188,7 +188,7 @@ impl<T: Vnode> TestVnode<T> {
         self.memory.get(key.as_ref())
     }
 
-    /// All rows by key.
+    /// Returns all rows, sorted by key.
     pub fn rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.memory.sorted()
     }

@@ -1,4 +1,4 @@
-//! The ways in which a test can write a command.
+//! The forms in which a test can pass a command: a string or a list of arguments.
 
 /// A command's name and arguments: a space-separated line, or a list if an argument contains spaces
 /// or binary data.
