@@ -30,7 +30,8 @@ pub(crate) fn main() -> ExitCode {
     let invocation = match cli::parse(words.iter().cloned()) {
         Ok(invocation) => invocation,
         Err(error) => {
-            // Clap returns help and version as errors that go to stdout with exit code 0.
+            // Clap also reports `--help` and `--version` as errors. These print to stdout and exit
+            // with code 0.
             if error.use_stderr() && cli::asks_for_json(&words) {
                 let _ = writeln!(output, "{}", JsonError::from(&error));
             }

@@ -29,9 +29,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(crate) struct NodeFacts {
     /// The node's RESP address.
     pub(crate) address: SocketAddr,
-    /// The node's name, if it is a vnode host.
+    /// The node's name, or `None` for other servers, such as Redis.
     pub(crate) name: Option<String>,
-    /// The host version, or else the Redis version.
+    /// The version of `host`, or the Redis version if the server does not report a `host` version.
     pub(crate) version: Option<String>,
     /// The node's process id, if it reports one and has a loopback address.
     pub(crate) process_id: Option<u32>,
@@ -165,7 +165,7 @@ pub(super) fn fill(
     }
 }
 
-/// The number of keys per preload pipeline, for values of this size.
+/// Returns how many keys to write per preload pipeline, given the value size.
 fn batch(value_bytes: usize) -> usize {
     (BATCH_BYTES / value_bytes.max(1)).clamp(1, BATCH)
 }
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn node_name_and_version_are_parsed_from_info_but_the_pid_only_for_local_nodes() {
+    fn info_reply_is_parsed_and_the_pid_of_a_remote_node_is_ignored() {
         let text = "# Server\r\nredis_version:7.0.0\r\nvnode_host_version:0.1.0\r\nnode:a@x\r\nprocess_id:42\r\n";
         let facts = read_facts("127.0.0.1:1".parse().unwrap(), text);
         assert_eq!(facts.name.as_deref(), Some("a@x"));

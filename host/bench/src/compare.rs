@@ -145,7 +145,8 @@ fn differences(a: &Report, b: &Report) -> Vec<Difference> {
     found
 }
 
-/// The settings and properties that should be equal for a fair comparison, by name.
+/// Returns the settings and machine properties that should match for a fair comparison, keyed by
+/// name.
 fn conditions(report: &Report) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut put = |name: String, value: String| drop(all.insert(name, value));

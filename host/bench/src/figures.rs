@@ -21,8 +21,8 @@ pub fn rate(per_second: f64) -> String {
     grouped(whole(per_second))
 }
 
-/// Formats microseconds to three significant digits: `94 µs`, `1.32 ms`, `2.05 s`. 0 means no data
-/// and gives `-`.
+/// Formats microseconds to three significant digits: `94 µs`, `1.32 ms`, `2.05 s`. Zero means that
+/// there is no data, and is shown as `-`.
 pub fn latency(micros: f64) -> String {
     if micros == 0.0 {
         return "-".into();

@@ -2,7 +2,8 @@
 //!
 //! For each ready connection, the thread reads and verifies the replies, queues new requests and
 //! sends them in one write, reusing its buffers. To keep the measurements accurate, it leaves all
-//! other work to the collector thread, and sends it the results of each finished sampling window.
+//! other work to the collector thread. It sends the results of each finished sampling window to the
+//! collector.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -78,7 +79,7 @@ struct Slot {
     /// The index of the worker's node in `GeneratorConfig::nodes`.
     node: usize,
     input: Vec<u8>,
-    /// Number of bytes at the start of `input` that belong to a reply that is not complete yet.
+    /// Number of bytes of an incomplete reply that are buffered at the start of `input`.
     filled: usize,
     /// Number of consecutive failed connection attempts.
     failed: usize,
@@ -86,7 +87,7 @@ struct Slot {
 
 enum Link {
     Open(Stream<TcpStream>),
-    /// Connecting since the given time.
+    /// A connection attempt is in progress. It started at the given time.
     Opening(Stream<TcpStream>, Duration),
     /// Disconnected; reconnects at the given time.
     Gone(Duration),
@@ -98,7 +99,7 @@ impl Slot {
         if let Link::Opening(mut stream, _) =
             std::mem::replace(&mut self.link, Link::Gone(Duration::ZERO))
         {
-            // Send small requests at once. A failure here only adds latency.
+            // Disable Nagle's algorithm. Errors are ignored, because a failure only adds latency.
             let _ = stream.socket.set_nodelay(true);
             stream.log_in(dialer.login.as_deref())?;
             self.link = Link::Open(stream);
@@ -232,8 +233,8 @@ impl<'a> Generator<'a> {
         self.start.elapsed()
     }
 
-    /// Arms the timer for the next scheduled operation. If that operation is already overdue, no
-    /// timer is needed: it is sent when a reply frees a connection.
+    /// Arms the timer for the next scheduled operation. An overdue operation needs no timer,
+    /// because it is sent as soon as a reply frees a connection.
     fn tick(&mut self) -> std::io::Result<()> {
         let (Some(schedule), Some(ticker)) = (&self.config.schedule, &self.ticker) else {
             return Ok(());
@@ -499,7 +500,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reply_that_arrives_after_the_benchmark_ends_is_counted_without_extending_its_duration() {
+    fn late_reply_is_counted_without_extending_the_benchmark_duration() {
         let shared = shared(Workload::named("write").unwrap());
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let node = listener.local_addr().unwrap();

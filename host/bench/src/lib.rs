@@ -72,7 +72,7 @@ pub enum BenchError {
         /// The error from rustls.
         source: std::io::Error,
     },
-    /// The connections exceed the process's open-file limit.
+    /// The number of connections exceeds the process's open-file limit.
     #[error(
         "the open-file limit is too low for this many connections\n  next: raise the limit with \
          `ulimit -n 65536`, or use fewer --workers"

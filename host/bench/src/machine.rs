@@ -10,12 +10,13 @@ pub(crate) struct Machine {
     /// Number of processor cores that this program may use.
     pub(crate) cores: usize,
     pub(crate) memory_bytes: u64,
-    /// Operating system and release of its kernel.
+    /// The operating system name and kernel release.
     pub(crate) kernel: String,
 }
 
 impl Machine {
-    /// Describes this machine. An unavailable CPU model is `unknown`, and unavailable memory is 0.
+    /// Describes this machine. If the CPU model cannot be read, it is reported as `unknown`. If the
+    /// memory size cannot be read, it is reported as 0.
     pub(super) fn this() -> Self {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let release = read("/proc/sys/kernel/osrelease");

@@ -61,7 +61,8 @@ pub(super) fn picture(title: &str, subtitle: &str, panels: &[Panel]) -> String {
     let mut svg = String::new();
     // Drawing into a string does no I/O and loads no font, so it cannot fail.
     let _ = draw_picture(&mut svg, title, subtitle, panels);
-    // plotters puts line breaks around each text, which some viewers render as spaces.
+    // Remove the line breaks that `plotters` puts around the content of each `<text>` element,
+    // because some viewers render them as spaces.
     let mut compact = String::with_capacity(svg.len());
     for line in svg.lines() {
         compact.push_str(line);
@@ -163,7 +164,7 @@ fn bold(size: u32) -> TextStyle<'static> {
     font.style(FontStyle::Bold).color(&TEXT)
 }
 
-/// Truncates text to `most` characters. The report has the full text.
+/// Truncates `text` to at most `most` characters. The full text still appears in the report.
 fn shortened(text: &str, most: usize) -> String {
     let text = printable(text);
     if text.chars().count() <= most {
@@ -173,7 +174,8 @@ fn shortened(text: &str, most: usize) -> String {
     format!("{}…", start.trim_end())
 }
 
-/// Drops control characters, which XML forbids. plotters escapes markup.
+/// Removes control characters, which XML forbids. Markup is left unchanged, because the `plotters`
+/// crate escapes it.
 fn printable(text: &str) -> String {
     text.replace(char::is_control, "")
 }

@@ -65,8 +65,8 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Creates `count` keys starting at `first`. With an exponent, key `first + k` is drawn in
-    /// proportion to 1 / (k + 1)^exponent (Zipf).
+    /// Creates `count` keys starting at `first`. If `exponent` is given, keys follow a Zipf
+    /// distribution: the probability of key `first + k` is proportional to 1 / (k + 1)^exponent.
     ///
     /// # Errors
     /// Fails if the Zipf parameters are invalid.

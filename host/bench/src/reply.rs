@@ -7,7 +7,7 @@
 /// One parsed reply, borrowed from the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reply<'a> {
-    /// No value.
+    /// A null reply.
     Nil,
     /// An integer.
     Int(i64),
@@ -17,7 +17,7 @@ pub(super) enum Reply<'a> {
     Bulk(&'a [u8]),
     /// An error, starting with its code.
     Error(&'a [u8]),
-    /// An array, as the encoded bytes of its elements.
+    /// An array. Contains its elements, still RESP-encoded.
     Array(&'a [u8]),
     /// Any other valid RESP value.
     Other,
@@ -28,7 +28,8 @@ pub(super) enum Reply<'a> {
 #[error("the reply is not valid RESP")]
 pub(super) struct Malformed;
 
-/// Maximum bytes of a line and of a bulk string, far above anything that a node sends.
+/// Maximum length of a line in bytes. `BULK_MAX` is the same limit for a bulk string. Both are far
+/// above anything that a node sends.
 const LINE_MAX: usize = 64 << 10;
 const BULK_MAX: usize = 1 << 30;
 
@@ -45,8 +46,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<(Reply<'_>, usize)>, Malforme
     if members == 0 {
         return Ok(Some((reply, length)));
     }
-    // Track nested elements with a counter of the elements left to parse, instead of using
-    // recursion.
+    // Parse nested elements without recursion, by counting how many elements remain.
     let (mut left, mut at) = (members, length);
     while left > 0 {
         let rest = bytes.get(at..).ok_or(Malformed)?;

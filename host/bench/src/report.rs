@@ -32,7 +32,7 @@ pub struct Report {
     /// respond.
     pub(crate) cluster: Option<ClusterView>,
     pub(crate) nodes: Vec<NodeView>,
-    /// Statistics of writing the initial keys before the run, if the workload does that.
+    /// Statistics of the key preload, or `None` if the workload does not preload keys.
     pub(crate) filled: Option<Filled>,
     /// Number of operations that succeeded.
     pub successful: u64,
@@ -176,7 +176,7 @@ pub struct Latency {
     pub max: u64,
 }
 
-/// A count of the failures of one operation that are of the same kind.
+/// The failure count for one combination of operation and failure kind.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Failure {
     /// Name of the operation.

@@ -337,12 +337,13 @@ fn collect(
 /// The results received from all threads so far.
 struct Collected {
     threads: usize,
-    /// The results of each operation over the sampling windows that all threads have reported.
+    /// The results of each operation. They include only the sampling windows that all threads have
+    /// reported.
     operations: Vec<Measured>,
     /// The end of the last completed window.
     elapsed: Duration,
-    /// Sampling windows that not all threads have reported yet, by index. Each entry has the number
-    /// of threads that have reported, and their merged results.
+    /// Sampling windows that some thread has yet to report, keyed by index. Each entry has the
+    /// number of threads that have reported, and their merged results.
     open: BTreeMap<usize, (usize, Window)>,
     failures: Failures,
     not_sent: u64,

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-/// One thread's share of a constant-rate send schedule. With `lanes` threads, each thread sends
-/// every `lanes`-th operation.
+/// One thread's share of a constant-rate send schedule. Operations are assigned round-robin to the
+/// threads, and `lanes` is the number of threads.
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     rate: u64,

@@ -57,14 +57,14 @@ impl<S: Read + Write> Stream<S> {
         }
     }
 
-    /// Whether a read that does not fill the buffer means that the socket has no more data. This is
-    /// false with TLS, where a read returns only one record.
+    /// Returns true if a short read means that the socket has no more data. Returns false with TLS,
+    /// where a read returns only one record.
     pub(super) fn reads_all(&self) -> bool {
         self.tls.is_none()
     }
 }
 
-/// Writes as much of the encrypted output as the socket takes.
+/// Writes as much of the encrypted output as the socket accepts.
 fn send(tls: &mut ClientConnection, socket: &mut impl Write) -> Result<()> {
     while tls.wants_write() {
         match tls.write_tls(socket) {

@@ -19,7 +19,7 @@ impl Ticker {
     /// times.
     const SHORTEST: Duration = Duration::from_micros(50);
 
-    /// Creates a timer whose expiry is a poll event with `token`.
+    /// Creates a timer. When the timer fires, polling returns an event with `token`.
     ///
     /// # Errors
     /// Fails if the timer cannot be created or registered.

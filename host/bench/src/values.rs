@@ -1,8 +1,8 @@
 //! Benchmark values that identify the request that wrote them, so that reads can be verified.
 //!
-//! A value has three parts: a write id (worker and sequence number), a checksum of the run id, key
-//! and write id, and random text. A value that is read is correct only if this run generated
-//! exactly those bytes for that key.
+//! A value has three parts: a write id (worker and sequence number), a checksum, and random text.
+//! The checksum covers the run id, the key and the write id. A value that is read is correct only
+//! if this run generated exactly those bytes for that key.
 
 use super::random::mix;
 
@@ -10,7 +10,7 @@ use super::random::mix;
 /// verified.
 pub(super) const HEADER_BYTES: usize = 24;
 
-/// Size of the block of random text from which values are cut. It is large enough that the store
+/// Size of the block of random text that values are sliced from. It is large enough that the store
 /// cannot compress neighbouring values.
 const BLOCK: usize = 1 << 16;
 
@@ -26,7 +26,7 @@ pub(super) struct WriteId {
     pub(super) seq: u64,
 }
 
-/// The reserved worker number in the write ids of values that are written before the run.
+/// The worker number that is reserved for the write ids of preloaded values.
 pub(super) const LOADER: u16 = u16::MAX;
 
 /// The result of verifying a value.

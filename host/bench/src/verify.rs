@@ -8,8 +8,8 @@ use super::reply::Reply;
 use super::values::{LOADER, Origin, Values, WriteId};
 use super::workload::Check;
 
-/// A worker's knowledge of a key at the time when it sent a request. The reply is verified against
-/// this snapshot, because a request need not see writes that were acknowledged after it was sent.
+/// What a worker knew about a key when it sent a request. The reply is verified against this
+/// snapshot, because a request need not see writes that were acknowledged after it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Known {
     /// Nothing is known, so any value or nil is correct.
@@ -86,14 +86,14 @@ pub(super) struct ReplyContext<'a> {
     pub(super) values: &'a Values,
     /// The worker's record of acknowledged writes, if the workload needs it to verify replies.
     pub(super) history: Option<&'a History>,
-    /// Keys whose initial write before the run had to be retried.
+    /// Keys whose preload write had to be retried.
     pub(super) refilled: &'a HashSet<u64>,
 }
 
 impl ReplyContext<'_> {
-    /// Whether a read that returned the value of `write_id` is stale, because this worker's newer
-    /// put `seq` was already acknowledged. The value of a failed put is never stale, since a failed
-    /// put may take effect late.
+    /// Whether a read that returned the value of `write_id` is stale, given that this worker's put
+    /// `seq` was already acknowledged. The value of a failed put is never stale, since a failed put
+    /// may take effect late.
     fn knows_newer(&self, write_id: WriteId, seq: u64) -> bool {
         let pending = |history: &History| history.may_still_apply(write_id.seq);
         match write_id.worker {
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn read_verification_accepts_any_value_for_an_unwritten_key_but_not_for_a_preloaded_key() {
+    fn read_values_are_verified_for_preloaded_keys_but_not_for_unwritten_keys() {
         for reply in [Reply::Nil, Reply::Bulk(b"something")] {
             assert_eq!(verified(Check::Get, Known::Nothing, reply), Ok(None));
         }
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn worker_write_history_keeps_the_highest_sequence_number_per_key_and_has_a_size_limit() {
+    fn write_history_is_bounded_and_keeps_the_highest_sequence_number_per_key() {
         let mut rng = SplitMix64::of(1, 1);
         let mut history = History::new(10);
         assert_eq!(history.any(&mut rng), None);

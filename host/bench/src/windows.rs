@@ -167,7 +167,7 @@ fn window(number: usize, from: Duration, cells: Vec<Cell>) -> Window {
     }
 }
 
-/// Failures by operation index and kind, each with its count and the first failure's message.
+/// Maps an operation index and failure kind to the failure count and the first failure's message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Failures(pub(super) BTreeMap<(usize, String), (u64, String)>);
 

@@ -11,7 +11,7 @@ use super::verify::{self, History, Known, ReplyContext, Violation};
 use super::windows::{Failures, Windows};
 use super::workload::{Check, Substitutions, Workload};
 
-/// Maximum total number of keys for which the workers record acknowledged writes, in order to
+/// Maximum number of keys in the write histories of all workers combined. The histories are used to
 /// verify replies.
 const REMEMBERED_MAX: usize = 2_000_000;
 
@@ -21,8 +21,8 @@ pub(super) struct Shared {
     pub(super) workload: Workload,
     pub(super) values: Values,
     pub(super) keys: Keys,
-    /// Keys whose initial write before the run had to be retried. The failed attempt may still take
-    /// effect during the run.
+    /// Keys whose preload write had to be retried. The failed attempt may still take effect during
+    /// the run.
     pub(super) refilled: HashSet<u64>,
     /// The random seed of the run.
     pub(super) seed: u64,

@@ -435,7 +435,7 @@ fn connection_refused_error_suggests_starting_a_node() {
 }
 
 #[test]
-fn cli_distinguishes_a_timeout_from_a_response_by_a_server_that_is_not_a_node() {
+fn timeout_and_response_from_a_foreign_server_give_different_errors() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let (exit, _) = execute(&format!("host status -e {address} --timeout 50ms"));

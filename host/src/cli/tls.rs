@@ -40,7 +40,8 @@ const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// Certificates are backdated by this much to allow for clock skew.
 const SKEW: Duration = Duration::from_secs(60 * 60);
 
-/// Creates a CA if there is none, then one certificate per `--node`, or a single one for all nodes.
+/// Creates a CA if none exists, then issues one certificate per `--node`. Without `--node`, it
+/// issues one certificate that all nodes share.
 pub(super) fn dev(session: &mut Session<'_>, args: &TlsDev) -> anyhow::Result<Exit> {
     let names = args.nodes.iter().map(|name| directory_name(name));
     let names = names.collect::<Result<Vec<NodeName>, _>>()?;
@@ -200,8 +201,8 @@ impl Ca {
         Ok((Ca { issuer, pem }, made))
     }
 
-    /// Writes a new key and peer certificate for `node`, which may be a wildcard for all nodes, and
-    /// checks that they can be loaded.
+    /// Writes a new key and peer certificate for `node`, and checks that they can be loaded. `node`
+    /// may be the wildcard that matches all nodes.
     fn certify(&self, directory: &Path, node: &str, valid: Duration) -> anyhow::Result<()> {
         let mut params = params(&format!("vnode {node}"), valid)?;
         params.subject_alt_names = vec![SanType::URI(format!("{URI_SCHEME}{node}").try_into()?)];

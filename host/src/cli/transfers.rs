@@ -1,4 +1,5 @@
-//! `host transfers`: lists partition transfers with the reasons for delays, and controls them.
+//! `host transfers`: lists and controls partition transfers. The list shows why a transfer is
+//! delayed.
 
 use std::time::Duration;
 

@@ -142,8 +142,8 @@ fn read_password() -> anyhow::Result<Secret> {
             .next(r#"pass the password through a pipe: read -rs PASSWORD; echo "$PASSWORD" | host user …"#)
             .into());
     }
-    // Read a few bytes past the limit, to allow for a line ending and so that the node rejects an
-    // overlong password instead of storing a truncated one.
+    // Read a few bytes past the limit. This leaves room for a line ending, and makes the node
+    // reject an overlong password instead of storing a truncated one.
     let (mut input, mut line) = (input.take(PASSWORD_BYTES_MAX as u64 + 3), String::new());
     input
         .read_line(&mut line)

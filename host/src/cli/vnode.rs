@@ -1,4 +1,4 @@
-//! `host vnode`: the vnodes of a node.
+//! `host vnode`: lists and inspects the vnodes of a node.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -7,8 +7,8 @@ use super::output::Session;
 use super::report::{Exit, Failure};
 use super::table::{Table, size};
 
-/// [`vnode_api::service::Vnodes`] with each vnode left as JSON, because `host vnode show` prints
-/// every field that the node sent.
+/// Like [`vnode_api::service::Vnodes`], but keeps each vnode as untyped JSON, so that
+/// `host vnode show` can print every field that the node sent.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Body {

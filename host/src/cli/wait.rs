@@ -38,7 +38,7 @@ enum Check {
     },
 }
 
-/// `host cluster wait`.
+/// Runs `host cluster wait`.
 pub(super) fn wait(session: &mut Session<'_>, goal: Goal) -> anyhow::Result<Exit> {
     let limit = session.timeout().unwrap_or(DEFAULT_WAIT);
     let client = session.client_within(limit.clamp(REQUEST_TIMEOUT_MIN, DEFAULT_TIMEOUT))?;

@@ -7,8 +7,9 @@ use super::table::count;
 /// Maximum number of keys per list in text output. `--format json` lists all keys.
 const SHOWN_MAX: usize = 50;
 
-/// Formats the keys that a rolled-back guest version wrote, and how to restore them. Returns an
-/// empty string if there are no such keys. `restored` is true if `--restore` has just run.
+/// Formats a list of the keys that a rolled-back guest version wrote, with a hint on how to restore
+/// them. `restored` is true if `--restore` has just run. Otherwise, the result is empty if there is
+/// nothing to report.
 pub(super) fn text(writes: &Writes, restored: bool) -> String {
     let kept = match restored {
         true => {

@@ -16,10 +16,10 @@ use super::script::{Commands, Step, preview};
 /// A fragment of the error that the host returns when a command that is declared read-only tries to
 /// write.
 const READ_ONLY: &[u8] = b"declared as one that does not write";
-/// Number of rows for testing coverage commands on many rows. It is more than any built-in guest
-/// returns in one page.
+/// Number of rows written to test coverage commands on a large data set. It exceeds the page size
+/// of every built-in guest.
 const MANY_ROWS: usize = 2500;
-/// Number of rows for testing coverage commands on large values.
+/// Number of rows written to test coverage commands on large values.
 const LARGE_ROWS: usize = 12;
 /// Maximum total number of reads whose replies the handoff check compares.
 const HANDOFF_READS_MAX: usize = 6000;
@@ -32,8 +32,7 @@ const HASH_SEEDS: u64 = 4;
 pub(super) struct Run<'a> {
     guest: &'a Arc<Guest>,
     none_left_out: BTreeSet<u16>,
-    /// Commands that failed the check with arbitrary arguments. Later conformance checks skip these
-    /// commands.
+    /// Commands that failed the arguments check. Later checks skip them.
     broken: RefCell<BTreeSet<u16>>,
 }
 
@@ -208,8 +207,8 @@ impl<'a> Run<'a> {
             let names = ["the typed interface", "the batch interface"];
             same_replies(commands, &steps, &one_by_one, &again, names)?;
             same_values(&typed.values()?, &other.values()?, names)?;
-            // Batching changes write sequence numbers, which some replies expose in a causal
-            // context. Find the commands with such replies, so that they can be left out of the
+            // Batching changes write sequence numbers, and some replies include these numbers in a
+            // causal context. Find the commands with such replies, and exclude them from the
             // comparison.
             let (_, renumbered) = alone(Plan {
                 writes_from: 7,
@@ -403,7 +402,8 @@ impl<'a> Run<'a> {
         }))
     }
 
-    /// Checks that coverage commands finish within the page limits on many rows and on large rows.
+    /// Checks that coverage commands finish within the page limits, both with many rows and with
+    /// large rows.
     pub(super) fn many_rows(&self) -> Verdict {
         let large = self.guest.limits().value_bytes_max / 2;
         verdict(self.play(Plan::USUAL, |commands, rig| {

@@ -13,7 +13,7 @@ use super::script::{Commands, Step};
 /// A fragment of the error that the host returns when a command uses a key in another partition.
 const MISPLACED: &str = "belongs to partition";
 
-/// Runs the guest's write commands, and returns one warning for each unsafe pattern that they show.
+/// Runs the guest's write commands, and returns one warning for each unsafe pattern found.
 pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
     let (descriptor, nothing) = (guest.descriptor(), BTreeSet::new());
     let commands = Commands::new(descriptor, guest.limits(), &nothing);
@@ -54,8 +54,8 @@ pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
         .collect()
 }
 
-/// Whether the values that `step` stores depend on whether `earlier` ran before it, which indicates
-/// a read-modify-write.
+/// Detects a read-modify-write: returns true if running `earlier` first changes the values that
+/// `step` stores.
 fn depends_on(guest: &Arc<Guest>, earlier: &Step, step: &Step) -> Result<bool, String> {
     let (mut alone, mut second) = (Rig::new(guest, Plan::USUAL)?, Rig::new(guest, Plan::USUAL)?);
     alone.play(step);

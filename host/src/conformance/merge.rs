@@ -63,8 +63,8 @@ fn samples(
     Ok(samples)
 }
 
-/// Returns how many sample values a key may have after writer number `writer` has run. The limit
-/// grows with each writer, which leaves room for the later writers' values.
+/// Returns the maximum number of samples per key after the given writer has run. The limit grows
+/// with the writer's index, so that early writers leave room for later ones.
 fn per_writer(writer: u64) -> usize {
     VALUES_MAX * usize::try_from(writer + 1).unwrap_or(1) / 3
 }

@@ -65,7 +65,7 @@ impl Plan {
 
 /// The result of one command call in a conformance script.
 pub(super) struct StepResult {
-    /// The reply as one RESP3 value. For a coverage command, it is the items of all pages.
+    /// The reply as one RESP3 value. For a coverage command, it contains the items from all pages.
     pub(super) reply: Vec<u8>,
     /// The contract violation, such as a trap or timeout, if there was one.
     pub(super) trouble: Option<String>,
@@ -227,8 +227,8 @@ impl Rig {
             .collect()
     }
 
-    /// Returns the number of commands that run through the batch interface, excluding those that
-    /// the guest has deferred to the typed interface.
+    /// Counts the commands that use the batch interface. Commands that the guest has deferred to
+    /// the typed interface are not counted.
     pub(super) fn packed(&self) -> usize {
         let commands = self
             .service

@@ -7,8 +7,8 @@ use vnode_wasm::Limits;
 
 use super::rig::number;
 
-/// Maximum number of calls in one script. For a guest with many commands, only a sample of all
-/// command pairs is therefore tested.
+/// Maximum number of calls in one script. If a guest has too many command pairs for this limit,
+/// only a sample is tested.
 const STEPS_MAX: usize = 6000;
 /// Maximum number of calls with maximum-size arguments in one script, since each such call takes
 /// megabytes of memory.
@@ -84,8 +84,7 @@ impl<'a> Commands<'a> {
     }
 
     /// Generates calls of each command with varying argument counts, argument kinds and option
-    /// keywords. For a guest with many commands, only a sample of the calls with maximum-size
-    /// arguments is generated.
+    /// keywords. If the guest has many commands, the calls with maximum-size arguments are sampled.
     pub(super) fn shapes(&self) -> Vec<Step> {
         let huge_calls: usize = self.iter().map(|(_, spec)| counts(spec).count()).sum();
         let every = huge_calls.div_ceil(HUGE_CALLS_MAX).max(1);
@@ -108,8 +107,8 @@ impl<'a> Commands<'a> {
         numbered(calls)
     }
 
-    /// Lazily generates one call per command, with the minimum number of arguments, each of maximum
-    /// size.
+    /// Lazily generates one call per command. Each call has as few arguments as possible, and every
+    /// argument has the maximum size.
     pub(super) fn huge(&self) -> impl Iterator<Item = Step> {
         (1..)
             .zip(self.iter())
@@ -240,7 +239,7 @@ impl<'a> Commands<'a> {
         numbered(calls.collect())
     }
 
-    /// The spec of a command.
+    /// Returns the spec of the command at this index in the descriptor.
     pub(super) fn spec(&self, command: u16) -> Option<&'a CommandSpec> {
         self.descriptor.commands.get(usize::from(command))
     }
@@ -292,8 +291,8 @@ impl<'a> Commands<'a> {
         }
     }
 
-    /// Generates calls with options, taking the upper-case words in the command's syntax as
-    /// keywords.
+    /// Generates calls with options. The upper-case words in the command's syntax string are used
+    /// as option keywords.
     fn with_keywords(&self, spec: &CommandSpec) -> Vec<Vec<Vec<u8>>> {
         let Some(least) = counts(spec).next() else {
             return Vec::new();

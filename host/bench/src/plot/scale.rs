@@ -164,7 +164,7 @@ pub(crate) fn nines(percentile: f64) -> f64 {
     -((100.0 - percentile).max(0.0) / 100.0).log10()
 }
 
-/// Returns the position on the percentile axis of the slowest sample, if there are `operations`
+/// Returns the slowest sample's position on the percentile axis. `operations` is the number of
 /// samples.
 pub(crate) fn nines_of(operations: u64) -> f64 {
     (operations.max(1) as f64).log10()
