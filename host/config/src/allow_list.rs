@@ -1,4 +1,4 @@
-//! The `http_allow` setting: further host names and origins that the HTTP listener accepts.
+//! The `http_allow` setting: additional host names and origins that the HTTP listener accepts.
 
 use std::fmt;
 use std::net::Ipv6Addr;

@@ -85,8 +85,8 @@ fn services(config: &Config, file: &Contents) -> Result<(), ConfigError> {
             let origin = file.origin(&key);
             Err(ConfigError::Value { key, why, origin })
         };
-        // A quorum size that the service sets explicitly may not exceed its n. An inherited quorum
-        // size is clamped to n instead.
+        // An explicit quorum size greater than the service's `n` is an error. An inherited quorum
+        // size is clamped to `n` instead.
         let mut demands = settings.demands;
         let demands = demands.named().map(|(name, value)| (name, Some(*value)));
         let numbers = [("r", quorum.r), ("w", quorum.w)];

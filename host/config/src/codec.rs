@@ -13,7 +13,7 @@ use bytesize::ByteSize;
 use super::paths::expand_home;
 use super::{GuestSource, HashId, LogFormat, N_MAX, StorageKind, SyncMode, duration};
 
-/// The type of a setting's value, as used in the file and in help.
+/// The type of a setting's value, as used in the settings file and in the help text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Any text.
@@ -63,7 +63,7 @@ pub(super) struct Replicas;
 pub(super) struct Port;
 /// Codec for the number of partitions, a power of two from 8 to 4096.
 pub(super) struct RingSize;
-/// HOST:PORT to connect to, where the host may be a name.
+/// Codec for a `HOST:PORT` address to connect to. The host may be a host name or an IP address.
 pub(super) struct Endpoint;
 /// A comma-separated list of endpoints. A leading `http://` or `https://` is ignored.
 pub(super) struct Contact;

@@ -15,7 +15,8 @@ const OTHERS: [&str; 7] = [
     "VNODE_USER",
 ];
 
-/// Whether Kubernetes set this variable for a service named `vnode` or `vnode-…`.
+/// Whether this looks like a variable that Kubernetes injects for a Service named `vnode` or
+/// `vnode-…`.
 pub(super) fn is_service_link(name: &str, value: &str) -> bool {
     let is_url = ["tcp://", "udp://", "sctp://"]
         .iter()

@@ -32,7 +32,8 @@ type QuorumRequirement = Count<0, { N_MAX as usize }>;
 /// A service's request timeout, from 1 ms to 1 h.
 type ServiceTimeout = Time<1, 3_600_000>;
 
-/// A parsed settings file with no unknown keys. The default represents no file.
+/// A parsed settings file whose keys are all known. `Contents::default()` is used when there is no
+/// file.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     path: PathBuf,
@@ -74,7 +75,7 @@ impl Contents {
     /// Parses `text`, which was read from `path`.
     ///
     /// # Errors
-    /// As [`Contents::read`].
+    /// Fails if `text` is not TOML, has an unknown key, or has an invalid service setting.
     pub fn parse(path: &Path, text: &str) -> Result<Self, ConfigError> {
         let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
             path: path.into(),
@@ -275,7 +276,8 @@ impl Value {
         }
     }
 
-    /// Converts the value to strings for a codec. Fails if its TOML type does not suit `kind`.
+    /// Converts the value to strings for a codec. Fails if the value's TOML type is not valid for
+    /// `kind`.
     fn texts(&self, kind: Kind) -> Result<Vec<String>, String> {
         match (self, kind) {
             (Self::List(texts), Kind::List) => Ok(texts.clone()),
@@ -320,8 +322,8 @@ fn line_of(text: &str, offset: usize) -> usize {
     1 + before.filter(|byte| **byte == b'\n').count()
 }
 
-/// Suggests a valid key for the unknown `key`, by comparing the edit distance of the part after the
-/// last dot.
+/// Suggests the valid key that is closest to the unknown `key` by edit distance. Only the part
+/// after the last dot is compared.
 fn nearest(key: &str) -> Option<String> {
     if let Some(rest) = key.strip_prefix("services.") {
         return Some(format!("service.{rest}"));

@@ -41,8 +41,8 @@ pub use settings::{SETTINGS, Setting, find as setting};
 /// The effective settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Guests to serve, each as one service. If several guests have a command of the same name, the
-    /// unqualified name refers to the earliest guest. Default none.
+    /// The guests to serve, one service per guest. If several guests have a command of the same
+    /// name, the unqualified name refers to the guest that is listed first. Default none.
     pub vnodes: Vec<GuestSource>,
     /// The node's name in the cluster. If `None`, the name is `node@` followed by the advertised
     /// peer address. See [`Config::node_name`].
@@ -62,7 +62,8 @@ pub struct Config {
     pub advertise: Option<String>,
     /// Peer or HTTP addresses (HOST:PORT, comma-separated) of the cluster to join.
     pub join: Option<String>,
-    /// Whether the node also plans and commits its join, instead of only staging it.
+    /// Whether a joining node commits the cluster plan automatically. Otherwise the join is only
+    /// staged.
     pub auto_commit: bool,
     /// How long a named node with an empty data directory waits before it creates a new cluster. If
     /// the node was a member of a cluster before, its peers can contact it during this time.
@@ -82,7 +83,7 @@ pub struct Config {
     pub client_tls_optional: bool,
     /// A certificate that expires within this time is reported as a problem. Default 21 days.
     pub tls_expiry_warning: Duration,
-    /// Further host names and origins that the HTTP listener accepts. Default none.
+    /// Additional host names and origins that the HTTP listener accepts. Default none.
     pub http_allow: AllowList,
     /// Data directory; `None` is `./data/<name>`. See [`Config::data_dir`].
     pub data: Option<PathBuf>,
@@ -123,7 +124,7 @@ pub struct Config {
     pub memory_per_vnode: usize,
     /// Time limit for one command inside a guest. Default 200 ms. Exceeding it gives `TIMEOUT`.
     pub command_budget: Duration,
-    /// How long a guest instance may be idle before it is stopped; 0 never stops instances. Default
+    /// How long a guest instance may be idle before it is stopped; 0 disables the timeout. Default
     /// 60 s.
     pub instance_idle_timeout: Duration,
     /// Whether guests may use WebAssembly's garbage collection proposal. Default false.
@@ -131,7 +132,8 @@ pub struct Config {
     /// How long a member must be down before other nodes take over its replicas and its Raft vote;
     /// 0 disables the takeover. Default 10 min.
     pub dead_node_timeout: Duration,
-    /// Rack or zone of the node, used by the ring claim to spread replicas. Default none.
+    /// Rack or zone of the node. Partition assignment uses it to spread replicas across locations.
+    /// Default none.
     pub location: Option<String>,
     /// Log filter, such as `info,vnode_server::node=debug`. Default `info`.
     pub log: String,
@@ -176,8 +178,8 @@ pub struct Limits {
     pub pipeline_commands_max: usize,
     /// Maximum commands queued for one vnode. Default 10 000. Exceeding it gives `BUSY`.
     pub mailbox_commands_max: usize,
-    /// Maximum size of a guest's reply in bytes; always larger than one value. Default 4 MiB.
-    /// Exceeding it gives `TOOBIG`.
+    /// Maximum size of a guest's reply in bytes. It must be larger than `value_bytes_max`. Default
+    /// 4 MiB. Exceeding it gives `TOOBIG`.
     pub reply_bytes_max: usize,
     /// Maximum calls from a guest into the host per command. Default 10 000. Exceeding it gives
     /// `GUESTTRAP`.
@@ -283,7 +285,7 @@ pub const N_MAX: u16 = 8;
 /// Number of copies of a value that a guest needs to have in memory to read the value.
 pub const VALUE_COPIES: usize = 4;
 
-/// How many replicas there are, and how many of them a read and a write wait for.
+/// The replication factor and the read and write quorum sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Replication {
     /// Number of replicas of each key, from 1 to 8.
@@ -305,7 +307,7 @@ pub struct Demands {
     pub pw: u32,
     /// How many of the w replicas must have the write on disk.
     pub dw: u32,
-    /// How many distinct nodes the replicas of a quorum must be on.
+    /// The minimum number of distinct nodes in a quorum.
     pub node_confirms: u32,
 }
 
@@ -325,7 +327,8 @@ impl Demands {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HashId {
-    /// SHA-1 over the length-prefixed service and key, or only the key's `{tag}` if it has one.
+    /// SHA-1 of the length-prefixed service name and key. If the key has a `{tag}`, the tag is used
+    /// in place of the key.
     V1,
     /// SHA-1 over Erlang's external term format, which places keys as `riak_core` does.
     EtfSha1,
@@ -525,7 +528,7 @@ impl Config {
         &self.warnings
     }
 
-    /// `NAME:PORT`, if the HTTP listener was given by host name.
+    /// The `http` setting as `NAME:PORT`, if it has a host name instead of an IP address.
     pub fn http_name(&self) -> Option<&str> {
         self.http_name.as_deref()
     }
@@ -593,8 +596,8 @@ impl Limits {
 }
 
 impl Replication {
-    /// Overrides n, r and w with the values that `over` sets. Clamps r and w to n, so that a guest
-    /// can declare only `n=1`.
+    /// Overrides n, r and w with the values that are set in `over`. Clamps r and w to n, so that a
+    /// guest can declare `n=1` without also setting r and w.
     #[must_use]
     pub fn narrowed(self, over: Quorum) -> Self {
         let n = over.n.unwrap_or(self.n);

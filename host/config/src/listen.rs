@@ -36,8 +36,8 @@ impl Codec for Address {
     }
 }
 
-/// Resolves a host name. Picks the lowest address, preferring IPv4, so that every start of the node
-/// picks the same one.
+/// Resolves a host name. Picks the lowest address, preferring IPv4, so that the node uses the same
+/// address after a restart.
 fn resolve(name: &str, port: u16) -> Result<SocketAddr, String> {
     let addresses = (name, port).to_socket_addrs().map_err(|error| {
         format!(

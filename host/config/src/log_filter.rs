@@ -11,7 +11,7 @@ use super::codec::{Codec, Kind};
 /// Log target prefixes that are accepted in a filter on their own, without `=LEVEL`.
 const TARGETS: [&str; 4] = ["vnode", "guest", "openraft", "host"];
 
-/// A filter of log lines.
+/// Codec for a log filter, such as `warn,vnode_handoff=debug`.
 pub(super) struct LogFilter;
 
 impl Codec for LogFilter {
@@ -50,7 +50,8 @@ fn normalize(directive: &str) -> String {
     }
 }
 
-/// Translates the level names of syslog, Redis and common logging libraries.
+/// Translates a log level name from syslog, Redis or a common logging library to its `tracing`
+/// equivalent.
 fn level(name: &str) -> &str {
     match name.to_ascii_lowercase().as_str() {
         "none" | "nothing" => "off",

@@ -1,4 +1,5 @@
-//! Translates log filters that name the modules of release 0.1.0, when the host was one crate.
+//! Translates the module names of release 0.1.0 in log filters to the current log targets. In that
+//! release, the host was a single crate.
 
 /// Maps each module of release 0.1.0's `vnode_host` crate to the log targets that its code uses
 /// now.

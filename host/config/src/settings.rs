@@ -62,8 +62,8 @@ fn last(values: &[String]) -> &str {
 }
 
 const KIB: u64 = 1 << 10;
-/// Upper bound of the value size limit. It is half of the largest request, which leaves room for
-/// the other arguments.
+/// The highest allowed `limits.value_bytes_max`. It is half of the maximum request size, which
+/// leaves room for the other arguments.
 const VALUE_BYTES_MAX: u64 = REQUEST_BYTES_MAX as u64 / 2;
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -309,7 +309,8 @@ pub fn find(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
 }
 
-/// Returns the setting with a name similar to `name`, to suggest for a misspelling.
+/// Returns the setting whose name is closest to the misspelt `name`, if one is close enough to
+/// suggest.
 pub(super) fn nearest(name: &str) -> Option<&'static Setting> {
     let flag = name.to_ascii_lowercase().replace('_', "-");
     let distance = |setting: &&Setting| strsim::osa_distance(&flag, setting.flag);

@@ -6,7 +6,8 @@ use std::path::Path;
 use super::codec::Kind;
 use super::*;
 
-/// Builds layers from flag pairs, environment pairs and the text of a file.
+/// Builds `Layers` from the key-value pairs of flags and environment variables, and the text of a
+/// settings file.
 fn layers(flags: &[(&'static str, &str)], env: &[(&'static str, &str)], file: &str) -> Layers {
     let mut layers = Layers {
         file: FileContents::parse(Path::new("node.toml"), file).unwrap(),
@@ -206,7 +207,7 @@ fn a_node_is_named_after_its_peer_address() {
 }
 
 #[test]
-fn guest_setting_accepts_files_built_in_names_and_comma_separated_lists() {
+fn vnode_setting_accepts_a_comma_separated_list_of_paths_and_builtin_guest_names() {
     let config = resolve(
         &[],
         &[("vnode", "kv, ./x/ping,c.wasm")],
@@ -568,7 +569,7 @@ proptest::proptest! {
 }
 
 #[test]
-fn value_size_limit_must_fit_guest_memory_and_the_reply_size_limit() {
+fn value_size_limit_is_bounded_by_guest_memory_and_by_the_reply_size_limit() {
     let small = resolve(&[("memory_per_vnode", "2MiB")], &[], "");
     assert_eq!(small.limits.value_bytes_max, 512 << 10);
     let error = refusal("memory_per_vnode = '2MiB'\nlimits.value_bytes_max = '1MiB'");

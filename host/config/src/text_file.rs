@@ -1,11 +1,11 @@
-//! Reads text files that people edit, in the encodings that editors and shells save them in.
+//! Reads user-edited text files, which may be UTF-8 or UTF-16.
 
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Maximum file size to read. It keeps a mistaken path, such as a device or a data file, from
-/// filling the memory.
+/// Maximum file size to read. The limit prevents running out of memory if the path wrongly names a
+/// device or a large data file.
 const BYTES_MAX: u64 = 256 << 20;
 
 /// Reads a text file as UTF-8, or as UTF-16 if its byte order mark says so. Strips the byte order

@@ -1,7 +1,7 @@
-//! Implements `--vnode`: deploys the service if the cluster has never had it.
+//! Implements `--vnode`: deploys the service unless the cluster has or once had it.
 //!
-//! The same code adds to the cluster map the services of a joining node, and the services of a
-//! cluster that was upgraded from release 0.1.0.
+//! This module also adds services to the cluster map when a node joins with its own services, and
+//! when a cluster is upgraded from release 0.1.0.
 
 use std::sync::Arc;
 use std::time::Duration;

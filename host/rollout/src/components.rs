@@ -23,7 +23,7 @@ use crate::versions::Obstacle;
 const PART_BYTES: usize = 64 << 10;
 /// Timeout of the RPC that fetches one part.
 const PART_WITHIN: Duration = Duration::from_secs(10);
-/// How long a component is kept for a deploy that is not in the map yet.
+/// How long a component is protected from cleanup while its deploy is not in the cluster map yet.
 const PINNED_FOR: Duration = Duration::from_secs(300);
 
 /// The components that are protected from cleanup because a deploy is in progress, by digest. Each
@@ -107,7 +107,7 @@ impl RolloutManager {
         }
     }
 
-    /// Checks that an instance of a configured guest starts with an empty store.
+    /// Checks that the configured guest can start, by instantiating it on an empty in-memory store.
     pub(crate) async fn try_start(&self, guest: Arc<Guest>, n: u16) -> Result<(), String> {
         let view = self.runtime.view();
         let started = run_blocking(move || {
@@ -198,8 +198,8 @@ impl RolloutManager {
         needed
     }
 
-    /// Locks the set of digests that the last component cleanup kept. No cleanup runs while the
-    /// lock is held, and clearing the set forces the next cleanup to run.
+    /// Blocks component cleanup while the returned guard is held. The guard holds the digests of
+    /// the components that the last cleanup kept. Clearing that set forces the next cleanup to run.
     pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.kept_versions.lock().await
     }

@@ -32,7 +32,7 @@ const APPLY_POLL: Duration = Duration::from_millis(10);
 /// Why an operator's request failed, or was not applied on every node.
 #[derive(Debug, thiserror::Error)]
 pub enum DeployError {
-    /// The guest cannot run, either at all or with these settings.
+    /// The guest is unusable, or cannot run with the requested settings.
     #[error("{0}")]
     Unfit(String),
     /// A member runs a release that does not support the change.
@@ -168,8 +168,8 @@ impl RolloutManager {
             .then_some("the versions cannot read each other's values")
     }
 
-    /// Begins the rollout of a checked guest. It is guarded if requested and
-    /// [possible](Self::cannot_guard).
+    /// Begins the rollout of a guest that has passed validation. The rollout is guarded if
+    /// `guarded` is true and [guarding is possible](Self::cannot_guard).
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -351,8 +351,8 @@ impl RolloutManager {
         )))
     }
 
-    /// Waits until any conversion of the service to strong is complete. For a strong service, also
-    /// waits until all its ranges are available.
+    /// Waits until the service is no longer being converted to strong consistency. For a strong
+    /// service, also waits until all its ranges are available.
     pub(crate) async fn await_strong(&self, name: &str) -> Result<(), DeployError> {
         let is_done = |view: &Arc<View>| {
             let mode = view

@@ -130,8 +130,9 @@ impl RolloutManager {
         }
     }
 
-    /// Observes a stage of a rollout, and rolls back as soon as the gate fails. Advances to the
-    /// next stage once all nodes have completed the step and the soak time has then elapsed.
+    /// Observes a stage of a rollout, and rolls back as soon as the gate fails. The soak time
+    /// starts when all nodes have completed the step. When it has elapsed, the rollout advances to
+    /// the next stage.
     async fn watch(
         &self,
         view: &View,

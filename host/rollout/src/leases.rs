@@ -1,5 +1,5 @@
-//! Takes, renews and ends the leases of restores and imports, and expires leases whose holder has
-//! died. The cluster map enforces which operations a lease blocks.
+//! Acquires, renews and releases the leases held by restores and imports. Also expires a lease
+//! whose holder has died. The cluster map rejects the operations that a lease blocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl RolloutManager {
         self.runtime.cluster.feature_level() >= FeatureLevel::V3
     }
 
-    /// Waits until the lease on a service, if it has one, is renewed or ends.
+    /// If the service is leased, waits until the lease is renewed, is released or expires.
     ///
     /// # Errors
     /// When the service is still leased.
@@ -62,7 +62,7 @@ impl RolloutManager {
         lease.map_or(Ok(()), |(_, lease)| Err(lease.refusal(service)))
     }
 
-    /// Takes the lease of an import.
+    /// Acquires a lease on `service` for an import.
     ///
     /// # Errors
     /// See [`DeployError`].
@@ -142,7 +142,7 @@ impl RolloutManager {
     }
 }
 
-/// The names of the services into which the restore with this id loads rows.
+/// The names of the services that the restore `id` is loading.
 pub(crate) fn loaded_by(view: &View, id: u64) -> Vec<&str> {
     let hosted = view.map().services().hosted().into_iter();
     let loading = hosted.filter(|(_, entry)| entry.restore == Some(id));

@@ -22,7 +22,7 @@ use crate::leases::loaded_by;
 const EVENT_BYTES_MAX: usize = BODY_BYTES_MAX / 2;
 
 impl RolloutManager {
-    /// The bytes of a component, which is fetched from another node if necessary.
+    /// Returns a component's bytes. Fetches the component from another node if necessary.
     ///
     /// # Errors
     /// If the component cannot be fetched, compiled or read.

@@ -1,5 +1,5 @@
-//! Migrates stored values to a new schema. A dry run first checks that a new version can take over
-//! a vnode's rows. The rows are converted once that version is finalized.
+//! Migrates stored values to a new schema. A dry run first checks that the new guest version can
+//! migrate a vnode's rows. The rows are converted once that version is finalized.
 //!
 //! Both steps read rows in pages between the vnode's commands, and migrate them outside the vnode.
 //! The dry run writes nothing. Converted rows are merged back with their original causal histories,
@@ -27,7 +27,7 @@ use vnode_wasm::Values;
 
 use crate::versions::Obstacle;
 
-/// How often to check for values to migrate, in addition to each change of the map.
+/// How often to check for values to migrate. The check also runs whenever the cluster map changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Throttle: after each migrated page, sleep this many times as long as the page took.
 const THROTTLE_FACTOR: u32 = 3;
@@ -45,8 +45,8 @@ enum MigrationMode {
 pub async fn keep_up(runtime: Arc<Runtime>) {
     let mut views = runtime.router.views();
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
-    // The last completed migration of each service: the digest of the guest version that was
-    // migrated to, and the epoch of the cluster map at the time.
+    // For each service, the target version's digest and the cluster map epoch of the last completed
+    // migration.
     let mut done: BTreeMap<u16, (Arc<str>, u64)> = BTreeMap::new();
     loop {
         let view = Arc::clone(&views.borrow_and_update());

@@ -26,11 +26,11 @@ use vnode_runtime::peer::rpc::{self, Rpc};
 use crate::RolloutManager;
 use crate::swap::CommandHold;
 
-/// Maximum number of commands per second that a canary also runs on the old version. This keeps
-/// rollouts cheap and still finds divergence quickly.
+/// Maximum number of commands per second that a canary repeats on the old version for comparison.
+/// The limit keeps the overhead low, but is high enough to find differences quickly.
 const CANARY_PER_SECOND: u32 = 250;
 
-/// The shadows of this node.
+/// Tracks the shadow runs on this node and their results.
 #[derive(Default)]
 pub(crate) struct Shadows {
     table: Mutex<ShadowTable>,
@@ -47,7 +47,7 @@ struct ShadowTable {
     canaries: BTreeMap<String, (u64, Arc<Comparison>)>,
     /// The comparison that each shadowed vnode reports to, by the vnode's cell number.
     placed: BTreeMap<usize, Arc<Comparison>>,
-    /// The accumulated counts of discarded comparisons, by service and command.
+    /// The totals of past comparisons that are no longer stored, by service and command.
     past: BTreeMap<(String, String), Tally>,
 }
 
@@ -100,11 +100,11 @@ impl Shadows {
 }
 
 impl RolloutManager {
-    /// Starts running `tried` as a shadow of `running` on these partitions of this node, for the
-    /// duration `within`.
+    /// Starts a shadow run on the given partitions of this node, for the duration `within`. `tried`
+    /// is the shadow version, and `running` is the serving version that it is compared with.
     ///
     /// # Errors
-    /// Returns the other version if one is already running as a shadow.
+    /// If the service already has a shadow run, returns the shadow version of that run.
     pub fn begin_shadow(
         &self,
         service: &Service,
@@ -148,7 +148,8 @@ impl RolloutManager {
     /// The current or last operator-requested shadow of a service.
     pub fn shadow(&self, service: &Service) -> Option<ShadowRun> {
         let mut table = self.shadows.lock();
-        // End an expired shadow here, so that callers need not wait for the loop to notice.
+        // End an expired shadow run now, so that callers do not have to wait for the background
+        // loop to end it.
         let over = table.requested.get(service.name());
         if over.is_some_and(|requested| requested.comparison.is_over()) {
             table.end(service.name(), "the requested duration has elapsed");
@@ -231,7 +232,8 @@ impl RolloutManager {
         any
     }
 
-    /// The cells of a service that should run a shadow, each with its comparison.
+    /// Returns the cell number of each vnode that should run a shadow, and the comparison that the
+    /// shadow reports to.
     fn desired_shadows(&self, view: &View, service: &Service) -> Vec<(usize, Arc<Comparison>)> {
         let versions = view.map().versions().get(service.name());
         let rollout = versions.and_then(Versions::under_way);
@@ -246,8 +248,8 @@ impl RolloutManager {
         }
         let requested = table.requested.get(service.name());
         let open = requested.filter(|one| one.ended.is_none());
-        // An active rollout ends an operator's shadow run. A rollout in stage `Done` does not,
-        // because it only awaits finalization.
+        // An active rollout ends an operator's shadow run. A rollout in stage `Done` is not active,
+        // because it is only waiting to be finalized.
         let moving = rollout.filter(|rollout| rollout.stage != Stage::Done);
         let serves = |requested: &ShadowRun| {
             let done = rollout.map(|rollout| &rollout.to);

@@ -102,7 +102,8 @@ impl RolloutManager {
         }
     }
 
-    /// Stops the vnode in a cell from serving until it is assigned another version.
+    /// Suspends the vnode in cell `number`. It serves no commands until it is assigned another
+    /// version.
     pub(crate) async fn withhold(&self, number: usize, why: &str) {
         let _held = CommandHold::new(self, number);
         if self.await_vnode(number).await.is_ok() {

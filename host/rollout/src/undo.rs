@@ -45,7 +45,7 @@ pub struct UndoPage {
     restarted: bool,
 }
 
-/// The keys that a new guest version wrote without a check by the old version.
+/// The keys that a new guest version wrote in commands that were not compared with the old version.
 #[derive(Default)]
 pub struct Writes {
     /// The keys, each with whether it has been restored.
@@ -161,8 +161,8 @@ impl RolloutManager {
             let mut ranges = BTreeMap::<_, Vec<_>>::new();
             let (mut due, hash_of) = (entries(), |key: &[u8]| service.placement.hash_of(key));
             if service.is_strong() {
-                // Keys that change atomically must be restored together, so also select the keys of
-                // the same atomic group that lie outside this page.
+                // All keys of an atomic group must be restored together, so include the group's
+                // keys that are outside this page.
                 let group_of = |key: &[u8]| service.placement.atomic_group(hash_of(key));
                 let groups: BTreeSet<u64> = due.iter().map(|(key, _)| group_of(key)).collect();
                 due = guard.undo().select(|key| groups.contains(&group_of(key)));

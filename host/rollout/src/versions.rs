@@ -170,8 +170,8 @@ impl RolloutManager {
         }
     }
 
-    /// Stops each vnode whose running version is unknown to the cluster, until its assigned version
-    /// has been fetched. This happens after a standalone node joins a cluster.
+    /// Suspends each vnode that runs a version unknown to the cluster, until the vnode's assigned
+    /// version has been fetched. Such vnodes exist after a standalone node joins a cluster.
     async fn withhold_unknown_versions(&self, service: &Arc<Service>, versions: &Versions) {
         let is_missing = |release: &Release| service.guest_version(&release.digest).is_none();
         if !versions.at_hand().into_iter().any(is_missing) {
@@ -361,8 +361,8 @@ fn is_active_version(versions: &Versions, figures: &Figures) -> bool {
     known.any(|release| *release.digest == *figures.digest)
 }
 
-/// Whether the new version needs a migration dry run. It does if it migrates values. It also does
-/// if it may be unable to read the stored values, unless the rollout is forced.
+/// Whether the new version needs a migration dry run. This is true if the version migrates values,
+/// or if it may be unable to read the stored values and the rollout is not forced.
 fn needs_dry_run(rollout: &Rollout, guest: &Guest) -> bool {
     let may_be_unreadable = rollout.to.schema_reads_from > FIRST_SCHEMA && !rollout.terms.forced;
     guest.migrates() || may_be_unreadable

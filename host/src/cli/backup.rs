@@ -1,4 +1,5 @@
-//! `host backup`: takes, lists, verifies and restores backups. `remote` makes the requests.
+//! `host backup`: creates, lists, verifies and restores backups. The `remote` module sends the
+//! requests to the cluster.
 
 pub(super) mod remote;
 
