@@ -105,7 +105,7 @@ fn workload(args: &BenchRun) -> anyhow::Result<Workload> {
     workload.map_err(|error| Failure::usage(error.to_string()).into())
 }
 
-/// Returns the faults to inject. Rejects any that is scheduled at or after the end of the run.
+/// Returns the faults to inject. Fails if a fault is scheduled at or after the end of the run.
 fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
     let end = args.duration;
     if let Some(late) = args.during.iter().find(|fault| fault.at >= end) {
@@ -120,8 +120,9 @@ fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
     Ok(args.during.clone())
 }
 
-/// Returns the nodes to send load to: those given with `--node`, or else all members that the node
-/// at `--endpoint` reports as up. With `--node`, it is not an error if `--endpoint` is unreachable.
+/// Returns the nodes to send load to. These are the nodes given with `--node`, if any; `--endpoint`
+/// may then be unreachable. Otherwise they are the members that the node at `--endpoint` reports as
+/// up.
 fn targets(
     session: &Session<'_>,
     args: &BenchRun,

@@ -1,4 +1,5 @@
-//! `host build`: builds a guest project and describes the component, or names the missing tool.
+//! `host build`: builds a guest project and prints a description of the component. If a build tool
+//! is missing, the error names it.
 //!
 //! This module builds Rust projects with Cargo for wasm32-wasip2; `scripts` builds the other
 //! languages.
@@ -168,7 +169,7 @@ fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
     })
 }
 
-/// Returns the path of the component that a line of Cargo's JSON output reports. Ignores the
+/// Extracts the path of the built component from one line of Cargo's JSON output. Ignores the
 /// artifacts of dependencies.
 fn component(manifest: &Path, line: &str) -> Option<PathBuf> {
     let message: Message = serde_json::from_str(line).ok()?;

@@ -12,8 +12,8 @@ use vnode_api::users::Session;
 
 use super::trust;
 
-/// Maximum size of a response body. It is large enough for the JSON form of the largest reply to a
-/// coverage command.
+/// Maximum size of a response body. The largest possible coverage reply fits within it when encoded
+/// as JSON.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
 
 /// An HTTP client for one node.

@@ -51,8 +51,8 @@ pub(super) fn run(session: &mut Session<'_>, args: &DeadLetterArgs) -> anyhow::R
     Ok(Exit::Ok)
 }
 
-/// Returns the dead letter ids that `--retry` or `--delete` selects, in the order in which the dead
-/// letters were originally sent.
+/// Returns the ids of the dead letters that `--retry` or `--delete` selects, in their original send
+/// order.
 fn select<'a>(named: &[String], known: &'a [String]) -> anyhow::Result<Vec<&'a String>> {
     if let Some(id) = named.iter().find(|id| *id != "all" && !known.contains(id)) {
         anyhow::bail!("there is no dead letter {id}; nothing was changed");

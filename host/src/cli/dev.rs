@@ -271,8 +271,8 @@ struct Swapper {
 }
 
 impl Swapper {
-    /// Rolls out a component to all partitions at once, in forced mode, and waits for the rollout
-    /// to finish. Returns the component's digest, or `None` if that version is already running.
+    /// Runs a forced rollout of a component to all partitions at once, and waits for it to finish.
+    /// Returns the component's digest, or `None` if that version is already running.
     fn swap(&self, file: &Path) -> anyhow::Result<Option<String>> {
         let terms = Terms {
             service: Some(self.service.clone()),

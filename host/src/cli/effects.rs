@@ -1,5 +1,5 @@
-//! `host effects`, and the reports of pending timers, messages and requests that other commands
-//! print.
+//! `host effects`: counts, pauses and resumes pending timers, messages and HTTP requests. Other
+//! commands also use this module to print those counts.
 
 use clap::Subcommand;
 use serde_json::json;
@@ -130,8 +130,8 @@ pub(super) fn pending(client: &Client, service: &str) -> Option<String> {
     (effects.timers + effects.messages + effects.requests > 0).then(|| counts(&effects))
 }
 
-/// Prints the number of pending timers, messages and requests of each service in `services`. Also
-/// warns, for all services, about any whose target command no longer exists.
+/// Prints the number of pending timers, messages and requests for each service in `services`. Also
+/// prints a warning if any service has pending effects whose target command no longer exists.
 pub(super) fn report(session: &mut Session<'_>, services: &[&str]) -> anyhow::Result<()> {
     for effects in all(&session.client()?) {
         if services.contains(&effects.service.as_str()) {

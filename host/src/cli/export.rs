@@ -39,7 +39,7 @@ pub(super) fn run(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit>
     Ok(Exit::Ok)
 }
 
-/// Finds a service in the catalog. Fails if its restore is unfinished.
+/// Finds a service in the catalog. Fails if a restore of the service has not finished.
 pub(super) fn find<'a>(catalog: &'a Catalog, name: &str) -> Result<&'a CatalogEntry, Failure> {
     let mut all = catalog.services.iter();
     match all.find(|entry| entry.definition.name.eq_ignore_ascii_case(name)) {

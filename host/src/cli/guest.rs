@@ -82,7 +82,7 @@ impl Inspection {
     }
 }
 
-/// Loads a guest as a node with default settings would.
+/// Loads a guest with the default node settings.
 fn load(file: &Path) -> anyhow::Result<Arc<Guest>> {
     let source = GuestSource::parse(&file.to_string_lossy());
     Ok(node::inspect(&Config::default(), &source)?)
@@ -110,7 +110,7 @@ pub(super) fn inspect(session: &mut Session<'_>, file: &Path) -> anyhow::Result<
     Ok(Exit::Ok)
 }
 
-/// Runs the conformance kit and prints each check.
+/// Runs the conformance checks and prints the result of each.
 pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
     let guest = spin_while(session, COMPILING, || load(file))?;
     let findings = spin_while(session, "running the checks", || conformance::check(&guest));

@@ -206,7 +206,8 @@ fn check_name(name: &str) -> Result<(), Failure> {
 fn refuse_used(root: &Path) -> Result<(), Failure> {
     let used = match fs::read_dir(root) {
         Ok(mut entries) => entries.next().is_some(),
-        // Any error but "not found" means that the path is a file or an unreadable directory.
+        // Any error other than "not found" means that the path is a file or an unreadable
+        // directory.
         Err(error) => error.kind() != std::io::ErrorKind::NotFound,
     };
     if used {

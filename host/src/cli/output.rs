@@ -13,9 +13,11 @@ use crate::text;
 /// The default timeout for a node's response.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A terminal text style, such as bold. Until text is printed, a Unicode noncharacter stands in for
-/// the style's ANSI escape sequence. Printing can therefore escape every real control character as
-/// untrusted.
+/// A terminal text style, such as bold.
+///
+/// Styled text holds a Unicode noncharacter as a placeholder for the style's ANSI escape sequence.
+/// Printing first escapes all control characters, which are untrusted, and only the placeholders
+/// become ANSI sequences.
 #[derive(Clone, Copy)]
 struct Style {
     mark: char,

@@ -13,7 +13,7 @@ use super::{changes, safety, wait};
 
 /// A special plan id, which a node resolves to the plan that it showed most recently.
 const LAST_SHOWN_PLAN: &str = "shown";
-/// Number of source and destination node pairs printed per line in the list of transfers.
+/// Number of `source -> destination` entries per line in the list of transfers.
 const PAIRS_PER_LINE: usize = 6;
 
 /// Prints the plan: each node's share of the ring before and after, the transfers, and whether
@@ -31,7 +31,8 @@ pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Commits a plan and, with `--wait`, waits until the cluster is settled.
+/// Commits a plan. With `--wait`, also waits until no transfer is running, no member is leaving and
+/// the set of Raft voters is complete.
 pub(super) fn commit(session: &mut Session<'_>, args: &Commit) -> anyhow::Result<Exit> {
     let client = session.client()?;
     let plan = args.plan.as_deref().unwrap_or(LAST_SHOWN_PLAN);

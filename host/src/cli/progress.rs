@@ -50,12 +50,12 @@ impl Bar {
         self.draw(SPINNER, 0, 0, message);
     }
 
-    /// Shows that `done` of `total` things are done.
+    /// Shows progress as `done` out of `total` items.
     pub(super) fn count(&self, done: usize, total: usize, message: &str) {
         self.draw(COUNT, done as u64, total as u64, message);
     }
 
-    /// Shows that `elapsed` of `total` has passed.
+    /// Shows progress as the `elapsed` time out of the `total` duration.
     pub(super) fn time(&self, elapsed: Duration, total: Duration, message: &str) {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         self.draw(TIME, millis(elapsed), millis(total), message);

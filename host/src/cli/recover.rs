@@ -1,5 +1,5 @@
-//! `host recover`: makes a stopped node usable again. It is for when most Raft voters are
-//! permanently lost, or when the cluster that the node was joining is lost.
+//! `host recover`: makes a stopped node usable again. Use it after a majority of Raft voters is
+//! permanently lost, or after the cluster that the node was joining is lost.
 
 use serde_json::json;
 use vnode_cluster::recovery::{Recovered, recover};
@@ -20,7 +20,7 @@ recovery makes this node the only voter, with the cluster map that it last saw.
   - Another node shuts down instead if the recovered map does not list it, or if it has seen a
     resize or a rollout that the recovered node missed.";
 
-/// Makes the stopped node that owns the given data directory the only Raft voter.
+/// Reconfigures a stopped node as the only Raft voter. `args.data` is the node's data directory.
 pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<Exit> {
     let path = &args.data;
     let Some(name) = DataDir::name_of(path)? else {

@@ -1,4 +1,5 @@
-//! Generates the manual's pages on commands and settings, and checks that they are current.
+//! Generates the manual's reference pages for commands and settings, and checks that they are up to
+//! date.
 
 use std::fs;
 use std::path::Path;
@@ -57,7 +58,7 @@ fn argument_row(arg: &Arg) -> String {
     format!("| {} | {} |\n", cell(&format!("`{arg}`")), cell(&help))
 }
 
-/// A table of the arguments, or nothing if there are none.
+/// Formats the arguments as a Markdown table. Returns an empty string if there are none to list.
 fn argument_table<'a>(args: impl Iterator<Item = &'a Arg>) -> String {
     let is_setting = |arg: &Arg| {
         let variable = arg.get_env().unwrap_or_default();

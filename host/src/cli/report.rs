@@ -134,8 +134,8 @@ pub(super) fn explain(error: &anyhow::Error) -> Explanation {
             }
         }
         let own = own.join("\n");
-        // Skip a cause whose text is already part of the outer error's message, as some libraries
-        // include it there.
+        // Some libraries repeat the cause in the outer error's message. Skip the cause in that
+        // case.
         if !what.last().is_some_and(|outer| outer.contains(&own)) {
             what.push(own);
         }

@@ -1,4 +1,5 @@
-//! `host ring`: shows partition owners as letters, a key's preference list, or one partition.
+//! `host ring`: shows the owner of each partition, a key's preference list, or the details of one
+//! partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -267,7 +268,7 @@ abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abcc|abbc|abba|abba|abba|abba|abba|
     }
 
     #[test]
-    fn ring_display_keeps_reported_node_letters_and_assigns_one_to_a_new_owner() {
+    fn ring_display_uses_node_labels_from_the_api_and_assigns_a_label_to_a_new_owner() {
         let mut ring = ring("12121212");
         ring.letters = BTreeMap::from([("rc_example2@127.0.0.1".into(), "a".into())]);
         ring.pending = vec![PendingMove {

@@ -31,12 +31,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The default time limit of `--wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A client for requests that take long: compiling a component, or changing every node.
+/// Returns a client with a long timeout, for requests that compile a component or apply a change on
+/// every node.
 pub(super) fn long_timeout_client(session: &Session<'_>) -> Result<Client, ClientError> {
     session.client_within(session.timeout().unwrap_or(SLOW_REQUEST_TIMEOUT))
 }
 
-/// `host guest plan`.
+/// Runs `host guest plan`: uploads a component and prints its rollout plan.
 pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> anyhow::Result<Exit> {
     let client = long_timeout_client(session)?;
     let body = spin_while(session, UPLOADING, || send_file(&client, file, terms, true))?;
@@ -50,7 +51,7 @@ pub(super) fn plan(session: &mut Session<'_>, file: &Path, terms: &Terms) -> any
     Ok(Exit::Ok)
 }
 
-/// `host guest upgrade`.
+/// Runs `host guest upgrade`: uploads a component and starts its rollout.
 pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::Result<Exit> {
     let client = long_timeout_client(session)?;
     let body = spin_while(session, UPLOADING, || {
@@ -66,7 +67,7 @@ pub(super) fn upgrade(session: &mut Session<'_>, upgrade: &Upgrade) -> anyhow::R
     follow(session, &client, &rollout)
 }
 
-/// `host guest pause`, `advance`, `finalize` and `rollback`.
+/// Runs `host guest pause`, `advance`, `finalize` or `rollback`.
 pub(super) fn act(
     session: &mut Session<'_>,
     action: RolloutAction,
@@ -178,7 +179,8 @@ pub(super) fn send(
     client.post_bytes(&path, &query, bytes)
 }
 
-/// Returns the node's only service, or else the service name that the component declares.
+/// Chooses the service for a component. If the node has exactly one service, returns its name.
+/// Otherwise returns the name that the component declares.
 pub(super) fn service_of(client: &Client, file: &Path) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     match body.services.as_slice() {
@@ -355,7 +357,7 @@ fn progress(rollout: &Rollout) -> String {
     }
 }
 
-/// Formats the rollout section of the output of `host guest show`.
+/// Formats the rollout section that `host guest show` prints.
 pub(super) fn rollout_text(rollout: &Rollout) -> String {
     let mut text = format!("rollout    {}   {}\n", progress(rollout), rollout.state);
     if let Some(gate) = &rollout.gate {

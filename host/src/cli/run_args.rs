@@ -1,7 +1,7 @@
 //! The flags that start a node, generated from the table of settings.
 //!
-//! Values stay unparsed here. `vnode_config` parses them, so that flags, variables and the file get
-//! the same validation and errors.
+//! This module does not parse the values. `vnode_config` parses them, so that flags, environment
+//! variables and the settings file get the same validation and errors.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -39,8 +39,9 @@ pub(super) fn text(safety: &Safety, session: &Session<'_>, all: usize) -> String
     text
 }
 
-/// Whether a plan should also report how replicas are spread over locations. The report is omitted
-/// if it would add nothing to the report on nodes, as when no node has a location.
+/// Whether a plan should also report how replicas are spread over locations. That report is omitted
+/// if the per-node report already gives the same information, for example when no node has a
+/// location.
 fn locations_matter(safety: &Safety) -> bool {
     let Spread { wanted, bad, .. } = &safety.locations;
     let fewer = (2..safety.nodes.wanted).contains(wanted);
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_reports_replicas_per_location_only_if_that_differs_from_replicas_per_node() {
+    fn plan_omits_the_per_location_replica_report_if_it_repeats_the_per_node_report() {
         let safe = "  Replicas:  n=3 on distinct nodes for 64 of 64 partitions\n";
         assert_eq!(text((3, vec![]), (3, vec![])), safe);
         assert_eq!(text((3, vec![]), (1, vec![])), safe);

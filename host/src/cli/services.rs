@@ -1,4 +1,5 @@
-//! `host guest show`, and the table of commands that `host inspect` prints too.
+//! `host guest show`: prints the services of a node. `host inspect` reuses this module's table of
+//! commands.
 
 use vnode_api::rollout::Rollout;
 use vnode_api::service::{Command, Consistency, KeyRange, Service, Services, Versions};
@@ -152,8 +153,8 @@ pub(super) fn settings_text(service: &Service) -> String {
     text
 }
 
-/// Builds a table with one row per command. An n, r or w that the command does not set is shown as
-/// `-`.
+/// Builds a table with one row per command. The N, R and W columns show `-` if the command does not
+/// set that value.
 pub(super) fn commands(commands: &[Command]) -> Table {
     let mut table = Table::new(&[
         "COMMAND", ">ARITY", "KIND", "KEY", ">N", ">R", ">W", "SUMMARY",

@@ -59,7 +59,7 @@ fn entry(setting: &Setting, name: &str) -> String {
     format!("\n# {}\n#{name} = {value}\n", setting.help)
 }
 
-/// Validates a settings file as a starting node would.
+/// Validates a settings file with the same checks that a node applies at startup.
 pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Exit> {
     let contents = FileContents::read(file)?;
     let config = Config::resolve(&Layers {

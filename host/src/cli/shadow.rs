@@ -22,8 +22,8 @@ use crate::text::entry;
 /// How often the shadow report is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Starts a shadow run and waits for it to finish. Without a file, shows or stops the current or
-/// last run.
+/// Starts a shadow run and waits for it to finish. If no component file is given, prints the report
+/// of the latest run, or stops that run if `--stop` is set.
 pub(super) fn shadow(session: &mut Session<'_>, options: &args::Shadow) -> anyhow::Result<Exit> {
     let client = long_timeout_client(session)?;
     let service = match (&options.service, &options.file) {
@@ -79,7 +79,8 @@ fn run_shadow(
     Ok(body)
 }
 
-/// Returns the node's only service, or else the only service with a shadow report.
+/// Chooses the default service. If the node has exactly one service, returns its name. Otherwise
+/// exactly one service must have a shadow report, and that service is chosen.
 fn shadowed_service(client: &Client) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     let mut names: Vec<String> = body.services.into_iter().map(|one| one.name).collect();

@@ -1,4 +1,4 @@
-//! `host status` and `host node drain`: shows a node's health, or makes it stop taking work.
+//! `host status` shows a node's health. `host node drain` makes a node reject new commands.
 
 use serde_json::json;
 use vnode_api::node::{Status, Verdict};
@@ -59,7 +59,7 @@ fn text(session: &Session<'_>, status: &Status, healthy: bool) -> String {
     text
 }
 
-/// Makes the node drain.
+/// Tells the node to reject new commands and finish those in flight.
 pub(super) fn drain(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     let body = session.client()?.post("/v1/node/drain", &json!({}))?;
     if session.wants_json() {

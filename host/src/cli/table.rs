@@ -18,7 +18,8 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// A table with these titles; a title that starts with `>` aligns its column to the right.
+    /// Creates a table with the given column titles. A column is right-aligned if its title starts
+    /// with `>`.
     pub(super) fn new(titles: &[&str]) -> Self {
         let names = titles.iter().map(|title| title.trim_start_matches('>'));
         let mut table = comfy_table::Table::new();

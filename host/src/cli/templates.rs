@@ -34,13 +34,14 @@ macro_rules! embedded {
     };
 }
 
-/// The Rust SDK: `guest-sdk/`, and the `wit/` that its bindings are generated from.
+/// The files of the Rust SDK: the `guest-sdk/` crate, and the `wit/` definitions from which its
+/// bindings are generated.
 pub(super) const SDK: &[File] = embedded!("sdk");
 pub(super) const PYTHON: &[File] = embedded!("python");
-/// The Python SDK: `sdk/`, with `wit/` inside.
+/// The files of the Python SDK: the `sdk/` directory, which includes the `wit/` definitions.
 pub(super) const PYTHON_SDK: &[File] = embedded!("python-sdk");
 pub(super) const TYPESCRIPT: &[File] = embedded!("typescript");
-/// The TypeScript SDK: `sdk/`, with `wit/` inside.
+/// The files of the TypeScript SDK: the `sdk/` directory, which includes the `wit/` definitions.
 pub(super) const TYPESCRIPT_SDK: &[File] = embedded!("typescript-sdk");
 
 macro_rules! files {

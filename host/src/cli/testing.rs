@@ -55,7 +55,7 @@ impl FakeNode {
     }
 
     /// Waits until the fake node has sent all its canned responses. Returns the requests that it
-    /// received, each as its method and path, and its body.
+    /// received, as `("METHOD path", body)` pairs.
     pub(super) fn requests(self) -> Vec<(String, String)> {
         self.thread.join().unwrap()
     }

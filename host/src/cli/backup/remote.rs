@@ -39,8 +39,8 @@ impl Remote {
         })
     }
 
-    /// Requests that restored services keep their timers, messages and HTTP requests paused. Fails
-    /// if the node is too old to support this, because it would ignore the request.
+    /// Makes later restores leave the service's timers, messages and HTTP requests paused. Fails if
+    /// the node is too old to support pausing, because such a node would ignore the option.
     pub(in crate::cli) fn pause_effects(&mut self) -> Result<(), ClientError> {
         self.client.get(crate::cli::effects::PATH)?;
         self.pauses_effects = true;

@@ -211,7 +211,7 @@ mod tests {
     use super::super::super::testing::execute;
 
     #[test]
-    fn plotting_one_operations_csv_file_does_not_overwrite_the_reports_graphs() {
+    fn plotting_a_single_csv_file_does_not_overwrite_the_graphs_of_the_full_report() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("put_latencies.csv");
         let head = "elapsed,window,successful,failed,min,mean,median,p95,p99,p99.9,max";

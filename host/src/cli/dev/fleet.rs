@@ -18,7 +18,8 @@ use tempfile::TempDir;
 use super::super::report::Failure;
 use super::Notice;
 
-/// Log filter for the nodes: warnings and all guest output, without cluster formation noise.
+/// Log filter for the nodes. It shows warnings and all guest output, and hides the routine messages
+/// of cluster formation.
 const LOG: &str = "warn,openraft=off,vnode_cluster=error,guest=debug";
 
 /// The node processes that `host dev` has started.
@@ -175,8 +176,10 @@ impl Fleet {
         })
     }
 
-    /// Kills all nodes and deletes their data. If `gone` names a node that has already exited,
-    /// first forwards the rest of that node's log, and returns its exit status.
+    /// Kills all nodes and deletes their data.
+    ///
+    /// `gone` may name a node that has already exited. In that case, this method first forwards the
+    /// rest of that node's log, and it returns that node's exit status.
     pub(super) fn end(&self, gone: Option<&str>) -> Option<ExitStatus> {
         let mut state = self.state();
         let mut nodes = std::mem::take(&mut state.nodes);
@@ -212,8 +215,8 @@ impl Process {
     }
 }
 
-/// Reads a node's stdout on a new thread. Reports readiness after the banner, and the node's exit
-/// at end of file.
+/// Reads a node's stdout on a new thread. The thread reports that the node is ready when the
+/// startup banner ends, and that the node has exited when stdout closes.
 fn watch_stdout(
     banner: impl Read + Send + 'static,
     name: &str,

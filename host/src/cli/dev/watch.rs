@@ -29,7 +29,7 @@ const ROOT_FILES: [&str; 5] = [
 /// The project or component that `host dev` watches.
 #[derive(Clone)]
 pub(super) enum Source {
-    /// The directory of a guest project, which is built.
+    /// The directory of a guest project that `host dev` builds.
     Project(PathBuf),
     /// A component file that is built externally.
     Component(PathBuf),
@@ -169,8 +169,9 @@ impl Watch {
         }
     }
 
-    /// Returns the files changed since the last build, and records them as built. Returns `None`
-    /// until two scans in a row are identical, so that a save of several files can finish.
+    /// Returns the files that changed since the last build, and records them as built. Returns
+    /// `None` until two consecutive scans are identical, so that an editor can finish saving
+    /// several files.
     fn settled_changes(&mut self, now: Snapshot) -> Option<Vec<PathBuf>> {
         let still = now == self.last;
         self.last = now;

@@ -17,7 +17,8 @@ type Progress<'a> = dyn FnMut(&Summary, &str) + 'a;
 
 /// Why an import ends early.
 enum Stop {
-    /// No write is in flight, so the import can remove its partly copied keys before it exits.
+    /// The import stopped with no write in flight, so it can remove its partly copied keys before
+    /// it exits.
     Orderly(Failure),
     /// The target failed, and writes in flight may still take effect. Partly copied keys stay
     /// recorded, so that the next import removes them.
@@ -33,8 +34,8 @@ impl From<Failure> for Stop {
 /// The progress of copying one key.
 struct Job {
     reader: Reader,
-    /// The temporary key that a collection is written to, if it replaces an existing key in the
-    /// target.
+    /// A temporary key that receives the collection during the copy. It is used only if the
+    /// collection replaces an existing key in the target.
     staging: Option<Vec<u8>>,
     /// Whether the key is on the import's list of unfinished keys. A collection is added to that
     /// list before its first write.

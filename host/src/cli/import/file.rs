@@ -20,8 +20,8 @@ use crate::cli::progress::Bar;
 use crate::cli::report::{Exit, Failure};
 use crate::cli::table::count;
 
-/// Maximum length of a line. It fits the largest value, even if JSON escapes every byte of that
-/// value.
+/// Maximum length of a line. The largest value fits within this limit, even if JSON escapes every
+/// byte.
 const LINE_BYTES_MAX: u64 = 7 * OBJECT_BYTES_MAX as u64;
 const REQUEST_BYTES: usize = 1024 * 1024;
 const UNCHANGED: &str = "nothing was imported; correct or remove that line";
@@ -111,8 +111,8 @@ fn write(
     for_each_batch(path, |key| !is_private(key), store)
 }
 
-/// Reads the rows whose key satisfies the predicate `wanted`, and passes them to `visit` in batches
-/// that each fill one request.
+/// Reads the rows whose key satisfies `wanted`, and passes them to `visit` in batches. Each batch
+/// is sized for one HTTP request.
 fn for_each_batch(
     path: &Path,
     wanted: fn(&[u8]) -> bool,

@@ -21,7 +21,7 @@ use crate::cli::report::Failure;
 const UNFINISHED: &[u8] = b"vnode-import:unfinished";
 const LEASE: &[u8] = b"vnode-import:lease";
 const STAGING_SUFFIX: &[u8] = b":vnode-import:new";
-/// Suffix for the temporary name of a key that has to be wrapped in braces to keep its hash tag. It
+/// Suffix for temporary names of the form `{key}`, where the braces preserve the key's hash tag. It
 /// differs from `STAGING_SUFFIX`, so that `foo` and `{foo}` get different temporary names.
 const WRAPPED_SUFFIX: &[u8] = b":vnode-import:wrapped";
 const LEASE_MS: u64 = 10_000;
@@ -94,8 +94,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Returns the keys that are recorded as partly copied. The list never covers more than one
-    /// group of keys, so it is read in one command.
+    /// Returns the keys that are recorded as partly copied. One command reads the whole list,
+    /// because the list holds only the keys of one copy batch.
     pub(super) fn unfinished(&self, target: &mut Target) -> Result<Vec<Vec<u8>>, Failure> {
         let command = target
             .repeatable("LRANGE", UNFINISHED)

@@ -11,8 +11,8 @@ const PAGE_ELEMENTS_MAX: usize = 1000;
 const ROUND_ELEMENTS: usize = 5000;
 /// The assumed size of an element if the source does not support MEMORY USAGE.
 const ELEMENT_BYTES_GUESS: usize = 16 << 10;
-/// Maximum number of element arguments in one write command. It keeps the command well within the
-/// guest's time limit.
+/// Maximum number of element arguments in one write command. This limit ensures that the command
+/// finishes well within the guest's time limit.
 const CHUNK_WORDS_MAX: usize = 500;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Number of arguments that precede the elements in a write command:

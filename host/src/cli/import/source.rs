@@ -1,4 +1,4 @@
-//! Reads keys from the Redis that is imported. Every command here is read-only.
+//! Reads keys from the source Redis server of an import. Every command here is read-only.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -359,7 +359,7 @@ fn kind_of(reply: Value) -> Result<Kind, Skip> {
     }
 }
 
-/// Unix milliseconds by this machine's clock.
+/// Returns the current time on this machine, in Unix milliseconds.
 fn now_ms() -> i64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     i64::try_from(now.as_millis()).unwrap_or(i64::MAX)

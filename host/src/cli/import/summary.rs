@@ -198,7 +198,8 @@ impl Summary {
         (done, self.source_keys.max(done))
     }
 
-    /// Whether any key was skipped because it changed or was refused.
+    /// Whether any key was skipped because it changed during the import, or because it was rejected
+    /// ([`Reason::Refused`]).
     pub(super) fn has_failures(&self) -> bool {
         let failures = [Reason::Changed, Reason::Refused];
         failures.iter().any(|why| self.skipped.contains_key(why))

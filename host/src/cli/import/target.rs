@@ -22,7 +22,8 @@ const WINDOW: usize = 512;
 /// Number of connections that commands are spread over. Many are needed, because a node runs
 /// commands with idempotency tokens one at a time on each connection.
 const CONNECTIONS: usize = 32;
-/// The import gives up if no command gets a reply for this many times the request timeout.
+/// How long the import waits without any reply before it gives up, as a multiple of the request
+/// timeout.
 const PATIENCE_TIMEOUTS: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Error codes that indicate a temporary failure, so that the command can be retried.
@@ -113,8 +114,8 @@ impl Target {
     }
 
     /// Whether `server` is a member of the target cluster. Its node name must match a member's
-    /// name. Since two clusters may use the same node names, that member must not report a
-    /// different `run_id`.
+    /// name. Two clusters may use the same node names, so the check also fails if that member
+    /// reports a different `run_id` than `server`.
     fn includes(&self, server: &Info) -> bool {
         let is_other_node_with_same_name = |address: &SocketAddr| {
             self.connect(*address).is_ok_and(|(_, info)| {
@@ -334,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_wildcard_address_is_replaced_and_remote_loopback_address_is_skipped() {
+    fn import_replaces_wildcard_addresses_and_skips_loopback_addresses_of_remote_nodes() {
         for (resp, endpoint, is_endpoint, expected) in [
             ("0.0.0.0:1", "192.0.2.1", true, Some("192.0.2.1:1")),
             ("[::]:1", "192.0.2.1", false, Some("192.0.2.2:1")),

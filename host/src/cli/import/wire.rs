@@ -32,8 +32,8 @@ pub(super) fn send<'a>(
 
 /// Reads `count` replies. Error replies are returned as values.
 ///
-/// This avoids the `redis` crate's pipeline, which keeps reading after a timeout and so would time
-/// out once for every command.
+/// This function does not use the `redis` crate's pipeline. That pipeline keeps reading after a
+/// timeout, so it would wait for a full timeout on every command.
 pub(super) fn receive(connection: &mut Connection, count: usize) -> RedisResult<Vec<Value>> {
     (0..count).map(|_| connection.recv_response()).collect()
 }
