@@ -19,7 +19,7 @@ fn ping_returns_its_partition_and_node() {
 }
 
 #[test]
-fn ping_with_a_number_runs_on_that_numbers_vnode_and_returns_the_number_plus_one() {
+fn ping_is_routed_by_its_numeric_argument_and_returns_that_number_plus_one() {
     let node = Node::in_memory();
     let ring = node.json("/v1/ring");
     for protocol in [Protocol::Resp2, Protocol::Resp3] {

@@ -25,7 +25,8 @@ fn each_pipelined_read_of_a_key_sees_the_preceding_write() {
     }
 }
 
-/// Pipelined commands share guest calls, in which later writes to a key replace earlier ones.
+/// Several pipelined commands can run in one guest call. Within that call, a later write to a key
+/// replaces an earlier one.
 #[test]
 fn pipelined_commands_on_few_keys_behave_as_if_sent_one_by_one() {
     for n in ["1", "3"] {

@@ -33,8 +33,8 @@ fn jobs_and_timers_survive_a_kill(cluster: &mut Cluster) {
     let mut client = cluster.node(1).client();
     for queue in &queues {
         assert_eq!(client.run(&format!("PUSH {queue} taken")), 1.into());
-        // These commands set timers that are still pending at the kill, unless the machine is very
-        // slow.
+        // These commands set timers that are still pending when node 1 is killed, unless the
+        // machine is very slow.
         let taken = client.run(&format!("POP {queue} 0 2000"));
         assert_eq!(taken, job(1, "taken", 1));
         assert_eq!(client.run(&format!("PUSH {queue} delayed 2000")), 2.into());

@@ -61,7 +61,8 @@ fn assert_rows(client: &mut Client) {
     assert_eq!(client.run("COUNT hits").int(), 42);
 }
 
-/// Unpacks the recorded files of a release. Returns them with the recorded `host cluster status`.
+/// Unpacks the data recorded from a release into a temporary folder. Returns the folder and the
+/// recorded output of `host cluster status`.
 fn unpack(version: &str) -> (TempDir, Value) {
     let folder = tempfile::tempdir().unwrap();
     let archive = root().join(format!("tests/upgrade/data-{version}.tar.gz"));

@@ -165,7 +165,7 @@ fn assert_values_everywhere(cluster: &Cluster, prefix: &str, count: usize) {
     }
 }
 
-/// Parses the trace of a built-in guest into steps of node, partition, kind and outcome.
+/// Parses the trace of a built-in guest. Returns `(node, partition, kind, outcome)` for each step.
 fn steps(trace: Reply) -> Vec<(String, i64, String, String)> {
     let step = |step: Reply| {
         let parts = step.items();

@@ -30,7 +30,7 @@ fn addresses(node: &Node) -> Vec<String> {
     all
 }
 
-/// Whether each key's slot points to the node of its first replica.
+/// Whether `CLUSTER SLOTS` maps each sampled key to the node that holds the key's first replica.
 fn leads_to_the_first_replica(cluster: &Cluster, node: &Node, service: &str) -> bool {
     let (addresses, mut client) = (addresses(node), node.client());
     (0..200).all(|key| {
@@ -45,7 +45,7 @@ fn leads_to_the_first_replica(cluster: &Cluster, node: &Node, service: &str) -> 
 }
 
 #[test]
-fn cluster_slots_names_each_keys_coordinator_or_primary_even_with_a_node_down() {
+fn cluster_slots_maps_keys_to_their_coordinator_or_primary_even_if_a_node_is_down() {
     let kinds = [
         ("kv", Cluster::of as fn(usize, &[&str]) -> Cluster),
         ("redis", |nodes, flags| {

@@ -25,7 +25,8 @@ use tests::resp::{Client, Reply};
 use tests::workload::vaults::{Calls, VaultClient};
 use tests::{Cluster, Node, eventually};
 
-/// Flags for a small ring, with rollout thresholds that machine load cannot trigger.
+/// Flags for a small ring, with rollout thresholds so high that a busy machine cannot cause a
+/// rollback.
 pub(crate) const SMALL: &[&str] = &[
     "--ring-size",
     "16",
@@ -179,7 +180,7 @@ fn work(
         Ok(reply)
     };
     while !stop.load(Ordering::Relaxed) {
-        // `send` blocks, so one poll completes the turn.
+        // `send` is blocking, so the future completes on its first poll.
         let turn = pin!(client.turn(calls, &mut send));
         assert!(
             turn.poll(&mut Context::from_waker(Waker::noop()))

@@ -100,7 +100,8 @@ fn replace_at_once(node: &Node, variant: &str, soak: &str) -> String {
     node.must(&[&["guest", "upgrade", &file][..], &how].concat())
 }
 
-/// Rolls out the second version. `WHO` is declared to diverge, so the new version answers it.
+/// Rolls out the second version. The rollout allows the two versions' replies to `WHO` to differ,
+/// so clients get the new version's reply.
 fn upgrade_to_second_version(node: &Node) -> String {
     let how = ["--expect-divergence=WHO", "--soak", "0s", "--wait"];
     node.must(&[&["guest", "upgrade", &guest("clerk-two")][..], &how].concat())

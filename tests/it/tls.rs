@@ -250,7 +250,7 @@ fn the_cli_explains_a_failed_tls_handshake() {
 }
 
 #[test]
-fn a_bad_tls_handshake_is_disconnected_and_the_connection_limit_error_is_sent_over_tls() {
+fn a_node_drops_bad_tls_handshakes_and_reports_its_connection_limit_over_tls() {
     let certificates = Certificates::new(&[]);
     let node = certificates
         .starter(&["--request-read-timeout", "200ms"])

@@ -1,9 +1,10 @@
-//! Replays, with this project's commands, the two riak_core tutorials that it is based on.
+//! Replays the two riak_core tutorials that this project is based on, using this project's
+//! commands.
 //!
-//! - Basho's `rc_example`: three nodes join and take turns answering pings; coverage commands; a
-//!   node leaves; a node dies and returns.
-//! - The Elixir `Rkv`: joins are staged, planned and committed; the member table; the ring as
-//!   letters; keys are read, with traces, through every node.
+//! - Basho's `rc_example`: three nodes join and take turns answering pings. Coverage commands run,
+//!   a node leaves, and a node dies and returns.
+//! - The Elixir `Rkv`: joins are staged, planned and committed. The member table is printed, and so
+//!   is the ring, with a letter for each node. Keys are read, with traces, through every node.
 
 use std::collections::BTreeSet;
 
@@ -106,8 +107,8 @@ fn rkv_tutorial_forms_a_cluster_and_reads_its_keys_through_every_node() {
     assert_eq!(cluster.node(3).client().run("GET k10"), Reply::Nil);
 }
 
-/// Runs a traced coverage command. Returns the node and the items of each vnode whose part is not
-/// empty.
+/// Runs a traced coverage command. For each vnode that returned items, returns its node's name and
+/// those items.
 fn parts(client: &mut Client, command: &str) -> Vec<(String, Vec<String>)> {
     let traced = client.run(&format!("VNODE.TRACE {command}")).items();
     let parts = traced[1].clone().items().into_iter().map(|part| {

@@ -1,4 +1,5 @@
-//! Relative links in Markdown files lead to a file, and to a heading if they name one.
+//! Checks that each relative link in a Markdown file points to an existing file, and that the
+//! link's anchor, if any, matches a heading.
 
 use std::fs;
 use std::path::{Path, PathBuf};

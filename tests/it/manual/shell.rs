@@ -14,7 +14,8 @@ use tests::{PATIENCE, Starter, arg};
 
 use super::transcript::{self, Step};
 
-/// The ports in the manual. Each node has three consecutive ports, and nodes are ten apart.
+/// The ports that the manual uses. Each node has three consecutive ports, and each node's first
+/// port is ten above the previous node's.
 const DOCUMENTED_PORTS: RangeInclusive<u16> = 7379..=7499;
 
 const PROFILE: &str = r#"

@@ -32,7 +32,7 @@ pub(super) fn steps(markdown: &str) -> Vec<Step> {
     steps
 }
 
-/// Whether `printed` is the output that a page shows.
+/// Whether a command's actual output, `printed`, matches the output `shown` in the manual.
 pub(super) fn matches(shown: &str, printed: &str) -> bool {
     let line_matches = |shown: &Vec<char>, printed: &Vec<char>| {
         glob(shown, printed, &|c| *c == WILDCARD, &char::eq)
@@ -50,7 +50,7 @@ fn lines(text: &str) -> Vec<Vec<char>> {
         .collect()
 }
 
-/// Matches `items` against a pattern in which a wildcard stands for any number of them.
+/// Whether `items` matches `pattern`. A wildcard in the pattern matches zero or more items.
 fn glob<T>(
     pattern: &[T],
     items: &[T],

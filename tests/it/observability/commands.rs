@@ -9,7 +9,7 @@ fn node(flags: &[&str]) -> Node {
     Starter::new(&[&["--vnode", "kv"], SMALL, flags].concat()).start()
 }
 
-/// The commands of `SLOWLOG GET -1`, oldest first.
+/// The commands in the node's slow log, oldest first.
 fn slow_commands(node: &Node) -> Vec<String> {
     let entries = node.client().run("SLOWLOG GET -1").items();
     let command = |entry: Reply| {

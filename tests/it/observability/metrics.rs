@@ -11,7 +11,7 @@ fn await_value(node: &Node, series: &str, value: f64) {
 }
 
 #[test]
-fn a_down_node_shows_in_peer_fallback_hint_and_quorum_metrics() {
+fn metrics_for_peers_fallbacks_hints_and_quorums_change_when_a_node_is_down() {
     let mut cluster = Cluster::of(3, SMALL);
     cluster.seated();
     let peer = r#"vnode_peer_up{peer="node3@test"}"#;

@@ -61,7 +61,8 @@ fn the_queries_of_the_grafana_dashboard_are_valid() {
 
 #[test]
 fn a_node_exports_every_metric_used_by_the_alerts_and_the_grafana_dashboard() {
-    // Some metrics need a peer, a disk, TLS, a strong service or a timer.
+    // Some metrics are exported only if the node has a peer, a disk, TLS, a strong service or a
+    // timer.
     let certificates = tempfile::tempdir().unwrap();
     let certificates = certificates.path();
     assert!(run(&["tls", "dev", arg(&certificates)]).status.success());

@@ -29,7 +29,8 @@ fn seeds() -> Range<u64> {
     }
 }
 
-/// SORT ALPHA follows the server's locale in Redis, and always compares bytes in the guest.
+/// Whether `SORT ALPHA` on this Redis server compares bytes, as the guest always does. In Redis the
+/// order depends on the server's locale.
 fn sorts_by_bytes(server: &RedisServer) -> bool {
     let mut client = server.client();
     client.run("RPUSH letters a B");

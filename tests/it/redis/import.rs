@@ -125,8 +125,8 @@ impl PausedImport {
 
     /// Sends SIGINT and waits for the import to exit.
     ///
-    /// The import handles the signal asynchronously, and must not finish before it does. So the
-    /// source list grows by one page each time the import is allowed to read a page.
+    /// The import handles the signal asynchronously. To keep it from finishing first, this function
+    /// appends a page to the source list each time it lets the import read a page.
     fn interrupt(&mut self) {
         tests::signal("INT", &self.import.id().to_string());
         let mut client = self.source.client();

@@ -100,12 +100,12 @@ fn survive_a_kill(mut cluster: Cluster, names: &[&'static str]) {
 
 #[test]
 #[ignore = "soak"]
-fn with_single_placement_no_client_library_loses_a_write_when_the_primary_is_killed() {
+fn client_libraries_survive_a_primary_crash_with_single_placement() {
     survive_a_kill(single(3), &[&ACROSS_KEYS[..], &WITHIN_KEYS].concat());
 }
 
 #[test]
 #[ignore = "soak"]
-fn with_sharded_placement_single_key_library_scenarios_survive_killing_the_primary() {
+fn client_libraries_survive_a_primary_crash_with_sharded_placement() {
     survive_a_kill(sharded(3), &WITHIN_KEYS);
 }

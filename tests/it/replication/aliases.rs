@@ -1,4 +1,4 @@
-//! A node stores a row once, however many of its replicas it owns.
+//! A node stores each row once, even if it owns several of the row's replicas.
 
 use tests::resp::Reply;
 use tests::{Cluster, eventually};

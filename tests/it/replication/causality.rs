@@ -35,7 +35,7 @@ fn concurrent_writes_are_visible_as_siblings_through_every_node() {
         assert_eq!(versions(client, "k").1, all);
     }
     // A write whose context covers all siblings replaces them. A second write with the same context
-    // becomes its sibling.
+    // is concurrent with the first, so both values are kept as siblings.
     clients[1].call(&["VPUT", "k", "second", &context]);
     assert_eq!(versions(&mut clients[2], "k").1, set(["second"]));
     clients[2].call(&["VPUT", "k", "late", &context]);

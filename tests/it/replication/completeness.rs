@@ -80,7 +80,7 @@ fn an_interrupted_refill_is_reported_by_readyz_status_and_cluster_wait() {
 }
 
 #[test]
-fn a_read_returns_the_complete_replicas_value_although_two_replicas_restarted_empty() {
+fn a_read_finds_the_value_even_if_two_of_three_replicas_restarted_empty() {
     let mut cluster = filled(MEMORY, KEYS);
     let lists = for_each(cluster.node(1), "VNODE.PREFLIST k#", 0..KEYS);
     let on_first = |list: Reply| {
@@ -167,7 +167,7 @@ fn a_node_that_kept_its_disk_is_ready_once_it_has_the_writes_that_it_missed() {
 }
 
 #[test]
-fn a_node_that_started_alone_reports_incomplete_replicas_when_peers_with_hints_return() {
+fn a_node_reports_incomplete_replicas_when_peers_holding_its_hints_start_after_it() {
     let mut cluster = Cluster::of(3, &[]);
     pause_transfers(&cluster);
     stop(&mut cluster, 3);

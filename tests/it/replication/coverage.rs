@@ -1,5 +1,5 @@
-//! KEYS, VALUES, DBSIZE, SCAN and CLEAR see each key once regardless of its replicas, while a node
-//! is down and after it returns.
+//! KEYS, VALUES, DBSIZE, SCAN and CLEAR process each key exactly once, although it has several
+//! replicas. This holds while a node is down and after it returns.
 
 use std::collections::BTreeSet;
 

@@ -38,8 +38,8 @@ fn write(cluster: &Cluster, through: &[usize], count: usize) {
     }
 }
 
-/// A resumed node finds commands in its sockets that timed out long ago. Running them would undo
-/// later writes.
+/// When a paused node resumes, its sockets hold commands that timed out long ago. Running them
+/// would undo later writes.
 #[test]
 fn a_resumed_node_does_not_run_commands_that_timed_out() {
     let soon = ["--request-timeout", "1s", "--command-budget", "1s"];
@@ -180,7 +180,8 @@ fn keys_stay_available_while_an_owner_is_down_and_hints_return_to_it() {
     all_equal(&cluster, "k", 120);
     assert_values_everywhere(&cluster, "k", 120);
     // Node 3 has received the hints, so it can serve its keys alone. Skip the keys for which it has
-    // no replica: the ring wraps unevenly, so two of the 64 ranges do not include node 3.
+    // no replica: 64 is not a multiple of 3, so two preference lists at the ring's wraparound do
+    // not include node 3.
     let mut client = cluster.node(1).client();
     let its = |n: &usize| {
         let held = replicas(&mut client, &format!("k{n}"), "kv");
@@ -339,7 +340,7 @@ fn hinted_handoff_resumes_after_the_owner_is_killed_while_receiving() {
 /// After a fallback has handed off its rows, it starts empty in the next outage. Its writes in the
 /// second outage must not causally supersede its writes in the first.
 #[test]
-fn a_fallback_used_in_two_outages_does_not_overwrite_its_writes_from_the_first() {
+fn a_fallback_does_not_overwrite_its_own_writes_from_an_earlier_outage() {
     let mut cluster = Cluster::of(5, ALWAYS);
     cluster.seated();
     let mut client = cluster.node(1).client();
@@ -451,7 +452,8 @@ fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() 
 
 /// Request options that read from and write to all replicas.
 const ALL: &[&str] = &["VNODE.WITH", "R", "3", "W", "3", "--"];
-/// Request options that read no other replica before the command runs.
+/// Request options with `R 1`: the coordinating replica runs the command without reading other
+/// replicas first.
 const ALONE: &[&str] = &["VNODE.WITH", "R", "1", "--"];
 
 fn call(client: &mut Client, quorum: &[&str], words: &[&str]) -> Reply {
@@ -464,7 +466,7 @@ fn call(client: &mut Client, quorum: &[&str], words: &[&str]) -> Reply {
     reply
 }
 
-/// Finds a key whose replicas are on three different nodes, the first on `node`.
+/// Finds a key whose replicas are on three different nodes, and whose first replica is on `node`.
 fn first_of(client: &mut Client, service: &str, node: &str) -> String {
     let mut keys = (0..1_000).map(|n| format!("k{n}"));
     let first = |key: &String| {

@@ -43,8 +43,8 @@ pub(crate) fn seeds() -> Vec<u64> {
     number("NEMESIS_SEED").map_or(SEEDS.to_vec(), |seed| vec![seed])
 }
 
-/// The ring starts with 64 partitions. Each of these sizes is requested in turn, until the cluster
-/// accepts it.
+/// The ring sizes that the test resizes to, in order, starting from 64 partitions. Each resize
+/// request is retried until the cluster accepts it.
 const SIZES: [u16; 4] = [128, 64, 32, 64];
 
 fn campaign(seed: u64) {
@@ -168,7 +168,7 @@ fn settings(text: &str) -> (TempDir, String) {
     (folder, path)
 }
 
-/// With `pr = pw = 2` of three owners, every read quorum overlaps every write quorum. This test
+/// With three owners and `pr = pw = 2`, every read quorum overlaps every write quorum. This test
 /// does not resize the ring.
 #[test]
 fn strict_quorums_give_read_your_writes_and_monotonic_reads_under_faults() {

@@ -34,7 +34,7 @@ pub(super) fn back_up(node: &Node) -> PathBuf {
     backup
 }
 
-/// Makes `directory` a snapshot of `source`.
+/// Replaces `directory` with a copy of `source`.
 pub(super) fn replace(directory: &Path, source: &Path) {
     if directory.exists() {
         std::fs::remove_dir_all(directory).unwrap();

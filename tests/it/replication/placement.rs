@@ -17,7 +17,7 @@ fn restart_all(cluster: &mut Cluster, flags: &[&str]) {
 }
 
 #[test]
-fn changing_n_fills_or_trims_replicas_before_the_cluster_is_settled() {
+fn replicas_are_added_or_removed_before_the_cluster_settles_after_a_change_of_n() {
     for nodes in [1, 3] {
         let mut cluster = Cluster::apart(0, &[]);
         cluster.add(ONE_COPY);

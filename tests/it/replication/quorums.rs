@@ -38,8 +38,8 @@ fn each_key_has_n_replicas_on_its_ring_owners_and_is_readable_from_every_node() 
             let apart: BTreeSet<&str> = held.iter().map(|held| held.node.as_str()).collect();
             distinct += usize::from(apart.len() == on);
         }
-        // With three nodes and 64 partitions the ring wraps unevenly: two ranges have two replicas
-        // on one node.
+        // 64 partitions do not divide evenly among three nodes. So at the ring's wraparound, two
+        // ranges have two replicas on one node.
         assert!(distinct >= 90, "{distinct} of 100 keys are on {on} nodes");
         assert_values_everywhere(&cluster, "k", 100);
     }
@@ -241,8 +241,8 @@ fn quorum_options_work_over_http() {
     assert_eq!(body["detail"], "r=4: must be between 1 and n=3");
 }
 
-/// Finds keys with replicas on three different nodes, one for each position that node `name` can
-/// have in the preflist.
+/// For each preference list position, finds a key that has node `name` at that position. Each key's
+/// replicas are on three different nodes.
 fn keys_with_one_at(client: &mut Client, name: &str) -> BTreeMap<usize, String> {
     let mut found = BTreeMap::new();
     for n in 0..200 {

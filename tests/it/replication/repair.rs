@@ -92,7 +92,7 @@ fn no_key_is_lost_when_nodes_are_force_replaced_in_turn() {
 /// The bug of riak_kv issue 679: a node that lost its data must not reuse its write sequence
 /// numbers.
 #[test]
-fn first_writes_after_a_store_is_wiped_do_not_overwrite_unseen_values() {
+fn a_wiped_node_does_not_overwrite_values_that_only_other_replicas_hold() {
     let mut cluster = filled(ALWAYS, 60);
     let mut client = cluster.node(1).client();
     cluster.kill(3);

@@ -178,7 +178,7 @@ fn a_restored_node_does_not_resurrect_deleted_keys() {
 }
 
 #[test]
-fn a_node_exits_if_its_data_directory_was_copied_before_the_member_was_replaced() {
+fn a_node_exits_if_it_is_restored_from_a_backup_of_a_replaced_member() {
     let mut cluster = Cluster::of(3, NO_GRACE);
     fill(cluster.node(1));
     let backup = copy_of_third(&mut cluster);

@@ -133,7 +133,7 @@ fn a_restarted_node_is_ready_once_it_has_probed_its_peers() {
 /// The store only estimates disk usage, and the estimate may stay above zero after rows are
 /// removed. A completed hinted handoff must leave the transfer list regardless.
 #[test]
-fn hints_flushed_to_disk_leave_the_transfer_list_after_their_handoff() {
+fn a_finished_hinted_handoff_is_no_longer_listed_even_if_its_hints_were_on_disk() {
     let mut cluster = Cluster::of(3, &[]);
     cluster.kill(3);
     seen_down(&cluster, &[3]);
@@ -159,8 +159,8 @@ fn hints_survive_an_owner_that_stalls_during_their_handoff() {
     for n in 0..600 {
         assert_eq!(client.call(&["SET", &format!("k{n}"), &value]), Reply::ok());
     }
-    // Throttle the handoff to a rate at which several pages are sent in the time that it takes to
-    // detect a down node.
+    // Throttle the handoff, but keep it fast enough to send several pages before a node is detected
+    // as down.
     let first = cluster.node(1);
     first.must(&["transfers", "limit", "1", "--rate", "128KiB", "--here"]);
     let before = hints(first).len();
@@ -190,8 +190,8 @@ fn stop(cluster: &mut Cluster, number: usize) {
     });
 }
 
-/// A node restored from a copy has forgotten the writes that it made after the copy, but its peers
-/// still have them. The peers must not mistake the node's new writes for those forgotten writes.
+/// A node restored from a backup has lost the writes that it made after the backup, but its peers
+/// still have them. The peers must not mistake the node's new writes for those lost writes.
 #[test]
 fn a_node_whose_store_is_restored_from_a_copy_loses_no_new_write() {
     let mut cluster = Cluster::of(3, &[]);

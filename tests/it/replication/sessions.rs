@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_millis(2_500);
 /// machine with few cores.
 const PACE: Duration = Duration::from_millis(3);
 
-/// The number of turns after which clients switch to new keys.
+/// The number of workload iterations (turns) after which clients switch to new keys.
 const TURNS_PER_ROUND: u64 = 150;
 
 /// The state shared by all clients of a run.
@@ -51,7 +51,8 @@ impl Run {
         }
     }
 
-    /// Runs `clients` clients per workload while `happens` runs, and returns the recorded history.
+    /// Runs `clients` clients per workload until the closure `happens` returns. Returns the
+    /// recorded history.
     pub(super) fn record_during(
         &self,
         clients: u32,
@@ -80,7 +81,7 @@ impl Run {
         });
     }
 
-    /// Stops all clients after their current turns.
+    /// Tells each client to stop after its current workload iteration.
     fn stop(&self) {
         self.stop.store(true, Ordering::SeqCst);
     }

@@ -54,8 +54,8 @@ fn pipelined_reads_stay_in_order_while_one_of_them_merges_divergent_replicas() {
                 let numbers = (1..100_000).take_while(|_| !is_done.load(Ordering::Relaxed));
                 numbers.for_each(|number: u64| drop(client.run(&format!("SET {key} {number}"))));
             });
-            // Pipeline more reads than fit in one request to a replica. Only the first read is of a
-            // key whose replicas differ and must be merged.
+            // Pipeline more reads than fit in one request to a replica. Only the first read needs a
+            // merge, because only its key has divergent replicas.
             let mut commands = vec![line(&format!("GET {{{tag}}}behind"))];
             commands.extend(std::iter::repeat_n(line(&format!("GET {hot}")), 80));
             let replies = cluster.node(1 + tag % 2).client().pipeline(&commands);

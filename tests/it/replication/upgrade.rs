@@ -290,7 +290,7 @@ fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn a_backup_with_level_3_timers_is_not_restored_into_the_second_release() {
+fn the_second_release_refuses_a_backup_whose_timers_need_feature_level_3() {
     let (release, folder) = (Release::second(), tempfile::tempdir().unwrap());
     let source = crate::effects::couriers(1, &[]);
     let timer = "TIMER k t 3600000 0 TIMER k t 0 0";

@@ -1,4 +1,4 @@
-//! The guarantees that the `vault` workload gets from a causal service.
+//! Tests which consistency guarantees hold when the `vault` guest runs as a causal service.
 
 use tests::checkers::Verdict;
 use tests::resp::{Reply, line};
@@ -28,7 +28,7 @@ fn the_history_of_a_causal_service_stays_serial_across_graceful_restarts() {
 }
 
 #[test]
-fn a_graceful_restart_fails_no_causal_command_at_the_other_nodes() {
+fn causal_commands_succeed_on_other_nodes_while_one_node_restarts_gracefully() {
     let mut cluster = causal_vaults();
     let mut load = Load::start([cluster.node(1), cluster.node(2)], false);
     for _ in 0..3 {
@@ -62,7 +62,7 @@ fn a_node_restarted_at_a_new_address_serves_as_soon_as_its_banner_is_printed() {
 }
 
 #[test]
-fn a_stale_coordinator_reads_rows_not_named_in_the_command_from_a_quorum() {
+fn a_stale_coordinator_uses_quorum_reads_for_rows_that_the_command_does_not_name() {
     /// The number of writes to each vault. The first vault's rows span several pages.
     const WRITES: [i64; 3] = [2000, 1, 1];
     let cluster = causal_vaults();

@@ -56,7 +56,7 @@ fn assert_keys(node: &Node, deleted: usize) {
 }
 
 #[test]
-fn two_survivors_of_five_nodes_serve_all_keys_and_hand_them_back_when_the_others_return() {
+fn all_keys_stay_available_when_three_of_five_nodes_die_in_turn_and_later_return() {
     let mut cluster = vaults_with(5, &[SMALL, &["--dead-node-timeout", "500ms"]].concat());
     let mut client = cluster.node(1).client();
     for key in 0..KEYS {

@@ -31,7 +31,7 @@ fn every_range_survives_the_loss_of_any_one_of_three_nodes() {
 }
 
 #[test]
-fn a_graceful_restart_fails_no_strong_command_at_the_other_nodes() {
+fn strong_commands_succeed_on_other_nodes_while_one_node_restarts_gracefully() {
     let mut cluster = vaults_with(3, &in_memory());
     for number in 1..=3 {
         let others = (1..=3).filter(|other| *other != number);
@@ -110,7 +110,7 @@ fn a_strong_service_stays_linearizable_when_a_node_is_restored_from_an_old_copy(
 }
 
 #[test]
-fn a_majority_of_one_restored_and_one_lagging_voter_waits_for_the_up_to_date_node() {
+fn a_restored_voter_and_a_lagging_voter_do_not_serve_until_the_up_to_date_one_returns() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (

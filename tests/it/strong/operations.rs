@@ -30,7 +30,7 @@ fn traces_and_metrics_show_the_in_sync_sets() {
 }
 
 #[test]
-fn a_guarded_rollout_of_a_strong_service_fails_no_command() {
+fn no_command_fails_during_a_guarded_rollout_of_a_strong_service() {
     let cluster = vaults_with(3, &in_memory());
     let file = cluster.folder().join("vault.wasm");
     let first = std::fs::read(tests::guest("vault")).unwrap();

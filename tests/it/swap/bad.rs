@@ -7,7 +7,7 @@ use super::{NO_LATENCY_GATES, await_version, cluster, guest, rollout};
 
 const MEMORY: &[&str] = &["--storage", "memory", "--rollout-commands-min", "200"];
 
-/// Starts an unguarded rollout whose soak time keeps it at the canary stage.
+/// Starts an unguarded rollout. Its one-hour soak time keeps it at the canary stage.
 fn begin(node: &Node, variant: &str) {
     node.must(&[
         "guest",

@@ -189,7 +189,7 @@ fn rollout_survives_a_crash_while_stored_values_are_migrated() {
 }
 
 #[test]
-fn rollback_survives_a_crash_while_vnodes_swap_back() {
+fn rollback_survives_a_crash_while_vnodes_switch_to_the_old_version() {
     let place = "swap-back";
     let (mut cluster, victim, other) = cluster_with_failpoint(place, 1, false);
     let words = ["guest", "upgrade", &guest("clerk-two"), "--soak", "0s"];

@@ -44,7 +44,7 @@ fn a_single_node_upgrades_its_guest_while_serving_clients() {
 
 #[test]
 #[ignore = "soak"]
-fn repeated_upgrades_and_a_rollback_on_three_nodes_fail_no_command() {
+fn no_command_fails_during_repeated_upgrades_and_a_rollback_on_three_nodes() {
     let cluster = cluster(3, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     for (variant, version) in [
@@ -165,7 +165,7 @@ fn a_joining_or_restarted_node_runs_the_clusters_guest_version() {
     let node = cluster.node(1);
     assert_eq!(node.client().run("ADD a 5"), Reply::Int(5));
     upgrade_to_second_version(node);
-    // Corrupt the components on node 1, the first node that a joiner fetches them from.
+    // Corrupt the guest components on node 1. A joining node tries to fetch them from node 1 first.
     damage_components(&cluster, 1);
     // The new node's `--vnode` flag names the first guest version, but after joining it must run
     // the second.
@@ -247,8 +247,8 @@ fn two_services_can_be_upgraded_concurrently() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let file = another_kv(folder.path());
     let kv = [file.as_str(), "--service", "kv"];
-    // Compile the kv version now, so that it is ready while the node still compiles the clerk
-    // version.
+    // Compile the new `kv` guest now, so that its rollout can start while the new `clerk` guest is
+    // still being compiled.
     other.must(&[&["guest", "plan"], &kv[..]].concat());
     one.must(&["guest", "upgrade", &guest("clerk-two"), "--soak", "0s"]);
     other.must(&[&["guest", "upgrade", "--soak", "0s"], &kv[..]].concat());

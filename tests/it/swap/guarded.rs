@@ -126,7 +126,7 @@ fn a_rollout_without_traffic_keeps_comparing_versions_after_all_vnodes_have_swit
 }
 
 #[test]
-fn the_rollout_guard_is_lifted_once_enough_writes_are_compared() {
+fn a_guarded_rollout_stops_guarding_once_enough_writes_are_compared() {
     let cluster = cluster(3, &[MEMORY, &["--rollout-commands-min", "100"]].concat());
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");
@@ -147,7 +147,7 @@ fn the_rollout_guard_is_lifted_once_enough_writes_are_compared() {
 }
 
 #[test]
-fn rollback_with_restore_undoes_writes_by_a_newly_added_command_unless_overwritten() {
+fn rollback_with_restore_undoes_a_new_commands_writes_unless_they_were_overwritten() {
     let cluster = cluster(3, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(2).client());
     replace_at_once(node, "clerk-two", "0s");
@@ -174,7 +174,7 @@ fn rollback_with_restore_undoes_writes_by_a_newly_added_command_unless_overwritt
 }
 
 #[test]
-fn a_command_declared_to_diverge_applies_its_writes_and_rollback_with_restore_undoes_them() {
+fn rollback_with_restore_undoes_the_writes_of_a_command_that_is_allowed_to_diverge() {
     let cluster = cluster(1, MEMORY);
     let (node, mut client) = (cluster.node(1), cluster.node(1).client());
     assert_eq!(client.run("ADD k 1"), Reply::Int(1));
@@ -194,7 +194,7 @@ fn a_command_declared_to_diverge_applies_its_writes_and_rollback_with_restore_un
 }
 
 #[test]
-fn a_guests_hash_map_iteration_order_causes_no_rollback_and_host_check_warns_about_it() {
+fn depending_on_hash_map_order_causes_a_host_check_warning_but_no_rollback() {
     let quirks = guest("clerk-quirks");
     let flags = ["--vnode", &quirks, "--rollout-commands-min", "100"];
     let cluster = Cluster::apart(1, &[&flags, MEMORY, NO_LATENCY_GATES].concat());

@@ -118,7 +118,7 @@ fn a_slow_trial_migration_does_not_delay_another_services_rollout() {
 }
 
 #[test]
-fn writes_by_a_node_that_missed_a_rollouts_finalization_are_also_migrated() {
+fn writes_are_migrated_even_if_their_node_was_paused_when_the_rollout_was_finalized() {
     let cluster = cluster(3, MEMORY);
     let (node, late) = (cluster.node(1), cluster.node(3));
     fill(node, "k");

@@ -56,7 +56,7 @@ fn await_rows(cluster: &Cluster, name: &str, rows: usize) {
 }
 
 #[test]
-fn deploys_and_removals_fail_no_command_of_other_services() {
+fn deploying_or_removing_a_service_does_not_disrupt_other_services() {
     let cluster = cluster(3, SMALL);
     let (load_clients, node) = (load_clients(&cluster, 1), cluster.node(1));
     assert_eq!(node.client().run("SET k short"), Reply::ok());
@@ -92,7 +92,7 @@ fn deploys_and_removals_fail_no_command_of_other_services() {
 }
 
 #[test]
-fn a_node_that_missed_a_service_purge_resurrects_no_row() {
+fn purged_rows_stay_deleted_when_a_node_that_missed_the_purge_restarts() {
     let mut cluster = cluster(3, SMALL);
     service(cluster.node(1), "deploy kv --as carts");
     fill(cluster.node(1), "carts");
@@ -201,7 +201,7 @@ fn a_change_of_configuration_reaches_every_node_unless_the_guest_refuses_it() {
 }
 
 #[test]
-fn changing_n_fills_and_trims_replicas_while_reads_stay_correct() {
+fn changing_n_adds_or_removes_replicas_while_reads_stay_correct() {
     let cluster = cluster(3, SMALL);
     let node = cluster.node(1);
     service(node, "deploy kv --as carts --n 1");

@@ -30,8 +30,8 @@ fn count(row: &Value, of: &str) -> u64 {
     row[of].as_u64().unwrap_or_else(|| panic!("no {of}: {row}"))
 }
 
-/// Shadows `variant` on all of a node's partitions until `enough` accepts the report, then stops
-/// the run. Returns the CLI's output and the report.
+/// Starts a shadow run of `variant` on all of a node's partitions, and stops it once `enough`
+/// returns true for the report. Returns the CLI's output and the report.
 fn run_shadow(node: &Node, variant: &str, enough: impl Fn(&Value) -> bool) -> (String, Value) {
     let file = guest(variant);
     let words = ["guest", "shadow", &file, "--share", "100%", "--for", "1h"];
@@ -146,7 +146,7 @@ fn shadow_writes_are_compared_but_never_visible() {
 }
 
 #[test]
-fn a_shadow_version_that_traps_is_abandoned_and_fails_no_command() {
+fn a_shadow_version_that_traps_is_abandoned_without_affecting_clients() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 4);
     let given_up = |report: &Value| {
@@ -171,7 +171,7 @@ fn a_shadow_version_that_traps_is_abandoned_and_fails_no_command() {
 }
 
 #[test]
-fn a_shadow_version_that_never_returns_is_abandoned_and_fails_no_command() {
+fn a_shadow_version_that_never_returns_is_abandoned_without_affecting_clients() {
     let cluster = cluster(1, MEMORY);
     let load_clients = load_clients(&cluster, 2);
     let node = cluster.node(1);
@@ -252,7 +252,7 @@ fn a_shadow_version_returns_the_same_causal_contexts_as_the_serving_version() {
 }
 
 #[test]
-fn a_shadow_run_ends_at_its_time_limit_or_at_a_rollout_and_invalid_runs_are_refused() {
+fn shadow_runs_are_validated_and_end_when_they_time_out_or_a_rollout_starts() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let two = guest("clerk-two");

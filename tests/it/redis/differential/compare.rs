@@ -1,4 +1,5 @@
-//! Sends each command to both servers, and compares the replies as far as Redis defines them.
+//! Sends each command to both servers and compares the replies, ignoring details that Redis leaves
+//! unspecified.
 
 use super::generator::{KEYS, Words};
 use super::wire::Value;

@@ -1,4 +1,5 @@
-//! A RESP client that keeps every distinction of the protocol, such as the three kinds of nil.
+//! A RESP client that preserves the exact wire type of each reply. For example, it distinguishes
+//! the three kinds of nil.
 
 use std::fmt;
 use std::io::{BufRead, BufReader, Read, Write};
