@@ -5,8 +5,8 @@ use std::path::Path;
 
 use crate::guests::{TempGuest, liar, replaced, rust};
 
-/// Asserts that `host inspect` and a node reject these files with exit code 1 and all `words` in
-/// the first line.
+/// Asserts that a node exits with code 1 when given these files, and that the first line of its
+/// error contains all `words`. For a single file without flags, asserts the same of `host inspect`.
 fn refused(files: &[&Path], flags: &[&str], words: &[&str]) {
     let made = TempGuest::new(b"");
     let data = made.folder().join("data");

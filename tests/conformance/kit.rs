@@ -41,7 +41,7 @@ fn correct_guest_written_without_the_sdk_passes_host_check() {
         .lines()
         .filter(|line| line.starts_with(" skip"))
         .count();
-    // Only the `aggregates` check is skipped, because the guest has no command that it applies to.
+    // Only the `aggregates` check is skipped, because it applies to none of the guest's commands.
     assert!(
         good && skipped == 1 && text.contains(" skip  aggregates"),
         "{text}"

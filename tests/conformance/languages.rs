@@ -1,5 +1,5 @@
-//! One guest in three languages: Python and JavaScript directly against the WIT, and Rust with the
-//! SDK.
+//! Tests the same guest written in three languages. The Python and JavaScript versions use the WIT
+//! interface directly, and the Rust version uses the SDK.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -238,17 +238,17 @@ fn passes_host_check(language: &str) {
 }
 
 #[test]
-fn rust_guest_serves_and_survives_traps_and_a_restart() {
+fn rust_guest_handles_commands_and_survives_traps_and_a_restart() {
     serves_traps_and_restarts("rust");
 }
 
 #[test]
-fn python_guest_serves_and_survives_traps_and_a_restart() {
+fn python_guest_handles_commands_and_survives_traps_and_a_restart() {
     serves_traps_and_restarts("python");
 }
 
 #[test]
-fn javascript_guest_serves_and_survives_traps_and_a_restart() {
+fn javascript_guest_handles_commands_and_survives_traps_and_a_restart() {
     serves_traps_and_restarts("javascript");
 }
 

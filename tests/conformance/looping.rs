@@ -1,4 +1,5 @@
-//! Guests that loop on every executor at once must not block other work.
+//! A guest that is stuck in an infinite loop must not block other work, even if it loops on every
+//! executor at once.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

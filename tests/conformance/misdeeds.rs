@@ -122,7 +122,7 @@ fn writes_that_the_guest_contract_forbids_are_rejected_and_not_stored() {
         &["elsewhere", "partition"],
     );
     assert_eq!(client.run("HOSTILE.GET elsewhere"), Reply::Nil);
-    // A key with the same tag may be written.
+    // A command may write another key if that key has the same tag as its own.
     assert_eq!(client.run("HOSTILE.FOREIGNKEY {t}a {t}b"), Reply::ok());
 }
 
@@ -218,7 +218,7 @@ fn trap_does_not_affect_other_commands_in_the_same_guest_call() {
 }
 
 #[test]
-fn failing_merge_fails_reads_until_a_write_replaces_the_siblings() {
+fn reads_fail_after_a_merge_failure_until_a_write_replaces_the_siblings() {
     let node = node();
     let mut client = node.client();
     for key in ["trap", "loop", "big"] {
@@ -279,7 +279,8 @@ fn writes_of_a_command_that_trapped_do_not_leak_into_the_next_commit() {
     }
 }
 
-/// The read timeout of a partial request does not run while the node itself has stopped reading.
+/// The read timeout for a partly received request is paused while the node is not reading from the
+/// connection.
 #[test]
 fn request_read_timeout_pauses_while_the_clients_command_runs() {
     let flags = [

@@ -68,8 +68,8 @@ fn all_replicas_that_run_the_same_command_get_the_same_random_seed() {
         let values: BTreeSet<_> = values.iter().map(numbers).collect();
         assert_eq!(values, [[seed]].into());
     }
-    // The seed that all replicas share is derived from the request id. So request ids must not be
-    // predictable, as they would be from a counter.
+    // The seed that all replicas share is derived from the request id. Request ids must therefore
+    // be unpredictable, so they cannot come from a counter.
     let [next_id, _] = numbers(&client.run("KEEP k"));
     assert!(next_id.abs_diff(id) > 1 << 20);
 }

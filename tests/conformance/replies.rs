@@ -1,12 +1,12 @@
-//! Replies that violate the contract, through the batch or the typed interface. No such reply
-//! reaches a client, and none of its writes is kept.
+//! Tests guest replies that violate the contract, over both the batch and the typed interface. Such
+//! a reply never reaches a client, and the command's writes are discarded.
 
 use crate::guests::{beside_kv, liar};
 use tests::eventually;
 use tests::resp::{Client, Reply, line};
 
-/// Starts a node with the `liar` guest in this mode and runs `ask`. Asserts that the `kv` service
-/// is unaffected.
+/// Starts a node whose `liar` guest has the fault named by `promise`, and runs `ask`. Asserts that
+/// the `kv` service is unaffected.
 fn with_liar(promise: &str, ask: impl FnOnce(&mut Client)) {
     let guest = liar(promise);
     let node = beside_kv(guest.path(), &["--coverage-timeout", "3s"]);
@@ -26,7 +26,7 @@ fn fails(reply: &Reply, code: &str, word: &str) {
 }
 
 #[test]
-fn faulty_test_guest_serves_normally_when_no_fault_is_enabled() {
+fn liar_guest_works_normally_when_no_fault_is_enabled() {
     with_liar("honest", |client| {
         assert_eq!(client.run("LIAR.SET key value"), Reply::ok());
         assert_eq!(client.run("LIAR.GET key"), "value".into());
@@ -111,7 +111,7 @@ fn stateless_guest_serves_several_vnodes_in_one_call() {
 }
 
 #[test]
-fn a_failure_in_a_guest_call_for_several_vnodes_counts_only_against_the_faulty_vnode() {
+fn only_the_faulty_vnode_is_penalised_when_a_multi_vnode_guest_call_fails() {
     for promise in ["shared-trap", "shared-loop", "shared-noise", "shared-few"] {
         let guest = liar(promise);
         let node = beside_kv(guest.path(), &[]);

@@ -3,8 +3,8 @@
 use crate::guests::{beside_kv, liar};
 use tests::resp::Reply;
 
-/// Asserts that a node with the `liar` guest in this mode fails to start, with all `words` in its
-/// error.
+/// Asserts that a node fails to start if its `liar` guest has the fault named by `promise`. The
+/// error must contain all `words`.
 fn does_not_load(promise: &str, words: &[&str]) {
     let guest = liar(promise);
     let data = guest.folder().join("data");
@@ -59,7 +59,7 @@ fn invalid_guest_descriptor_is_rejected_and_the_error_names_the_field() {
 }
 
 #[test]
-fn guest_whose_init_fails_rejects_commands_with_the_reason_while_other_services_work() {
+fn guest_init_failure_is_reported_to_clients_and_does_not_affect_other_services() {
     for (promise, why) in [
         ("init-trap", "init on purpose"),
         ("init-refuse", "the moon is in the wrong place"),

@@ -28,7 +28,7 @@ impl Vectors {
         }
     }
 
-    /// Asserts that `bytes` are the vector of `kind`.
+    /// Asserts that `bytes` match the only golden vector of `kind`.
     pub(crate) fn assert_bytes(&self, kind: &str, bytes: &[u8]) {
         assert_eq!(self.of(kind), [(to_hex(bytes).as_str(), "")], "{kind}");
     }

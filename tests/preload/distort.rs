@@ -1,8 +1,13 @@
 //! A library for `LD_PRELOAD` that shifts a process's wall clock and slows its disk.
 //!
-//! `DISTORT` names a file, shared with the test, of six native `i64`: the clock shift in seconds;
-//! the sync delay in milliseconds; the number of delayed syncs; whether the page cache appears
-//! empty; whether positioned reads block; and the number of blocked reads.
+//! The `DISTORT` environment variable names a file that is shared with the test. The file holds six
+//! native-endian `i64` values:
+//! - the clock shift in seconds
+//! - the sync delay in milliseconds
+//! - the number of delayed syncs
+//! - whether the page cache appears empty
+//! - whether `pread64` calls block
+//! - the number of blocked reads
 
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::os::fd::AsRawFd;
@@ -37,7 +42,7 @@ static SHARED: LazyLock<&[AtomicI64; 6]> = LazyLock::new(|| {
     unsafe { &*mmap(0, 48, READ_WRITE, MAP_SHARED, file.as_raw_fd(), 0).cast() }
 });
 
-/// The C library's own function, which must have the type `F`.
+/// Looks up the C library's original implementation of `name`, which must have the type `F`.
 unsafe fn real<F: Copy>(name: &CStr) -> F {
     // SAFETY: the caller guarantees that `F` is the function's type.
     unsafe { std::mem::transmute_copy(&dlsym(RTLD_NEXT, name.as_ptr())) }
@@ -87,7 +92,8 @@ extern "C" fn preadv2(fd: c_int, buffers: usize, count: c_int, at: i64, flags: c
     unsafe { real::<Real>(c"preadv2")(fd, buffers, count, at, flags) }
 }
 
-/// Blocks reads on request. Compaction is exempt, so that only the reads of requests are counted.
+/// Blocks reads while the test has set the blocking flag. Compaction is exempt, so that only reads
+/// made for client requests are counted.
 #[unsafe(no_mangle)]
 extern "C" fn pread64(fd: c_int, buffer: usize, length: usize, at: i64) -> isize {
     type Real = extern "C" fn(c_int, usize, usize, i64) -> isize;

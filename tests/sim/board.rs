@@ -21,15 +21,15 @@ pub(crate) struct Board {
     /// Nodes that have left the cluster and exited.
     pub(crate) gone: Vec<&'static str>,
     starts: BTreeMap<&'static str, u64>,
-    /// The cluster id and epoch of the latest cluster map that each node has had since its last
-    /// start.
+    /// For each node, the cluster id and epoch of its latest cluster map. The entry is cleared when
+    /// the node restarts.
     epochs: BTreeMap<&'static str, (ClusterId, u64)>,
     /// The nodes that were restored from a backup, each with the cluster's newest map epoch at the
     /// time of the restore.
     restored: BTreeMap<&'static str, u64>,
     /// Every map that any node has had.
     maps: BTreeMap<(ClusterId, u64), Arc<ClusterMap>>,
-    /// Event counters, which show whether a run exercised anything.
+    /// Event counters, which show which behaviours a run exercised.
     pub(crate) counts: BTreeMap<String, u64>,
 }
 
@@ -57,7 +57,8 @@ impl Board {
         self.live.insert(node, Arc::clone(live));
     }
 
-    /// Forgets a crashed node, because another node may reuse its runtime's id.
+    /// Removes a crashed node's entries, because another node may reuse the id of its tokio
+    /// runtime.
     pub(crate) fn dies(&mut self, node: &str) -> Option<Arc<Live>> {
         self.runtimes.remove(node);
         self.live.remove(node)
@@ -70,7 +71,7 @@ impl Board {
         self.gone.push(node);
     }
 
-    /// The node that runs on a runtime.
+    /// The node that runs on the given tokio runtime.
     pub(crate) fn on(&self, runtime: Id) -> Option<&'static str> {
         let mut nodes = self.runtimes.iter();
         nodes
@@ -124,8 +125,9 @@ impl Board {
         self.live.get(node)?.cluster.map()
     }
 
-    /// Records each node's new maps. Asserts that each epoch has one map, that its owners are
-    /// members, and that no running node's epoch decreases.
+    /// Records each node's new cluster maps. Asserts that all nodes of a cluster have the same map
+    /// for an epoch, that every partition owner is a member, and that no running node's epoch
+    /// decreases.
     pub(crate) fn check_maps(&mut self) {
         let nodes: Vec<&'static str> = self.live.keys().copied().collect();
         for node in nodes {

@@ -1,8 +1,8 @@
 //! Detects commands that ran twice, by recording the dot of every write that reaches a store.
 //!
-//! Exactly one command writes each bag element and each version of a causal register. Two dots for
-//! the same value therefore mean that its command ran twice, even if a crash later lost one of the
-//! writes.
+//! Exactly one command writes each element of a `BAG` set and each version of a causal register.
+//! Two dots for the same value therefore mean that its command ran twice, even if a crash later
+//! lost one of the writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

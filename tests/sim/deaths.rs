@@ -1,9 +1,9 @@
 //! Crashes nodes at failpoints (`vnode_cluster::failpoint`), like a `kill -9` or a power loss at
 //! that point.
 //!
-//! A node cannot be stopped within a simulation step, so it runs to the end of the step without
-//! effect: its links are cut, and its disk and directory are rolled back. The world then crashes it
-//! normally.
+//! A node cannot be stopped in the middle of a simulation step, so it keeps running until the step
+//! ends. To hide what it does meanwhile, its outgoing messages are dropped, and its disk and
+//! directory are rolled back. After the step, `World` crashes the node in the usual way.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub(crate) enum Victim {
 pub(crate) struct Trap {
     /// The failpoint.
     pub(crate) place: &'static str,
-    /// How many times nodes pass the failpoint before it triggers.
+    /// How many times nodes reach the failpoint without triggering it.
     pub(crate) passes: u64,
     pub(crate) victim: Victim,
 }

@@ -1,5 +1,6 @@
-//! Crashes a node at each step of a deploy, a bad rollout, a good rollout and a purge, under client
-//! load. The operator's sequence must still finish, and no client may see the bad version.
+//! Crashes a node at each step of a deploy, a rollout of a faulty version, a rollout of a correct
+//! version and a purge, under client load. All four operations must still finish, and no client may
+//! see results of the faulty version.
 //!
 //! `SIM_SEEDS`, `SIM_FROM` and `SIM_PLACE` select cases as in [`failpoints`](crate::failpoints).
 
@@ -166,8 +167,8 @@ async fn roll_out(node: &Shared, name: &str, to: &Component, soak_ms: u64) {
     );
 }
 
-/// A client that deposits 1 into one new account after another until `stop` is set, and then reads
-/// all balances. Commands may fail while a node is down, but no reply may be wrong.
+/// A client that repeatedly deposits 1 into a new account. After `stop` is set, it reads all
+/// balances. Commands may fail while a node is down, but no reply may be wrong.
 async fn teller(mut dice: Dice, stop: Rc<Cell<bool>>, checked: Rc<Cell<usize>>) -> turmoil::Result {
     let mut call = async |words: &[&str]| {
         sleep(Duration::from_millis(5)).await;
@@ -200,8 +201,8 @@ async fn teller(mut dice: Dice, stop: Rc<Cell<bool>>, checked: Rc<Cell<usize>>) 
     Ok(())
 }
 
-/// Makes the operator reach a goal. If `place` is given, the node that hits that failpoint crashes
-/// and restarts.
+/// Sets the operator's goal and runs the simulation until the goal is reached. If `place` is given,
+/// the node that hits that failpoint crashes and restarts.
 fn reach(world: &mut World, dice: &mut Dice, goal: Goal, place: Option<&'static str>) {
     world.set_deploy_goal(goal);
     if let Some(place) = place {

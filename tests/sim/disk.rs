@@ -1,8 +1,8 @@
-//! The disk of a simulated node, whose rows survive a crash only if they were synced.
+//! The disk of a simulated node. Only synced rows are guaranteed to survive a crash.
 //!
 //! It has the guarantees of the `disk` backend under `sync always`. A commit is visible at once and
-//! durable after the next sync, which acknowledgements wait for. A crash keeps a random prefix of
-//! the unsynced commits, because a journal is written in order. After a crash every partition
+//! durable after the next sync. Acknowledgements wait for that sync. A crash keeps a random prefix
+//! of the unsynced commits, because a journal is written in order. After a crash every partition
 //! writes under a new actor id. Some reads miss the cache.
 
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ impl Disk {
         }))
     }
 
-    /// Subscribes to the latest durable commit.
+    /// Returns a watch channel that reports the latest durable commit.
     pub(crate) fn progress(&self) -> watch::Receiver<Durable> {
         self.progress.subscribe()
     }

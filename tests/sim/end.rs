@@ -14,7 +14,7 @@ use crate::client::Connection;
 use crate::judge;
 use crate::world::World;
 
-/// The time allowed from the last heal until all replicas are equal.
+/// The time allowed for all replicas to converge after the last fault is healed.
 const CONVERGE_WITHIN: Duration = Duration::from_secs(30);
 /// The time allowed for the final reads.
 const END_WITHIN: Duration = Duration::from_secs(30);

@@ -21,14 +21,14 @@ use crate::world::World;
 const SEEDS: u64 = 1;
 /// How long clients write before the cluster changes, in milliseconds.
 const BEFORE_MS: u64 = 1_500;
-/// The time allowed from the change until a node reaches the failpoint.
+/// The time allowed for a node to reach the failpoint after the cluster change starts.
 const DIE_WITHIN: Duration = Duration::from_secs(30);
 /// The longest time that a crashed node stays down, in milliseconds.
 const DEAD_MS_MAX: u64 = 4_000;
 /// The time allowed after the restart for the change to finish.
 const SETTLE_WITHIN: Duration = Duration::from_secs(60);
 
-/// A node's role in a change.
+/// A node's role in a join, leave or resize.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Sender,
@@ -94,8 +94,8 @@ const RESIZE: [Place; 7] = [
 
 /// Regression cases, which run unless `SIM_FROM` is set.
 const KNOWN: [(&str, Role, u64); 2] = [
-    // This seed found a bug: a node that had just become responsible for a range's anti-entropy
-    // delayed it by one round.
+    // Regression: a node delayed anti-entropy for a range by one round when it had just become
+    // responsible for it.
     ("offer-kept", Role::Sender, 6),
     ("resize-flips", Role::Member, 3),
 ];
@@ -129,9 +129,9 @@ struct Case {
 }
 
 impl Case {
-    /// Picks the cluster change for this case. If the victim is not the node at the failpoint, its
-    /// role must identify a single node. So a join, which has one receiver, is used to crash the
-    /// receiver. A leave, which has one sender, is used to crash the sender.
+    /// Picks the cluster change for this case. If the node to crash is not the one that reaches the
+    /// failpoint, only one node may have its role. A join has only one receiver, so it is used to
+    /// crash the receiver. A leave has only one sender, so it is used to crash the sender.
     fn change(&self, dice: &mut Dice) -> Change {
         let joins = match (self.place.of, self.dies) {
             (Role::Member, _) => {
@@ -143,7 +143,8 @@ impl Case {
             _ => dice.percent(50),
         };
         match joins {
-            // Never pick the first node to join, because the cluster forms around that node.
+            // `NODES[0]` is never the joining node, because the other nodes join it to form the
+            // cluster.
             true => Change::Join(NODES[1 + dice.index(NODES.len() - 1)]),
             false => Change::Leave(NODES[dice.index(NODES.len())]),
         }

@@ -1,10 +1,10 @@
-//! The state of each simulated link, when several faults may affect the same one.
+//! Tracks the state of each simulated link. Several faults may affect one link at the same time.
 
 use std::collections::BTreeMap;
 
 use turmoil::Sim;
 
-/// The fate of a message from one machine to another.
+/// What happens to a message that one machine sends to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum State {
     /// The message is delivered.

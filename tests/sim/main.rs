@@ -55,12 +55,13 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// Whether to run every case rather than a selection, as `make soak` does by setting `SIM_SEEDS`.
+/// Whether to run every case instead of a subset. True if `SIM_SEEDS` is set, as it is by
+/// `make soak`.
 fn is_soak() -> bool {
     std::env::var_os("SIM_SEEDS").is_some()
 }
 
-/// A number from the environment.
+/// Parses an environment variable as a number. Returns `otherwise` if it is unset or invalid.
 fn number(variable: &str, otherwise: u64) -> u64 {
     let set = std::env::var(variable).ok();
     set.and_then(|text| text.parse().ok()).unwrap_or(otherwise)

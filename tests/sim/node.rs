@@ -39,10 +39,11 @@ const BEGINNING: u64 = 1_800_000_000_000;
 const OPERATE_EVERY: Duration = Duration::from_millis(300);
 /// How long a sender retains rows after a handoff.
 const RETENTION: Duration = Duration::from_millis(300);
-/// How long a sync takes at most, milliseconds.
+/// The maximum duration of a disk sync, in milliseconds.
 const SYNC_MS_MAX: u64 = 8;
 
-/// The desired state of the cluster. The operator works towards it from whichever node is up.
+/// The desired state of the cluster. A simulated operator on each running node moves the cluster
+/// towards it.
 #[derive(Clone)]
 pub(crate) struct DesiredState {
     pub(crate) members: BTreeSet<&'static str>,
@@ -107,7 +108,7 @@ impl Served {
     }
 
     /// Returns a copy of these settings for a run with random faults. For even seeds, the dead-node
-    /// timeout is shorter than most faults. A failed node then returns during or after the
+    /// timeout is shorter than most faults last. A failed node then comes back during or after the
     /// re-replication of its data.
     pub(crate) fn for_storm(&self, seed: u64) -> Served {
         let mut served = self.clone();
@@ -235,7 +236,8 @@ async fn sync(disk: disk::Shared, mut rng: SmallRng) {
     }
 }
 
-/// Drives the cluster towards the desired state, as far as this node can.
+/// The operator loop on one node. It moves the cluster towards the desired state: a lone node joins
+/// the cluster, and the claimant stages and commits changes.
 async fn operate(name: &'static str, shared: Arc<Shared>, desired: Arc<Mutex<DesiredState>>) {
     loop {
         let desired = desired.lock().unwrap().clone();

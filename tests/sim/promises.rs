@@ -1,4 +1,5 @@
-//! Which consistency guarantees hold under which settings, with faults and a fixed ring.
+//! Tests which consistency guarantees hold under which settings. The runs inject faults but do not
+//! change the ring.
 
 use tests::checkers::{History, Judgement, Linearizable, Sessions, Verdict, require};
 use tests::workload::{Kind, Plan};

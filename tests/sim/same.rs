@@ -1,5 +1,6 @@
-//! The same seed gives the same run. Each run needs its own process, because the order in which
-//! tokio drops a crashed node's tasks depends on how many tasks the process has had.
+//! Tests that simulations are deterministic: the same seed gives the same run. Each run needs its
+//! own process, because the order in which tokio drops a crashed node's tasks depends on how many
+//! tasks the process has spawned before.
 
 use std::process::Command;
 
@@ -9,7 +10,8 @@ use crate::{is_soak, number, storm};
 /// The seeds that are run twice and compared. The first two resize the ring, which would expose any
 /// nondeterminism from work on another thread.
 const SEEDS: [u64; 5] = [1004, 1006, 1007, 1008, 1009];
-/// The environment variable that makes this test, in a child process, print the trace of one seed.
+/// The environment variable that passes a seed to a child process. If it is set, the test only
+/// prints that seed's trace.
 const SEED: &str = "SIM_PRINT";
 
 fn in_a_process(seed: u64) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! How a large cluster forms, idles, and notices changes. `make scale` runs 100 nodes, and prints
-//! the figures of `host/docs/reference/performance.md`.
+//! Measures a large cluster: the time to form, the idle traffic, and the time to detect changes.
+//! `make scale` runs 100 nodes, and prints the figures for `host/docs/reference/performance.md`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -104,7 +104,8 @@ impl Fleet {
         name
     }
 
-    /// Runs until `holds` is true for the views of `nodes` nodes, and prints the time taken.
+    /// Runs until the number of nodes whose view satisfies `holds` equals `nodes`. Prints the time
+    /// taken.
     fn until(&mut self, what: &str, nodes: usize, holds: impl Fn(&View) -> bool) {
         let begun = self.sim.elapsed();
         loop {
@@ -121,7 +122,8 @@ impl Fleet {
         }
     }
 
-    /// Runs for a while, and returns the bytes and the writes that each node has sent per second.
+    /// Runs for `time`, and returns each node's send rates: bytes per second and socket writes per
+    /// second.
     fn traffic(&mut self, time: Duration) -> Vec<(u64, u64)> {
         let (end, mut sent) = (
             self.sim.elapsed() + time,
@@ -159,7 +161,8 @@ fn up(view: &View) -> usize {
         .count()
 }
 
-/// Whether `nodes` members are up and own their partitions.
+/// Whether the number of members that are up equals `nodes`, every member owns a partition, and no
+/// transfer is pending.
 fn is_settled(view: &View, nodes: usize) -> bool {
     let map = view.map();
     up(view) == nodes

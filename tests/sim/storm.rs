@@ -17,7 +17,7 @@ use crate::world::World;
 const SEEDS: u64 = 2;
 /// How long faults are injected, in milliseconds.
 const STORM_MS: u64 = 20_000;
-/// The time allowed after the last heal for a pending resize to finish.
+/// The time allowed for a pending resize to finish after the last fault is healed.
 const RESIZE_WITHIN: Duration = Duration::from_secs(60);
 
 fn limits(dice: &mut Dice) -> Limits {

@@ -1,5 +1,6 @@
-//! A strong service under random faults, combined with a join, a leave, a resize, a rollout or its
-//! conversion from causal. In some runs, a second service runs timers and messages.
+//! Tests a strong service under random faults, combined with a join, a leave, a resize, a rollout
+//! or the service's conversion from causal to strong. In some runs, a second service runs timers
+//! and messages.
 //!
 //! `SIM_SEEDS` and `SIM_FROM` select seeds as in [`storm`](crate::storm).
 
@@ -21,7 +22,8 @@ use crate::world::World;
 use crate::{couriers, number};
 
 const STORM_MS: u64 = 12_000;
-/// The time allowed after the last fault to reach the desired state, and for every vault to answer.
+/// The time allowed after the last fault for the cluster to reach the desired state and for every
+/// vault to answer.
 const RECOVER_WITHIN: Duration = Duration::from_secs(90);
 const CLIENTS: [&str; 6] = ["c0", "c1", "c2", "c3", "c4", "c5"];
 /// The number of nodes that stay members for the whole run. Clients connect only to these nodes.
@@ -198,7 +200,7 @@ fn strong_service_stays_linearizable_under_random_faults() {
     let first = number("SIM_FROM", 1);
     for seed in first..first + number("SIM_SEEDS", 4) {
         // Only 5 of every 44 seeds add the `courier` service, because it makes a run much slower.
-        // They are consecutive, so that they cover each kind of cluster change.
+        // The five seeds are consecutive, so that they cover each kind of cluster change.
         run(seed, if seed % 44 <= 4 { &both } else { &alone }, true);
     }
 }

@@ -1,4 +1,4 @@
-//! The simulated network with its nodes and clients, and fault injection into it.
+//! The simulated network with its nodes and clients, and the methods that inject faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::judge;
 use crate::links::{Links, State};
 use crate::node::{self, DesiredState, NODES, Served, Setup};
 
-/// Time for a cluster to form.
+/// The time allowed for a cluster to form.
 const FORM_WITHIN: Duration = Duration::from_secs(60);
 /// The maximum latency of a healthy link.
 const LATENCY_MAX: Duration = Duration::from_millis(8);
@@ -63,7 +63,8 @@ pub(crate) struct Backup {
     rows: BTreeMap<disk::Place, disk::Rows>,
 }
 
-/// A temporary directory, in `/dev/shm` if possible, because disk I/O is a run's only real wait.
+/// Creates a temporary directory. Uses `/dev/shm` if possible, because disk I/O is the only thing
+/// that a simulation waits for in real time.
 pub(crate) fn directory() -> TempDir {
     let memory = Path::new("/dev/shm");
     let directory = match memory.is_dir() {
@@ -202,7 +203,7 @@ impl World {
         newest.is_some_and(|map| map.members().keys().any(|member| member.as_str() == node))
     }
 
-    /// A desired member that clients can connect to.
+    /// A node from the desired member list that clients can connect to.
     pub(crate) fn entry_node(&self) -> &'static str {
         let members = self.members();
         let entry_nodes = self.run.entry_nodes.lock().unwrap();
@@ -234,8 +235,8 @@ impl World {
             .all(|node| board.map(node).is_some_and(has))
     }
 
-    /// Whether the desired members all see each other as up, have the same map, and own their
-    /// partitions.
+    /// Whether the cluster has reached the desired state. All desired members must see each other
+    /// as up, have the same map, and own partitions. No transfer or resize may be pending.
     pub(crate) fn is_settled_as_desired(&self) -> bool {
         if !self.has_desired_ring() {
             return false;
@@ -417,7 +418,7 @@ impl World {
         Backup { files, rows }
     }
 
-    /// Replaces the data of a killed node with a backup, or with nothing.
+    /// Replaces the data of a killed node with `backup`, or wipes it if `backup` is `None`.
     pub(crate) fn replace_disk(&self, node: u32, backup: Option<Backup>) {
         self.note(&format!(
             "the disk of {node} is replaced, from a backup: {}",
@@ -452,7 +453,8 @@ impl World {
         judge::converged(&desired, &snapshots.collect())
     }
 
-    /// Runs until the nodes converge, at most `within` after `healed`. Returns the time taken.
+    /// Runs until the nodes converge, and returns the time elapsed since `healed`. Panics if that
+    /// time reaches `within`.
     pub(crate) fn converge(&mut self, healed: Duration, within: Duration) -> Duration {
         loop {
             let verdict = self.convergence();

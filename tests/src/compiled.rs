@@ -1,5 +1,5 @@
-//! A cache of compiled guests that test nodes share. Compiling takes a second of CPU for the
-//! repository's guests, and fifteen for a guest that embeds an interpreter.
+//! A cache of compiled guests that test nodes share. Compiling takes one second of CPU time for the
+//! repository's guests, and fifteen seconds for a guest that embeds an interpreter.
 //!
 //! The cache is kept beside the test binary until a guest, wasmtime or its settings change. Use
 //! `Starter::fresh` to test a node's very first start.
@@ -11,7 +11,8 @@ use std::sync::LazyLock;
 
 use crate::{Starter, arg};
 
-/// Seeds a new data directory with the compiled built-in guests. Does nothing if it already exists.
+/// Creates a data directory whose cache holds the compiled built-in guests. Does nothing if the
+/// directory already exists.
 pub fn bring(data: &Path) {
     if data.exists() {
         return;
@@ -29,8 +30,9 @@ pub fn bring_guest(data: &Path, guest: &Path) {
     copy(&compiled(&name, once), data);
 }
 
-/// Copies the compile-cache files in `from` that the data directory `data` lacks. The copies are
-/// valid there, because all test caches use the same key to authenticate compiled code.
+/// Copies the compile-cache files in `from` to the data directory `data`, skipping files that it
+/// already has. The copies are valid there, because all test caches use the same key to
+/// authenticate compiled code.
 fn copy(from: &Path, data: &Path) {
     for entry in fs::read_dir(from).expect("a folder") {
         let entry = entry.expect("an entry");

@@ -15,7 +15,7 @@ impl Dice {
         Dice(seed)
     }
 
-    /// An independent generator for stream `number` of this seed, such as one per client.
+    /// Derives independent random stream `number` from `seed`, for example one stream per client.
     pub fn of(seed: u64, number: u64) -> Dice {
         let mut dice = Dice(seed);
         let base = dice.number();
@@ -44,7 +44,7 @@ impl Dice {
         usize::try_from(place).unwrap_or(0)
     }
 
-    /// Returns true with a probability of `percent` in 100.
+    /// Returns true with a probability of `percent` / 100.
     pub fn percent(&mut self, percent: u8) -> bool {
         self.number() % 100 < u64::from(percent)
     }
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn random_numbers_cover_their_range_and_random_booleans_have_the_requested_probability() {
+    fn random_numbers_cover_their_range_and_booleans_have_the_requested_probability() {
         let mut dice = Dice::new(1);
         let drawn: std::collections::BTreeSet<u64> =
             (0..200).map(|_| dice.within(&(3..=6))).collect();

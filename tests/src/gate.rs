@@ -84,7 +84,7 @@ impl Shared {
         self.state.lock().expect("no panic")
     }
 
-    /// Serves one connection, and closes each side when the other has closed.
+    /// Proxies one client connection to the server. When either side closes, closes the other too.
     fn forward(&self, client: &TcpStream, server: SocketAddr, held: &[u8]) -> io::Result<()> {
         let server = TcpStream::connect(server)?;
         server.set_nodelay(true)?;

@@ -107,7 +107,7 @@ pub fn skip(why: &str) {
     writeln!(std::io::stderr(), "\n*** SKIPPED: {why} ***\n").expect("stderr");
 }
 
-/// Polls `ask` until it returns a value. Panics after a timeout, naming `what`.
+/// Polls `ask` until it returns a value. On timeout, panics with a message that includes `what`.
 pub fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
     let (start, patience) = (Instant::now(), patience());
     loop {

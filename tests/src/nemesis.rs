@@ -84,11 +84,12 @@ pub enum Trouble {
     Kill,
     /// A node is paused, and resumed.
     Pause,
-    /// One link is cut, so that two nodes reach every node except each other.
+    /// The link between two nodes fails. Both can still reach every other node.
     Cut,
     /// A link is cut one way.
     CutOneWay,
-    /// A minority is partitioned from the rest. In half of the cases its links heal one by one.
+    /// A network partition separates a minority of the nodes from the rest. In half of the cases,
+    /// the failed links recover one at a time.
     Split,
     /// A clock is stepped, and later stepped back.
     ClockStep,
@@ -109,7 +110,8 @@ impl Trouble {
 /// The limits of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How many nodes there are; cuts need two, splits three.
+    /// The number of nodes. Link failures need at least two nodes, and network partitions at least
+    /// three.
     pub nodes: u32,
     /// The time by which all faults are healed, in milliseconds from the start.
     pub length_ms: u64,
@@ -117,10 +119,10 @@ pub struct Limits {
     pub gap_ms: RangeInclusive<u64>,
     /// How long a fault lasts, in milliseconds.
     pub lasts_ms: RangeInclusive<u64>,
-    /// The most nodes that are killed or paused at once.
+    /// The maximum number of nodes that are killed or paused at once.
     pub down_max: u32,
-    /// The maximum number of network faults active at once. A split counts as one fault, however
-    /// many links it cuts.
+    /// The maximum number of network faults active at once. A network partition counts as one
+    /// fault, however many links it affects.
     pub cuts_max: usize,
     /// The largest clock skew in either direction, in milliseconds.
     pub clock_step_ms_max: u32,
@@ -129,8 +131,9 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Defaults for one minute of all fault kinds: a fault every 0.5 to 3 s that lasts 1 to 10 s,
-    /// at most one node down and two cuts at once, and clock skew of up to an hour.
+    /// The default limits: a one-minute schedule with all kinds of fault. A fault starts every 0.5
+    /// to 3 s and lasts 1 to 10 s. At any time, at most one node is down and at most two network
+    /// faults are active. Clock skew is at most an hour.
     pub fn new(nodes: u32) -> Limits {
         Limits {
             nodes,
@@ -168,7 +171,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// The schedule of this seed within these limits.
+    /// Generates a schedule from `seed` that respects `limits`.
     pub fn new(seed: u64, limits: &Limits) -> Schedule {
         Schedule {
             seed,

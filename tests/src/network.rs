@@ -1,12 +1,13 @@
 //! A network that tests can partition. Each node has its own network namespace, connected to one
 //! bridge.
 //!
-//! A namespace lives as long as a process in it, here a `cat` that exits with the test even if the
-//! test is killed. Its veth pairs disappear with it, so nothing is left behind. Only the veth to
-//! the tests' own namespace has a global name, and the kernel grants each name to one test.
+//! A namespace exists as long as a process runs in it. Here that process is a `cat`, which exits
+//! with the test even if the test is killed. The namespace's veth pairs are removed with it, so
+//! nothing is left behind. Only the veth in the test process's namespace has a global name. The
+//! kernel keeps such names unique, so tests cannot collide.
 //!
 //! A link is cut by setting a wrong MAC address for the peer. Packets are then dropped silently,
-//! also on open connections, and no firewall is needed.
+//! even on open connections, and no firewall is needed.
 
 use std::io::{Read, Write};
 use std::net::Ipv4Addr;
@@ -17,7 +18,7 @@ use crate::tool;
 /// The number of 16-address subnets in 198.18.0.0/15, which is reserved for network tests.
 const SLOTS: u32 = 8192;
 const FIRST: u32 = 0xc612_0000;
-/// The most nodes in one subnet. The address after the last node belongs to the test process.
+/// The maximum number of nodes in one subnet. The test process uses the address after theirs.
 const PLACES: u32 = 13;
 /// A MAC address that no interface has.
 const NOWHERE: &str = "02:00:00:00:00:00";
@@ -78,7 +79,7 @@ impl Network {
         self.places.get(number - 1).expect("the node's namespace")
     }
 
-    /// The address of a node, counted from 1.
+    /// The IP address of node `number`. Nodes are numbered from 1.
     pub fn address(&self, number: usize) -> Ipv4Addr {
         let number = u32::try_from(number).expect("a small number");
         assert!(
@@ -213,7 +214,8 @@ fn ip(inside: &Namespace, words: &str) {
 /// The empty command prefix, which runs a program in the tests' own namespace.
 const HERE: &[String] = &[];
 
-/// Runs `ip` behind the command prefix `entry`. `words` are its space-separated arguments.
+/// Runs `ip` with the space-separated arguments in `words`. The command prefix `entry` selects the
+/// namespace.
 fn try_ip(entry: &[String], words: &str) -> Result<(), String> {
     let all: Vec<&str> = entry.iter().map(String::as_str).collect();
     let all = [&all[..], &["ip"], &words.split(' ').collect::<Vec<_>>()].concat();

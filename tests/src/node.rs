@@ -17,8 +17,8 @@ use crate::resp::{Client, Protocol};
 use crate::web::{self, Answer, Events, Pending};
 use crate::{PATIENCE, clean, compiled, eventually, faulty_host, host, run, signal, text};
 
-/// The first of three consecutive free ports. They are below the ephemeral range, so the kernel
-/// does not reassign them while their node is down.
+/// Finds three consecutive free ports and returns the first. They are below the ephemeral range, so
+/// the kernel does not reassign them while their node is down.
 fn free_port() -> u16 {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
@@ -50,7 +50,7 @@ pub struct Starter {
 }
 
 impl Starter {
-    /// A node with these flags, on free ports and with generous time limits for commands.
+    /// Configures a node with these flags, free ports and generous command timeouts.
     pub fn new(args: &[&str]) -> Starter {
         Starter {
             name: "a@test".into(),
@@ -113,8 +113,8 @@ impl Starter {
         self
     }
 
-    /// Uses the binary with failpoints, which files in this directory arm; see
-    /// `host/cluster/src/failpoint.rs`.
+    /// Uses the binary with failpoints. Files in the directory `places` enable individual
+    /// failpoints; see `host/cluster/src/failpoint.rs`.
     pub fn faulty(mut self, places: &Path) -> Starter {
         self.program = faulty_host();
         self.env("VNODE_FAILPOINTS", &places.display().to_string())
@@ -132,7 +132,8 @@ impl Starter {
         self
     }
 
-    /// The first of three free ports, for a node whose addresses must be known before it starts.
+    /// Picks three consecutive free ports and returns the first. Use it when a node's addresses
+    /// must be known before the node starts.
     pub fn reserve_ports() -> u16 {
         free_port()
     }
@@ -228,8 +229,8 @@ fn addresses_in(command: &Command) -> [SocketAddr; 3] {
     })
 }
 
-/// Reads a node's banner, and then keeps collecting its log, because a full pipe would block the
-/// node.
+/// Reads a node's startup banner and then its log. The log must be drained, because a full pipe
+/// would block the node.
 fn read_output(
     output: PipeReader,
     log: Arc<Mutex<String>>,
@@ -446,7 +447,8 @@ impl Node {
         Pending::begin(self.http, method, path, body)
     }
 
-    /// Subscribes to the node's cluster events, starting with those that it has retained.
+    /// Subscribes to the node's cluster events. The stream starts with the past events that the
+    /// node still has.
     pub fn events(&self) -> Events {
         Events::of(self.http)
     }

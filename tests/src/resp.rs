@@ -135,7 +135,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client on this connection.
+    /// Creates a client that uses `stream`.
     pub fn new(stream: TcpStream) -> Client {
         Client {
             reader: BufReader::new(stream),
@@ -188,7 +188,7 @@ impl Client {
         self.try_reply().expect("the node answers")
     }
 
-    /// Waits for a reply; none when the node closed the connection.
+    /// Waits for a reply. Returns `None` if the node closed the connection.
     pub fn try_reply(&mut self) -> Option<Reply> {
         match self.read() {
             Ok(reply) => Some(reply),
@@ -218,7 +218,7 @@ impl Reply {
     /// Reads one reply.
     ///
     /// # Errors
-    /// The input's errors, and [`ErrorKind::UnexpectedEof`] if it ends within the reply.
+    /// Any error from reading `input`, or [`ErrorKind::UnexpectedEof`] if the reply is truncated.
     pub fn read(input: &mut impl BufRead) -> io::Result<Reply> {
         let mut line = Vec::new();
         input.read_until(b'\n', &mut line)?;

@@ -73,7 +73,8 @@ impl Pending {
         Pending(send(address, method, path, body))
     }
 
-    /// The status of the answer; none when the connection ends without one.
+    /// Waits for the response and returns its status code, or `None` if the connection closes
+    /// first.
     pub fn status(mut self) -> Option<u16> {
         let mut answer = Vec::new();
         match self.0.read_to_end(&mut answer) {

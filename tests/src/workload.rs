@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use crate::checkers::{Action, Answer, Outcome, Recorder, Ticket};
 use crate::dice::Dice;
 
-/// The most turns per client. Beyond it, a client's written values would collide with the next
-/// client's.
+/// The maximum number of requests per client. With more, the values that a client writes would
+/// collide with the next client's.
 pub const TURNS_MAX: u64 = 1_000_000_000;
 
 /// The share of causal writes that carry no context, as from a client that never reads.
@@ -37,7 +37,7 @@ pub enum Kind {
     Register,
 }
 
-/// The shape of a workload; all clients of a run share it.
+/// The parameters of a workload. All clients of a run share them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// The kind of all keys.
@@ -51,8 +51,8 @@ pub struct Plan {
     /// The share of turns that are reads. A causal client also reads whenever it has no context to
     /// write with.
     pub reads_percent: u8,
-    /// The percentage of causal writes that are deletions, among the writes whose client has read a
-    /// version.
+    /// The percentage of causal writes that are deletions. It applies only when the client has read
+    /// a version of the key.
     pub deletes_percent: u8,
 }
 
@@ -105,7 +105,8 @@ pub struct Workload {
     client: u32,
     dice: Dice,
     turns: u64,
-    /// The versions that a causal client last read of each key, which its next write replaces.
+    /// For each key, the versions that a causal client last read. The client's next write to that
+    /// key supersedes them.
     contexts: BTreeMap<String, Vec<u64>>,
 }
 

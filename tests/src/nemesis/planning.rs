@@ -1,4 +1,4 @@
-//! Generates random faults in time order, each with its repair, so that they do not conflict.
+//! Generates random, non-conflicting faults in time order, each with a later step that repairs it.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ struct Planning<'a> {
     dice: Dice,
     now: u64,
     steps: Vec<Step>,
-    /// For each node that was taken down, when it comes back.
+    /// The time at which each killed or paused node is restarted or resumed.
     down: BTreeMap<u32, u64>,
     /// The time at which each node's clock skew ends. Likewise, `links` has the time at which each
     /// cut link heals, and `cuts` the time at which each network fault ends.

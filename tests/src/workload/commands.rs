@@ -9,8 +9,8 @@ use crate::resp::Reply;
 
 /// The key prefix of sets that store each element under its own key.
 pub const BAG: &str = "bag-";
-/// The key prefix of sets that store each element as a counter that one command increments. A count
-/// above 1 means that the command ran twice.
+/// The key prefix of sets that store each element as a separate counter. Adding the element
+/// increments its counter, so a count above 1 means that the command ran twice.
 pub const ONCE: &str = "once-";
 /// The key prefix of sets that are stored under a single key.
 pub const SET: &str = "set-";
@@ -109,8 +109,8 @@ impl Session {
     }
 }
 
-/// Adds to a single-key set: reads all siblings, and replaces them with their union plus the
-/// element.
+/// Adds `element` to a set that is stored under one key. Reads all siblings, and replaces them with
+/// their union plus the element.
 async fn add(
     key: &str,
     element: u64,

@@ -20,7 +20,7 @@ pub fn command(dice: &mut Dice) -> Vec<String> {
 /// succeeded.
 ///
 /// # Panics
-/// If a message was lost, doubled or reordered, or a timer has fired twice.
+/// If a message was lost, duplicated or reordered, or a timer has fired twice.
 pub fn has_settled(states: Vec<Reply>, acknowledged: i64) -> bool {
     let mut total = [0; 5];
     for state in states {

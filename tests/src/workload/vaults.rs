@@ -84,7 +84,7 @@ impl VaultClient {
         }
     }
 
-    /// Runs and records one command. An error of `send` means that the outcome is unknown.
+    /// Runs and records one command. If `send` returns an error, the outcome is unknown.
     pub async fn turn(
         &mut self,
         calls: &Calls,
@@ -112,7 +112,7 @@ impl VaultClient {
         let mut outcome = outcome_of(send(&words).await);
         for _ in 1..attempts {
             if matches!(outcome, VaultOutcome::Unknown(_)) {
-                // A rejected retry does not rule out that an earlier attempt took effect.
+                // Even if the retry is rejected, an earlier attempt may have taken effect.
                 match outcome_of(send(&words).await) {
                     VaultOutcome::Refused(_) => {}
                     next => outcome = next,

@@ -12,8 +12,8 @@ guest_sdk::export!(Clerk);
 #[cfg(feature = "migrates")]
 guest_sdk::export!(Clerk, migration);
 
-/// The prefix of a schema 2 value. Schema 1 has only the number, and each variant reads only its
-/// own schema.
+/// The prefix of a stored value in schema 2. Schema 1 stores the number without a prefix. Each
+/// variant of the guest reads only its own schema.
 #[cfg(feature = "migrates")]
 const MARK: &str = "n=";
 #[cfg(not(feature = "migrates"))]

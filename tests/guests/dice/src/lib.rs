@@ -1,4 +1,4 @@
-//! Replies with the random values that the host gives it.
+//! A test guest that replies with the random values that the host gives it.
 
 use guest_sdk::prelude::*;
 

@@ -1,7 +1,8 @@
-//! A small store that follows the guest contract, except for the one rule that its mode breaks.
+//! A key-value test guest that follows the guest contract except for one rule. Its mode selects the
+//! rule to break.
 //!
-//! The mode is a string in the component's bytes that tests overwrite, so one build gives every
-//! variant. The guest avoids the SDK, which would enforce the rules.
+//! The mode is a string in the compiled component that tests overwrite, so one build provides every
+//! variant. The guest does not use the SDK, which would enforce the rules.
 
 mod packed;
 mod typed;
@@ -24,7 +25,7 @@ use bindings::vnode::host::types::{Command, Error, Reply};
 /// and overwrite the text after it.
 static MODE: [u8; 32] = *b"liar-mode:honest................";
 
-/// Whether the component's mode is `promise`, the name of the rule to break.
+/// Whether the guest is configured to break the rule named `promise`.
 fn breaks(promise: &str) -> bool {
     let mode = black_box(&MODE);
     let word = &mode[10..];

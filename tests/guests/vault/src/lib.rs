@@ -1,5 +1,5 @@
 //! A test guest that stores multi-row objects, called vaults. Every reply includes the vault's
-//! whole state, so a history can be checked without a search.
+//! whole state, so the checker does not have to search for a valid order of operations.
 //!
 //! A vault's rows are not declared as keys of any command. They are a version number, one entry per
 //! version with the id of its write, and two accounts whose sum is zero. Tests run this guest both
