@@ -1,17 +1,17 @@
-//! History checkers: recorded client operations, and eight consistency checks over them.
+//! Records client operations and checks the resulting history for eight consistency properties.
 //!
-//! The checkers depend on no host, socket or runtime, so they serve both simulations and real
-//! processes. A [`Recorder`] produces a [`History`]. If a check fails, the history is saved to a
-//! file, which can be loaded and checked again.
+//! The checkers do not depend on a host, socket or runtime, so they work for both simulations and
+//! real processes. A [`Recorder`] produces a [`History`]. If a check fails, the history is saved to
+//! a file, which can be loaded and checked again.
 //!
 //! | | Checker | Property |
 //! | --- | --- | --- |
-//! | C1 | [`AckedSet`] | the final set has every acknowledged element, and no phantom |
+//! | C1 | [`AckedSet`] | the final set has every acknowledged element, and only added elements |
 //! | C2 | [`Lineage`] | a write disappears only if a later write read it |
 //! | C3 | [`Counter`] | each increment ran once |
 //! | C4 | [`Linearizable`] | a register behaves as if it had one copy |
 //! | C5 | [`Sessions`] | read-your-writes and monotonic reads |
-//! | C6 | [`Convergence`] | replicas and maps are equal, and no hint is left |
+//! | C6 | [`Convergence`] | replicas are equal, cluster maps are equal, and no hint is left |
 //! | C7 | [`Ledger`] | no vnode ran a command twice |
 //! | C8 | [`Serial`] | commands on one tag are linearizable and atomic |
 //!
@@ -42,7 +42,8 @@ pub use self::recorder::{Recorder, Ticket};
 pub use self::serial::{Serial, VaultCall, VaultCommand, VaultOutcome, VaultState};
 pub use self::sessions::{Regression, Sessions};
 
-/// The most cases of one kind that an explanation lists. The totals still count all of them.
+/// The maximum number of violations of each kind that [`Verdict::explanation`] lists. The totals
+/// still include the unlisted ones.
 pub const EXPLAINED_MAX: usize = 10;
 
 /// A checker's conclusion.
@@ -71,8 +72,8 @@ pub trait Verdict: Display {
     /// Whether the property holds.
     fn judgement(&self) -> Judgement;
 
-    /// The violations or missing evidence, one line per case and at most [`EXPLAINED_MAX`] of a
-    /// kind. Empty if the property holds.
+    /// Lists the violations or missing evidence, one case per line. At most [`EXPLAINED_MAX`] cases
+    /// of each kind are listed. Empty if the property holds.
     fn explanation(&self) -> String;
 
     /// Fails the test with the explanation, unless the property holds.

@@ -55,8 +55,8 @@ impl Cluster {
         cluster.joined()
     }
 
-    /// Like [`Cluster::of`], with only the `redis` guest and this placement in the configuration
-    /// file.
+    /// Like [`Cluster::of`], but the nodes run only the `redis` guest. Their configuration file
+    /// sets the service's placement to `placement`.
     pub fn of_redis(count: usize, placement: &str, args: &[&str]) -> Cluster {
         let mut cluster = Cluster::empty(args, None, false);
         let file = cluster.folder().join("redis.toml");
@@ -155,7 +155,8 @@ impl Cluster {
         self.program = path.to_owned();
     }
 
-    /// Restarts all nodes so that their clocks and disks can be distorted.
+    /// Restarts all nodes with clock and disk fault injection enabled. Returns the handle that
+    /// controls the faults.
     pub fn distort(&mut self) -> Distortion {
         let distortion = Distortion::new(self.folder.path());
         self.distortion = Some(distortion.clone());
@@ -216,7 +217,8 @@ impl Cluster {
         self.folder.path().join(format!("places{number}"))
     }
 
-    /// Makes a node crash at the failpoint `place`, after passing it `passes` times.
+    /// Makes node `number` crash at the failpoint `place`. The first `passes` hits of the failpoint
+    /// are skipped.
     pub fn end_at(&self, number: usize, place: &str, passes: usize) {
         self.arm_failpoint(number, place, passes);
     }
@@ -290,19 +292,21 @@ impl Cluster {
         })
     }
 
-    /// Makes a node request to join the first node's cluster.
+    /// Runs `cluster join` on node `number`, to join the first node's cluster.
     pub fn join(&self, number: usize) {
         let first = self.node(1).http.to_string();
         self.node(number).must(&["cluster", "join", &first]);
     }
 
-    /// Plans and commits on the first node, and waits until transfers finish and all nodes agree.
+    /// Runs `cluster plan` and `cluster commit` on the first node. Waits until the transfers finish
+    /// and all nodes have the same cluster map.
     pub fn commit(&self) {
         self.commit_on(1);
         self.agree();
     }
 
-    /// Plans and commits on this node, and waits until transfers finish. Returns the printed plan.
+    /// Runs `cluster plan` and `cluster commit` on node `number`, and waits until the transfers
+    /// finish. Returns the printed plan.
     pub fn commit_on(&self, number: usize) -> String {
         let plan = self.node(number).must(&["cluster", "plan"]);
         let committed = self

@@ -1,11 +1,11 @@
-//! CRDT counters that lose no increment, whichever replica applies it.
+//! CRDT counters. Any replica can apply an increment, and concurrent increments are never lost.
 
 mod tally;
 
 use guest_sdk::prelude::*;
 use tally::Tally;
 
-/// The vnode. It counts under its own actor id, so no other replica overwrites its increments.
+/// The vnode. It records increments under its own actor id, so no other replica overwrites them.
 #[derive(Default)]
 pub struct Counter {
     actor: u64,

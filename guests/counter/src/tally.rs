@@ -36,7 +36,7 @@ impl Tally {
         entries.chunks(8 + 2 * size).map(entry).collect::<Option<_>>().map(Self)
     }
 
-    /// The bytes to store: equal tallies give equal bytes.
+    /// Encodes the tally for storage. Equal tallies have equal encodings.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let wide = self.0.values().any(|(up, down)| *up.max(down) > u64::MAX.into());
         let size = if wide { 16 } else { 8 };

@@ -65,7 +65,8 @@ fn positive(command: &Command, position: usize, unit: i64) -> Result<Lifetime> {
     }
 }
 
-/// The lifetime given by the argument at `position`, as a number of units from now.
+/// Parses the time to live at argument `position`. The argument is multiplied by `unit` to get
+/// milliseconds.
 fn lifetime(command: &Command, position: usize, unit: i64) -> Result<Lifetime> {
     let now = command.context().now_ms.cast_signed();
     let ms = command.int(position)?.checked_mul(unit);

@@ -1,7 +1,6 @@
 //! Redis' glob patterns: `*`, `?`, `[abc]`, `[a-z]`, `[^x]`, and `\` to escape a byte.
 //!
-//! Matching takes at most pattern length times text length steps, because only the last `*`
-//! backtracks.
+//! Matching takes O(pattern length * text length) steps, because only the last `*` backtracks.
 
 /// Whether all of `text` matches `pattern`.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
@@ -29,7 +28,8 @@ pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
-/// Matches one byte of `text` against one pattern element other than `*`. Returns the rest of both.
+/// Matches the first byte of `text` against the first element of `pattern`, which must not be `*`.
+/// On a match, returns the remaining pattern and text.
 fn match_one<'a>(pattern: &'a [u8], text: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (byte, text) = text.split_first()?;
     let (fits, pattern) = match pattern {
@@ -45,8 +45,8 @@ fn match_one<'a>(pattern: &'a [u8], text: &'a [u8]) -> Option<(&'a [u8], &'a [u8
     fits.then_some((pattern, text))
 }
 
-/// Returns whether `byte` is in the character class that starts `pattern`, and the pattern after
-/// the class. An unclosed class extends to the end of the pattern.
+/// Tests whether `byte` is in the character class at the start of `pattern`. Also returns the rest
+/// of the pattern. An unclosed class extends to the end of the pattern.
 fn class(mut pattern: &[u8], byte: u8) -> (bool, &[u8]) {
     let mut fits = false;
     loop {

@@ -1,4 +1,4 @@
-//! Causal contexts as text, so that people can copy them from one redis-cli line to the next.
+//! Hex encoding for causal contexts, so that users can copy them between redis-cli commands.
 
 use guest_sdk::prelude::*;
 

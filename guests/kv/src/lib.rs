@@ -49,8 +49,9 @@ impl Vnode for Kv {
         write("MSET").arity(-3).keys(1, -1, 2).blind().all_ok().syntax(MSET_SYNTAX).summary("Set"),
         write("UNLINK").arity(-2).keys(1, -1, 1).sum().syntax(SOME_KEYS).summary("Delete keys"),
     ];
-    // These commands were added after host 0.1.0, so an existing service may already use their
-    // names. That service keeps the unqualified names.
+    // These commands were added after host 0.1.0, so an existing service may already have commands
+    // with the same names. In that case, a name without a service prefix still goes to that
+    // service.
     const YIELDS: &'static [&'static str] = &[
         "SETEX", "EXPIRE", "PEXPIRE", "TTL", "PTTL", "PERSIST", "MSET", "UNLINK",
     ];

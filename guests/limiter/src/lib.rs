@@ -1,4 +1,4 @@
-//! A rate limiter with fixed windows: the example of expiry and of `commands!`.
+//! A fixed-window rate limiter. This example shows how to use row expiry and the `commands!` macro.
 //!
 //! A bucket is one row with the number of requests in its window. The row expires with the window.
 

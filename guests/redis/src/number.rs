@@ -1,4 +1,4 @@
-//! Numbers and index ranges, read by Redis's rules.
+//! Parses numbers and index ranges in the same way as Redis.
 
 use std::ops::Range;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use guest_sdk::prelude::*;
 pub(crate) const NOT_A_FLOAT: &str = "value is not a valid float";
 pub(crate) const NOT_POSITIVE: &str = "value is out of range, must be positive";
 
-/// Parses an integer in canonical form, so not `+1`, `01` or `-0`.
+/// Parses an integer in canonical form. Rejects forms such as `+1`, `01` and `-0`.
 pub(crate) fn integer(word: &[u8]) -> Result<i64> {
     let is_shortest = matches!(word, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     parse(word).filter(|_| is_shortest).ok_or_else(Error::not_an_integer)
@@ -72,7 +72,8 @@ pub(crate) fn position(index: i64, len: usize) -> Option<usize> {
     }
 }
 
-/// The positions from index `first` to index `last`, inclusive, that exist among `len` elements.
+/// Converts the inclusive index range `first..=last` to positions, clamped to `0..len`. Negative
+/// indexes count from the end.
 pub(crate) fn positions(first: i64, last: i64, len: usize) -> Range<usize> {
     let start = position(first, len).unwrap_or(if first < 0 { 0 } else { len });
     let end = position(last, len).map_or(if last < 0 { 0 } else { len }, |last| last + 1);

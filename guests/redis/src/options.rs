@@ -2,7 +2,8 @@
 
 use guest_sdk::prelude::*;
 
-/// The unread arguments. A method consumes arguments only if they match.
+/// The arguments that have not been parsed yet. Each parsing method consumes arguments only if they
+/// match the option that it looks for.
 pub(crate) struct Options<'a>(&'a [&'a [u8]]);
 
 impl<'a> Options<'a> {

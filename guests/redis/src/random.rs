@@ -23,7 +23,8 @@ impl Random {
         usize::try_from(bits % bound.max(1) as u64).unwrap_or(0)
     }
 
-    /// All numbers below `bound` in random order. Only those that are taken cost time and memory.
+    /// Iterates over `0..bound` in random order. The shuffle is lazy, so its time and memory depend
+    /// only on how many numbers the caller consumes.
     pub(crate) fn shuffled(mut self, bound: usize) -> impl Iterator<Item = usize> {
         // A Fisher-Yates shuffle that stores only the numbers that have moved.
         let mut moved = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! How commands are defined, and the table that joins all groups at compile time.
+//! The command definition type, and the table of all commands, which is built at compile time.
 
 use guest_sdk::{Aggregate, Command, CommandSpec, Details, Page, Reply, Result};
 
@@ -122,7 +122,7 @@ pub(crate) const SPECS: &[CommandSpec] = &{
     specs
 };
 
-/// The command with this index, counting through all groups.
+/// Returns the command at `index` in the concatenation of all command groups.
 pub(crate) const fn get(mut index: usize) -> Option<&'static Definition> {
     let mut groups = GROUPS;
     while let [(_, commands), later @ ..] = groups {

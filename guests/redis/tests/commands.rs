@@ -119,7 +119,7 @@ fn blocking_commands_wait_only_if_there_is_nothing_to_pop() {
 }
 
 #[test]
-fn random_member_commands_return_only_existing_members_and_can_return_each_one() {
+fn srandmember_and_spop_sample_from_all_existing_members() {
     let mut redis = TestVnode::<Redis>::new();
     let members: BTreeSet<_> = (0..600).map(|n| format!("member:{n}")).collect();
     for member in &members {

@@ -110,9 +110,9 @@ fn page_cleanup_timers_leave_existing_collections_unchanged() {
 fn reclaim_command_with_forged_arguments_deletes_no_live_data() {
     let mut redis = Vnode::new().single();
     fill(&mut redis, "HSET", b"k", 500);
-    // Act as a client that forges a collection's bookkeeping. Store a string whose bytes decode as
-    // an owner row, and a second key that looks like one of its pages. The forged key has the
-    // length of a real page prefix, which is the length of the shortest private key.
+    // Simulate a client that forges a collection's metadata. Store a string that decodes as an
+    // owner row, and a second key that looks like one of its pages. The forged key must be as long
+    // as a real page prefix. The shortest private key gives that length.
     let length = redis.rows().keys().map(Vec::len).filter(|length| *length > 1).min().unwrap();
     let forged = format!("{:-<length$}", "{k}forged");
     redis.call([b"SET", forged.as_bytes(), b"\x01k\x04gone\x00"]).unwrap();

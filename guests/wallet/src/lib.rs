@@ -1,8 +1,9 @@
-//! Wallets that never pay out more than they hold: the worked example of a strong service.
+//! Wallets that cannot be overdrawn. This is the example of a strong service.
 //!
-//! Every command reads, decides and writes. All rows of one wallet have its name as their `{tag}`,
-//! so they change together: a balance for each pocket, a statement, and the statement's length.
-//! Money reaches another wallet as a message, which strong services apply exactly once.
+//! Each update is a read-modify-write. A wallet's rows hold its balance, its savings, its statement
+//! entries and the entry count. These rows all use the wallet's name as their `{tag}`, so a command
+//! updates them atomically. A transfer sends a message to the other wallet, and a strong service
+//! applies each message exactly once.
 
 use guest_sdk::effects::Call;
 use guest_sdk::prelude::*;
@@ -40,7 +41,7 @@ impl Vnode for Wallet {
         if amount <= 0 {
             return Err(Error::err("the amount must be positive"));
         }
-        // An error drops everything that the command has written.
+        // If the command returns an error, all its writes are discarded.
         let balance = match command.name() {
             "DEPOSIT" => rows.add("balance", amount)?,
             "WITHDRAW" => rows.add("balance", -amount)?,

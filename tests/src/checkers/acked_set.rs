@@ -1,9 +1,9 @@
-//! C1: grow-only sets. The property holds under any fault, which makes it the main check for lost
-//! writes.
+//! C1: checks that grow-only sets keep every acknowledged element. This must hold under any fault,
+//! so it is the main check for lost writes.
 //!
 //! This is Jepsen's set workload. Clients add unique elements, and the set is read once the faults
-//! have ended and the replicas agree. It must contain the acknowledged elements, and may contain
-//! those of unknown outcome.
+//! have ended and the replicas agree. The set must contain every acknowledged element. It may also
+//! contain elements whose add operation has an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -20,7 +20,7 @@ pub struct AckedSet {
     pub acked: usize,
     /// The number of elements whose addition has an unknown outcome.
     pub unknown: usize,
-    /// How many elements of unknown outcome are in the final sets.
+    /// The number of elements in the final sets whose addition has an unknown outcome.
     pub unknown_present: usize,
     /// The number of elements whose addition was rejected.
     pub failed: usize,
@@ -262,7 +262,8 @@ mod tests {
     }
 
     proptest! {
-        /// A store that keeps every acknowledged element passes, and fails once it drops one.
+        /// The check passes if the final set has every acknowledged element, and fails if one is
+        /// removed.
         #[test]
         fn a_set_that_drops_an_acknowledged_element_fails_the_check(
             fates in prop::collection::vec((0..4_u8, any::<bool>()), 1..60),

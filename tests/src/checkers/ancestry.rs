@@ -7,7 +7,7 @@ use super::history::{Action, Operation};
 /// The graph of one key's writes. An id that was read but never written is a node without parents.
 pub(crate) struct Ancestry {
     numbers: BTreeMap<u64, usize>,
-    /// For each write, the writes that it had read.
+    /// For each write, the earlier writes in its causal context.
     parents: Vec<Vec<usize>>,
 }
 

@@ -1,8 +1,8 @@
-//! C6: after the faults end, replicas are equal, all nodes have the same map, and no fallback holds
-//! data.
+//! C6: checks that the cluster converges after the faults end. Replicas must be equal, all nodes
+//! must have the same cluster map, and no fallback may hold data.
 //!
-//! It checks one snapshot of the cluster. Convergence takes time, so a test polls until the check
-//! holds or times out.
+//! The checker examines one snapshot of the cluster. Convergence takes time, so a test polls until
+//! the check passes or times out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};

@@ -1,9 +1,10 @@
-//! C3: counters. Increments are not idempotent, so the sum reveals a repeated one.
+//! C3: checks counters for lost or repeated increments.
 //!
-//! The final value must satisfy `acked ≤ final ≤ acked + unknown`: less means a lost increment, and
-//! more means a repeated one. Many unknown outcomes weaken the upper bound, so use the exact ledger
-//! check (C7) as well. Each count that a client saw is also bounded by the increments invoked until
-//! then.
+//! Increments are not idempotent, so the final value must satisfy
+//! `acked ≤ final ≤ acked + unknown`. A lower value means a lost increment, and a higher value
+//! means a repeated one. Many unknown outcomes weaken the upper bound, so use the exact ledger
+//! check (C7) as well. In addition, no reply may exceed the sum of the increments invoked before
+//! that reply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -29,7 +30,7 @@ pub struct Counter {
     /// Counters above their attempted total, which means that increments ran twice or failed ones
     /// took effect.
     pub high: Vec<OutOfBounds>,
-    /// Counts that a client saw before enough increments had been invoked.
+    /// Replies whose count exceeds the sum of all increments invoked before the reply.
     pub too_high: Vec<TooHigh>,
     /// Keys that were written but have no final read.
     pub unread: Vec<String>,

@@ -19,8 +19,9 @@ const SHOWN_MAX: usize = 12;
 
 /// A client's request.
 ///
-/// Each key has one kind throughout: set, causal register, counter or register. Values are numbers
-/// that are unique within a key, except that registers may write a value again.
+/// A key keeps the same data type for the whole history: set, causal register, counter or register.
+/// Values are numbers. Each value is unique within its key, except that a register may be given the
+/// same value more than once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
@@ -38,8 +39,8 @@ pub enum Action {
         /// The versions that the write's causal context covers; none for a blind write.
         read: Vec<u64>,
     },
-    /// Deletes the versions of a causal register that the client read. Its id is never visible to
-    /// reads.
+    /// Deletes the versions of a causal register that the client read. Reads never return the
+    /// deletion's id.
     Delete {
         /// The deletion's id.
         id: u64,
@@ -118,11 +119,11 @@ impl Display for Answer {
 pub enum Outcome {
     /// The operation was acknowledged.
     Ok(Answer),
-    /// The operation was rejected for this reason and certainly had no effect. A write that reached
-    /// some replicas but missed its quorum is `Unknown` instead.
+    /// The operation was rejected and certainly had no effect. The string is the reason. A write
+    /// that reached some replicas but missed its quorum is `Unknown` instead.
     Fail(String),
-    /// The outcome is unknown, for this reason. The operation may take effect at any time after its
-    /// invocation, or never.
+    /// The operation may take effect at any time after its invocation, or never. The string says
+    /// why the outcome is unknown.
     Unknown(String),
 }
 

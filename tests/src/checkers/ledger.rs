@@ -1,16 +1,17 @@
-//! C7: no vnode runs a command twice. Unlike the counter check (C3), it stays exact when outcomes
-//! are unknown.
+//! C7: checks that no vnode runs a command twice. Unlike the counter check (C3), this check stays
+//! exact when outcomes are unknown.
 //!
-//! The rows come from builds that log executions, mainly simulations, or from one counter per
-//! command. A vnode's record continues across restarts and guest upgrades, so rows of different
-//! generations add up.
+//! The input is a list of execution counts ([`Row`]). They come from builds that log executions
+//! (mainly simulations), or from a separate counter for each command. A vnode's counts are summed
+//! over all guest generations, so a command that runs again after a restart or guest upgrade is a
+//! duplicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 
 use super::{Judgement, Lines, Verdict};
 
-/// How often a vnode ran a command.
+/// The number of times that one vnode ran one command.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
     /// A unique name for the vnode, such as its service, partition and node.

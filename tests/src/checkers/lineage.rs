@@ -1,10 +1,11 @@
-//! C2: causal registers. A version may disappear only if a write that had read it superseded it.
+//! C2: checks causal registers. A version may disappear only if a later write read it and
+//! superseded it.
 //!
 //! Each write carries the ids of the versions that its client had read, like a causal context. An
-//! acknowledged id may be missing from the final state only if a surviving version descends from
-//! it. This finds bugs that grow-only sets cannot: last-write-wins, a replica that lost its data
-//! and reuses write counters (riak_kv 679), an old tombstone that deletes a new value, and
-//! resurrected values.
+//! acknowledged id may be missing from the final state only if a version in that state descends
+//! from it. This check finds bugs that the set check (C1) misses: last-write-wins, a replica that
+//! lost its data and reuses write counters (riak_kv 679), an old tombstone that deletes a new
+//! value, and resurrected values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -32,11 +33,12 @@ pub struct Lineage {
     /// Acknowledged writes that are absent although no surviving version or deletion descends from
     /// them.
     pub lost: Vec<Version>,
-    /// Surviving versions that an acknowledged or surviving write had superseded.
+    /// Versions that are in the final state although they were superseded. Only a superseding write
+    /// that was acknowledged or is itself in the final state counts.
     pub resurrected: Vec<Version>,
-    /// Versions that survive or were read, but that no client wrote.
+    /// Versions that no client wrote, but that appear in a read or in the final state.
     pub phantom: Vec<Version>,
-    /// Versions that survive or were read although their writes were rejected.
+    /// Versions whose write was rejected, but that appear in a read or in the final state.
     pub failed_present: Vec<Version>,
     /// Keys that were written but have no final read.
     pub unread: Vec<String>,

@@ -1,11 +1,12 @@
-//! C4: linearizable registers.
+//! C4: checks that registers are linearizable.
 //!
 //! Each key is checked separately, because linearizability is local (Herlihy and Wing 1990; Horn
-//! and Kroening 2015 measure the saving). The per-key search is that of Wing and Gong (1993) with
+//! and Kroening 2015 measure the speedup). The per-key search is that of Wing and Gong (1993) with
 //! Lowe's memoization of configurations (2017); see `search.rs`.
 //!
-//! Only a mode that promises linearizability must pass. In other modes the check shows that the
-//! faults are effective: it must find violations where wall clocks resolve concurrent writes.
+//! The check must pass only in modes that promise linearizability. In other modes, tests use it to
+//! confirm that the injected faults have an effect. For example, it must find violations when
+//! concurrent writes are resolved by wall-clock time.
 
 mod search;
 
@@ -16,7 +17,7 @@ use self::search::{Call, Content, SearchResult, search};
 use super::history::{Action, Answer, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// The step limit of one search in [`Linearizable::check`], which takes a few seconds.
+/// The step limit of one search in [`Linearizable::check`]. Reaching it takes a few seconds.
 pub const STEPS_MAX: usize = 2_000_000;
 
 /// The result of checking each register for linearizability.
@@ -47,9 +48,9 @@ pub struct Violation {
     /// The number of acknowledged operations in the shortest non-linearizable prefix of the
     /// history.
     pub prefix: usize,
-    /// A minimal run of operations that shows the violation: it is not linearizable from any state
-    /// that the earlier operations could have left. Its last operation is the one that completes
-    /// the violation.
+    /// A minimal sequence of operations that shows the violation. The sequence is not linearizable
+    /// from any state that the earlier operations could have produced. The violation first appears
+    /// at its last operation.
     pub window: Vec<Operation>,
 }
 
@@ -71,9 +72,9 @@ impl Display for Violation {
 impl Linearizable {
     /// Checks the keys that have [`Action::Write`]s. Each register starts empty.
     ///
-    /// If each value is written once, thousands of operations per key with dozens in flight are
-    /// fast to check. If values repeat and many outcomes are unknown, a key's history must be short
-    /// or it stays undecided.
+    /// If each value is written only once, the check is fast even with thousands of operations per
+    /// key and dozens in flight. If values repeat and many outcomes are unknown, the check can
+    /// decide only short histories.
     pub fn check(history: &History) -> Linearizable {
         Linearizable::check_within(history, STEPS_MAX)
     }
@@ -189,9 +190,10 @@ impl Register<'_> {
     /// Prepares one time window for the search. Returns its operations, the same operations as
     /// [`Call`]s, and the register's possible initial values.
     ///
-    /// An operation that completed before the window and before every invocation in it precedes all
-    /// of them, so only its written value matters. A write that completed earlier but overlaps an
-    /// operation in the window may have taken effect during the window or before it.
+    /// An operation that completed before the window is handled in one of two ways. If it overlaps
+    /// no operation in the window, it only contributes its written value as a possible initial
+    /// value. If it is a write that overlaps one, it may have taken effect before or during the
+    /// window.
     fn calls(&self, part: Part) -> (Vec<&Operation>, Vec<Call>, BTreeSet<Content>) {
         let known = self.operations.iter().copied().filter(|each| {
             let relevant = each.action.written().is_some() || each.is_ok();

@@ -24,7 +24,7 @@ impl Recorder {
         Recorder::default()
     }
 
-    /// Records the start of an operation. Read `now` before sending the request.
+    /// Records the start of an operation. `now` must be a time before the request is sent.
     pub fn invoke(&self, now: u64, client: u32, key: &str, action: Action) -> Ticket {
         let mut operations = self.operations();
         operations.push(Operation {
@@ -38,7 +38,7 @@ impl Recorder {
         Ticket(operations.len() - 1)
     }
 
-    /// Records an operation's outcome. Read `now` after the reply has arrived.
+    /// Records an operation's outcome. `now` must be a time after the reply arrived.
     ///
     /// # Panics
     /// If `now` precedes the invocation, which means that the clients' clocks differ.

@@ -119,8 +119,8 @@ impl Serial {
         }
     }
 
-    /// Checks that all replies describe one sequence of writes, each of which was sent and ran
-    /// once.
+    /// Checks that all replies are consistent with a single order of writes. Each write in that
+    /// order must have been sent by a client and applied only once.
     fn check_replies(&mut self, calls: &[&VaultCall], answered: &[(&VaultCall, VaultState)]) {
         let writes = calls
             .iter()
@@ -167,8 +167,8 @@ impl Serial {
         }
     }
 
-    /// Checks real-time order: a command sees every state that was returned before it was sent, and
-    /// a write creates a later version.
+    /// Checks real-time order. A command must return a version at least as high as that of any
+    /// reply received before it was sent. A write must return a strictly higher version.
     fn check_real_time(&mut self, answered: &[(&VaultCall, VaultState)]) {
         let ends = answered
             .iter()

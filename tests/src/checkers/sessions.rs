@@ -1,11 +1,12 @@
-//! C5: session guarantees, and the staleness of reads.
+//! C5: checks session guarantees and measures the staleness of reads.
 //!
 //! The guarantees are read-your-writes and monotonic reads (Terry and others, 1994). A read
 //! reflects a write if it returns that write, a descendant of it, or a value that may be newer. The
 //! order of a register's writes is unknown, so a value is certainly older only if its write
-//! completed before the other write began. Where the cluster does not promise these guarantees,
-//! report the violation rates and staleness instead, as in probabilistically bounded staleness
-//! (Bailis and others, 2012).
+//! completed before the other write began.
+//!
+//! If the cluster does not promise these guarantees, a test should report the violation rates and
+//! staleness instead, as in probabilistically bounded staleness (Bailis and others, 2012).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
@@ -29,9 +30,9 @@ pub struct Sessions {
     pub reads_after_read: usize,
     /// Reads that returned older data than the same client's previous read.
     pub went_back: Vec<Regression>,
-    /// The staleness of each read that returned values, sorted, in the history's time unit. A
-    /// read's staleness is how long before its start the oldest write that it missed was
-    /// acknowledged. It is 0 if the read missed no write.
+    /// The staleness of each read that returned values, sorted, in the history's time unit.
+    /// Staleness is the time from the acknowledgement of the oldest missed write to the start of
+    /// the read. It is 0 if the read missed no write.
     pub staleness: Vec<u64>,
 }
 
@@ -40,7 +41,7 @@ pub struct Sessions {
 pub struct Regression {
     /// The read.
     pub read: Operation,
-    /// The client's earlier operation that the read failed to reflect.
+    /// The same client's earlier operation, whose value the read missed.
     pub after: Operation,
 }
 
@@ -228,8 +229,8 @@ impl<'a> Read<'a> {
             Answer::Count(count) => Some(*count),
             Answer::Done | Answer::Values(_) => None,
         };
-        // A read cannot return a deletion. So count every deletion that was invoked before the read
-        // completed as seen, which allows the versions that it deleted to be absent.
+        // A read cannot return a deletion. So assume that the read saw every deletion invoked
+        // before the read completed. The deleted versions may then be absent from its result.
         let begun = |(invoked, _): &&(u64, u64)| Some(*invoked) <= operation.completed;
         let deletions = key.deletions.iter().filter(begun).map(|(_, id)| *id);
         let past = key.ancestry.past(values.iter().copied().chain(deletions));

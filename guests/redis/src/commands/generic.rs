@@ -197,8 +197,8 @@ fn randomkey(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     Ok(Page::new(key, next))
 }
 
-/// Deletes each key's own row, but not the extra pages of large collections. Each collection's
-/// reclaim timer later finds that its pages are unused and deletes them.
+/// Deletes the main row of each key, but not the page rows of large collections. Each collection's
+/// garbage collection timer deletes its unused pages later.
 fn flush(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     let mut options = Options::new(command, 1);
     options.choice(&[("ASYNC", ()), ("SYNC", ())]);

@@ -8,7 +8,7 @@ use crate::number;
 use crate::options::Options;
 use crate::storage::{Collection, Direction, Type};
 
-/// How long a blocking command waits. Zero is for ever.
+/// The timeout of a blocking command. Zero means no timeout.
 pub(super) struct Timeout(Duration);
 
 impl Timeout {
@@ -104,7 +104,7 @@ impl MultiPop {
     }
 }
 
-/// The optional count after the key of LPOP, SPOP or ZPOPMIN.
+/// Parses the optional count argument of LPOP, SPOP or ZPOPMIN.
 pub(super) fn count(command: &Command) -> Result<Option<usize>> {
     let count = command.get(2).map(|word| number::count(word, 0, number::NOT_POSITIVE));
     if command.words() > 3 {

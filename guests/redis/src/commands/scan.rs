@@ -15,7 +15,7 @@ const COUNT_MAX: usize = 10_000;
 pub(super) struct Filter<'a> {
     pattern: Option<&'a [u8]>,
     pub(super) count: usize,
-    /// The name of a type. Only SCAN has this option.
+    /// The argument of the TYPE option, which only SCAN accepts.
     pub(super) kind: Option<&'a [u8]>,
 }
 
@@ -50,7 +50,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// A member with its value, which is empty in a set.
+/// A member and its value. The members of a plain set have empty values.
 pub(super) type Member = (Vec<u8>, Vec<u8>);
 
 /// Runs one step of a scan of a collection. `present` turns the members found into the reply's

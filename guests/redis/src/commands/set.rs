@@ -51,7 +51,8 @@ pub(super) const COMMANDS: &[Definition] = &[
     ),
 ];
 
-/// Redis returns a set of up to this many integers in ascending order, and clients rely on it.
+/// The maximum size of an integer-only set that is returned in ascending order. Redis sorts such
+/// sets, and clients rely on that order.
 const SORTED_INTEGERS_MAX: usize = 512;
 
 type Members = Vec<Vec<u8>>;

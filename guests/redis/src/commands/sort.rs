@@ -1,4 +1,4 @@
-//! SORT, without the options that name other keys.
+//! The SORT command. Options that refer to other keys are not supported.
 
 use guest_sdk::prelude::*;
 

@@ -63,7 +63,7 @@ fn load(key: &[u8]) -> Result<Option<Head>> {
     Head::get_as(key, &[Type::String])
 }
 
-/// A missing string reads as an empty one.
+/// Returns the string's bytes, or an empty slice if the string does not exist.
 fn bytes(string: &Option<Head>) -> &[u8] {
     string.as_ref().map_or(&[], Head::body)
 }

@@ -1,4 +1,4 @@
-//! The two encodings that rows are made of: LEB128 numbers, and bytes preceded by their length.
+//! The two encodings used in rows: LEB128 numbers and length-prefixed byte strings.
 
 use guest_sdk::Error;
 

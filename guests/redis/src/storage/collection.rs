@@ -119,7 +119,7 @@ impl<'a> Collection<'a> {
         Ok(())
     }
 
-    /// Stores a copy under `key`, with pages of its own.
+    /// Copies the collection, including all its pages, to `key`.
     pub(crate) fn copy_to(self, key: &'a [u8]) -> Result<()> {
         let mut pages = Pages::new(Vec::new(), self.pages.next);
         for root in &self.roots {

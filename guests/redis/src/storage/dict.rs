@@ -70,8 +70,8 @@ impl<'a> Dict<'a> {
         })
     }
 
-    /// Calls `visit` on about `count` entries from `cursor` on, or on all if the dictionary is
-    /// inline. Returns the next cursor, which is 0 at the end.
+    /// Calls `visit` on about `count` entries, starting at `cursor`. An inline dictionary is
+    /// visited in full. Returns the next cursor, or 0 when the scan is complete.
     pub(crate) fn scan(
         self,
         cursor: u64,

@@ -46,8 +46,8 @@ impl Type {
 
 pub(crate) struct Head {
     pub(crate) kind: Type,
-    /// The expiry time in milliseconds since 1970. The host stores it too, and hides the row from
-    /// then on.
+    /// The expiry time in milliseconds since 1970. The host also stores this time, and hides the
+    /// row once it has expired.
     pub(crate) deadline: Option<u64>,
     row: Bytes,
     body_start: usize,
@@ -97,7 +97,7 @@ impl Head {
         Reader(body).bytes().filter(|prefix| !prefix.is_empty())
     }
 
-    /// Replaces whatever `key` holds. A deadline that has passed deletes the key.
+    /// Overwrites the value of `key`. If `deadline` is in the past, the key is deleted instead.
     pub(crate) fn put(key: &[u8], kind: Type, deadline: Option<u64>, body: &[u8]) -> Result<()> {
         let mut row = Vec::with_capacity(body.len() + 11);
         row.push(kind as u8 | deadline.map_or(0, |_| EXPIRES));

@@ -1,8 +1,8 @@
-//! One node of a tree, searched and edited in its stored form.
+//! One B+tree node. It is searched and edited directly in its serialized form.
 //!
-//! A node is a sequence of entries, each a key and a value. The entries of a branch are links: the
-//! key separates a child from the one before it, and the value has the child's page number and
-//! count. The key of the first link is ignored.
+//! A node is a sequence of key-value entries. Each entry of a branch node links to a child. Its key
+//! is the separator between that child and the previous child. Its value holds the child's page
+//! number and the number of entries in the child's subtree. The key of the first link is ignored.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -45,7 +45,7 @@ pub(super) struct Place<'a> {
 pub(super) struct Link {
     pub(super) span: Range<usize>,
     pub(super) page: u64,
-    /// The positions of the child's entries among all entries below the parent branch.
+    /// The ranks of the entries in the child's subtree, relative to the parent's subtree.
     pub(super) ranks: Range<usize>,
 }
 

@@ -1,4 +1,5 @@
-//! The B+tree nodes of one collection that are stored outside its head row, cached for one command.
+//! A per-command cache of a collection's pages. Pages hold the B+tree nodes that are stored outside
+//! the collection's head row.
 //!
 //! A page is the private row whose key is the collection's prefix followed by a page number.
 

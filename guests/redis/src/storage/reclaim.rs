@@ -23,7 +23,7 @@ struct Owner {
     origin: Vec<u8>,
     /// The collection's current key.
     key: Vec<u8>,
-    /// The last page key that was deleted, so that later steps skip the deleted pages.
+    /// The key of the last deleted page. The next RECLAIM call resumes after this key.
     deleted_to: Vec<u8>,
 }
 
@@ -95,8 +95,8 @@ pub(super) fn transfer(prefix: &[u8], key: &[u8]) -> Result<()> {
     .put(prefix)
 }
 
-/// Sets the reclaim timer of the pages under `prefix`. The timer's command uses the running
-/// command's first key, because a timer must have the same tag as the command that sets it.
+/// Schedules a RECLAIM timer for the pages under `prefix`. RECLAIM gets the first key of `command`
+/// as its key, because a timer must have the same tag as the command that sets it.
 pub(super) fn schedule(command: &Command, prefix: &[u8], due_ms: u64) -> Result<()> {
     let key = command.keys().next().unwrap_or_default();
     effects::set_timer(prefix, due_ms, Call::new("RECLAIM").arg(key).arg(prefix))

@@ -1,4 +1,5 @@
-//! Tests the tree against simple models, and the page accesses per operation.
+//! Compares the B+tree with simple reference models, and checks how many pages each operation
+//! accesses.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! A counted B+tree. Each link knows how many entries lie below it, so an entry is found by key or
-//! by rank in logarithmic time.
+//! A counted B+tree. Each child link stores the number of entries in its subtree, so lookups by key
+//! and by rank both take logarithmic time.
 //!
 //! A list is a tree whose keys are all empty, and which is only addressed by rank.
 
@@ -33,7 +33,8 @@ impl Direction {
         }
     }
 
-    /// The ranks of the first `count` of `len` entries in this direction.
+    /// Returns the ranks of the first `count` entries when iterating in this direction. `len` is
+    /// the total number of entries.
     pub(crate) fn first(self, count: usize, len: usize) -> Range<usize> {
         self.select(0..len, 0..count.min(len))
     }
@@ -256,7 +257,8 @@ fn within(link: &Link, ranks: &Range<usize>) -> Range<usize> {
     inside(ranks.start)..inside(ranks.end)
 }
 
-/// Lets `change` edit the leaf in which `target` belongs, and repairs the branches above it.
+/// Calls `change` on the leaf in which `target` belongs, then rebalances the tree on the path back
+/// up to `node`.
 fn edit<R>(
     pages: &mut Pages,
     node: &mut Node,

@@ -36,7 +36,8 @@ impl Vnode for Kv {
         }
     }
 
-    /// Runs on a set of vnodes that covers the ring. The host concatenates their pages.
+    /// Returns one page of keys. The host calls this on enough vnodes to cover the whole ring, and
+    /// concatenates their pages.
     fn coverage(&mut self, _command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
         let scan = store::scan(cursor, 1000, Projection::Keys)?;
         let keys = scan.rows.into_iter().map(|row| row.key);

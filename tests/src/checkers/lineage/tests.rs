@@ -43,7 +43,7 @@ fn causal_checker_reports_a_concurrent_write_lost_to_last_write_wins() {
 }
 
 #[test]
-fn a_missing_version_is_reported_lost_if_the_write_that_superseded_it_is_missing_too() {
+fn version_is_reported_lost_if_it_and_its_successor_are_both_missing() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         unknown(2, put(2, &[1]), 3..5),

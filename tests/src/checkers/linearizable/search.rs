@@ -2,18 +2,18 @@
 //!
 //! This is Lowe's just-in-time graph search ("Testing for linearizability", 2017), which builds on
 //! Wing and Gong's (1993). Events are processed in time order, and an operation must be linearized
-//! only when it completes. The state is a deduplicated set of configurations, each with the
-//! register's content and the open operations that are already linearized. Five facts about
-//! registers keep the set small:
+//! only when it completes. The search state is a deduplicated set of configurations. A
+//! configuration is the register's content plus the pending operations that are already linearized.
+//! Five facts about registers keep the set small:
 //!
-//! - A read is linearized as soon as the register holds its result. It changes nothing, so waiting
-//!   gains nothing.
-//! - A write that was never read can be linearized just before any other write, where it is
-//!   invisible.
-//! - If a value has only one source, the register must keep it until all its reads have been
-//!   invoked.
-//! - A write of unknown outcome that was never read can be omitted. If it is the only source of a
-//!   value that was read, it took effect before the first such read completed.
+//! - A read is linearized as soon as the register holds its result. A read does not change the
+//!   register, so delaying it never helps.
+//! - A write that was never read can be linearized just before any other write, which immediately
+//!   overwrites it.
+//! - If a value has only one source (a write or the initial state), the register must keep that
+//!   value until all reads of it have been invoked.
+//! - A write of unknown outcome that was never read can be omitted. If such a write is the only
+//!   source of a value that was read, it took effect before the first read of that value completed.
 //! - Writes of the same value that may take effect at any time or never are interchangeable.
 
 use std::collections::{BTreeMap, BTreeSet};

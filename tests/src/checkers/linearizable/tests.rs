@@ -121,8 +121,8 @@ fn linearizability_checker_is_undecided_at_its_step_limit_or_with_an_empty_histo
     assert_eq!(judgement([]), Judgement::Undecided);
 }
 
-/// Generates a linearizable history. Operations take effect 10 time units apart and overlap by up
-/// to `slack`.
+/// Generates a linearizable history. Operations take effect 10 time units apart. Each is invoked up
+/// to `slack` before it takes effect, and completes up to `slack` afterwards.
 fn played(plan: &[Step], slack: u64) -> Vec<Operation> {
     let mut holds: Vec<u64> = Vec::new();
     let mut operations = Vec::new();
@@ -164,7 +164,8 @@ fn plan(length: Range<usize>) -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, length)
 }
 
-/// Generates a few operations with close times and values, so that either verdict is likely.
+/// Generates a short history with overlapping operations and few distinct values. Both linearizable
+/// and non-linearizable histories are likely.
 fn dense_history() -> impl Strategy<Value = Vec<Operation>> {
     let one = (0..6_u8, 1..4_u64, 0..12_u64, 0..6_u64);
     let one = one.prop_map(|(kind, value, at, length)| {

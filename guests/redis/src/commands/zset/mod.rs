@@ -160,7 +160,7 @@ fn open<'a>(command: &'a Command) -> Result<SortedSet<'a>> {
     SortedSet::open(command, command.bytes(1)?)
 }
 
-/// The members of a sorted set, lowest first.
+/// Returns all members of a sorted set, in ascending order of score.
 pub(super) fn all(collection: Collection) -> Result<Vec<Vec<u8>>> {
     let ranks = 0..collection.len();
     let members = SortedSet(collection).range(ranks, Forward)?;

@@ -1,4 +1,5 @@
-//! Ranges of a sorted set. Every kind of range is first turned into a range of ranks.
+//! Range queries on a sorted set. Score ranges and lexicographic ranges are first converted to rank
+//! ranges.
 
 use std::ops::Range;
 

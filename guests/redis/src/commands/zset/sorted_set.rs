@@ -31,7 +31,8 @@ impl<'a> SortedSet<'a> {
         Collection::open(command, key, Type::SortedSet).map(Self)
     }
 
-    /// Replaces whatever `key` holds with these distinct members. Replies with their number.
+    /// Overwrites `key` with a sorted set of `members`, which must be distinct. Replies with the
+    /// member count.
     pub(super) fn store(command: &Command, key: &[u8], members: &[Scored]) -> Result<Reply> {
         let mut keys: Vec<_> = members.iter().map(|one| rank_key(one.score, &one.member)).collect();
         keys.sort_unstable();
