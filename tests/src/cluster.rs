@@ -396,8 +396,9 @@ impl Cluster {
     }
 }
 
-/// Waits until these nodes have the same map and claimant, and see exactly these nodes as up.
-/// Panics if two of them report different owners at the same epoch.
+/// Waits until all of `nodes` have the same cluster map and claimant. Each must also report exactly
+/// the members of `nodes` as up. Panics if two nodes report different partition owners at the same
+/// epoch.
 pub fn agree(nodes: &[&Node]) {
     eventually("the nodes to agree", || {
         let views: Vec<Value> = nodes.iter().map(|node| node.json("/v1/cluster")).collect();
