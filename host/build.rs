@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-/// The lists of embedded files that `cli/templates.rs` includes. Each entry has the list's name,
-/// and pairs of a source folder and its destination in a new project.
+/// The file sets to embed, which `cli/templates.rs` includes. Each entry is a name and a list of
+/// (source folder, destination in a new project) pairs.
 const LISTS: [(&str, &[(&str, &str)]); 5] = [
     ("sdk", &[("guest-sdk", "guest-sdk"), ("wit", "wit")]),
     ("python", &[("host/templates/python", "")]),
@@ -34,8 +34,9 @@ fn main() -> Result<()> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("..");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let workspace = read(&root.join("Cargo.toml"))?;
-    // Register only these folders for `rerun-if-changed`. Cargo watches a folder recursively, and
-    // other folders may contain build artifacts, so `read` registers their files individually.
+    // Only these folders are registered with `rerun-if-changed`, because Cargo watches folders
+    // recursively and the others may contain build artifacts. For the others, `read` registers each
+    // file individually.
     for folder in ["wit", "guest-sdk/src", "guest-sdk/tests", "host/templates"] {
         println!("cargo::rerun-if-changed={}", root.join(folder).display());
     }

@@ -91,8 +91,8 @@ fn manifest(destination: &Path, id: &Value) -> Value {
     serde_json::from_str(text.split_once('\n').unwrap().1).unwrap()
 }
 
-/// Calls `step` with increasing numbers while `work` runs. `work` receives a function that returns
-/// the number of completed steps.
+/// Runs `work` while a background thread repeatedly calls `step` with the iteration number. `work`
+/// receives a function that returns the number of completed iterations.
 fn under_load<T>(mut step: impl FnMut(u64) + Send, work: impl FnOnce(&dyn Fn() -> u64) -> T) -> T {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {

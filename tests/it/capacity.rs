@@ -9,7 +9,7 @@ use tests::{Starter, arg, finish, host, text};
 const LIMITED: [&str; 3] = ["sh", "-c", r#"ulimit -v 33554432 && exec "$0" "$@""#];
 
 #[test]
-fn under_an_address_space_limit_all_vnodes_start_and_too_large_a_resize_is_refused() {
+fn vnodes_start_under_an_address_space_limit_but_a_resize_that_exceeds_it_is_refused() {
     let flags = ["--vnode", "kv", "--ring-size", "256", "--executors", "2"];
     let node = Starter::new(&flags).wrapped(&LIMITED).start();
     assert_eq!(node.json("/v1/status")["verdict"], "ok");

@@ -7,7 +7,7 @@ use tests::{Cluster, eventually};
 use crate::redis::shown;
 use crate::strong::{await_in_sync, deploy};
 
-/// Flags that give the node one executor for all clients, and so few vnodes that each stores
+/// With these flags, one executor serves all clients. The ring is small, so each vnode stores
 /// several of the test's keys.
 const FLAGS: &[&str] = &["--n", "1", "--executors", "1", "--ring-size", "8"];
 const KEYS: usize = 64;

@@ -29,7 +29,7 @@ fn file(folder: &Path, contents: &str) -> String {
 }
 
 #[test]
-fn flags_override_the_environment_which_overrides_the_config_file_and_the_defaults() {
+fn setting_precedence_is_flag_then_environment_then_config_file_then_default() {
     let folder = tempfile::tempdir().unwrap();
     let path = file(folder.path(), "# a comment\nring_size = 128\n");
     let config = ["--config", path.as_str()];

@@ -61,8 +61,8 @@ fn concurrent_increments_are_not_lost() {
     assert_eq!(node.client().run("COUNT shared"), 1000.into());
 }
 
-/// Several executor threads, more than there are cores, compete for one vnode. An executor that
-/// finds the vnode busy queues its commands behind those already waiting.
+/// Several executor threads compete for one vnode, and there are more threads than cores. An
+/// executor that finds the vnode busy queues its commands behind those already waiting.
 #[test]
 fn executors_competing_for_one_vnode_preserve_each_clients_order() {
     const CLIENTS: usize = 12;

@@ -181,7 +181,7 @@ fn scan_returns_each_unchanged_key_once_while_other_keys_are_added_and_deleted()
 }
 
 #[test]
-fn a_scan_cursor_works_on_any_connection_and_any_u64_is_valid() {
+fn scan_accepts_a_cursor_from_another_connection_and_any_u64_as_a_cursor() {
     let node = Node::in_memory();
     let names = fill(&mut node.client(), 100, |n| format!("key:{n}"));
     let mut cursor = "0".to_owned();

@@ -1,4 +1,5 @@
-//! `host dev`: saved changes are swapped in, and no processes or files remain after it exits.
+//! Tests that `host dev` hot-swaps the guest when its source changes, and leaves no processes or
+//! files behind when it exits.
 
 mod languages;
 

@@ -1,5 +1,5 @@
-//! A full disk: new data is refused with a reason, while reads and deletes still work and free
-//! space.
+//! Tests a node whose disk is full. It refuses new data with an explanatory error. Reads and
+//! deletes still work, and deletes free disk space.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
@@ -103,7 +103,7 @@ fn is_full(node: &Node) -> bool {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_until_there_is_room_and_loses_nothing() {
+fn a_node_with_a_full_disk_refuses_writes_until_space_is_freed_and_loses_no_data() {
     let Some(disk) = SmallDisk::mount() else {
         return;
     };
@@ -242,7 +242,7 @@ fn a_strong_cluster_with_full_disks_recovers_after_deletes() {
 }
 
 #[test]
-fn peers_take_over_the_writes_of_a_node_with_a_full_disk_and_report_it() {
+fn peers_take_over_writes_from_a_node_with_a_full_disk_and_report_the_problem() {
     let Some(disk) = SmallDisk::mount() else {
         return;
     };

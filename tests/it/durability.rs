@@ -101,8 +101,8 @@ fn write_and_kill(
     })
 }
 
-/// Asserts that no write acknowledged by the time `before` was lost: each key must have that
-/// write's version or a newer one. Returns the number of keys checked.
+/// Asserts that every write acknowledged at or before the instant `before` survived: each key must
+/// have that write's version or a newer one. Returns the number of keys checked.
 fn check(node: &Node, notes: &[WriteLog], before: Instant) -> usize {
     let mut client = node.client();
     let mut checked = 0;
@@ -207,7 +207,7 @@ fn deletes_and_siblings_survive_a_kill() {
 }
 
 #[test]
-fn a_restart_keeps_name_ring_and_contents_of_an_idle_node() {
+fn an_idle_node_keeps_its_name_ring_and_data_across_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let mut node = Starter::three(&["--ring-size", "16", "--hash", "etf-sha1"])

@@ -40,8 +40,8 @@ fn notes(node: &Node, key: &str) -> String {
     }
 }
 
-/// Waits until the last note that the `courier` guest recorded under `key` is `last`. Returns all
-/// notes of that key.
+/// Waits until `last` is the most recent note that the `courier` guest has recorded under `key`.
+/// Returns all of the key's notes.
 fn await_note(node: &Node, key: &str, last: &str) -> String {
     let has_last = |notes: &String| notes.ends_with(&format!("{last};"));
     eventually(last, || Some(notes(node, key)).filter(has_last))

@@ -59,7 +59,7 @@ fn await_rows(cluster: &Cluster, service: &str, expected: u64) {
 }
 
 #[test]
-fn pipelined_commands_that_set_keep_and_remove_a_ttl_apply_in_order() {
+fn pipelined_ttl_commands_are_applied_in_order() {
     let node = Node::in_memory();
     deploy_firm(&node);
     for service in SERVICES {
@@ -176,7 +176,7 @@ fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
 }
 
 #[test]
-fn if_another_service_defines_a_newer_kv_command_the_unqualified_name_runs_that_one() {
+fn an_unqualified_ttl_command_runs_in_another_service_that_defines_it_rather_than_in_kv() {
     let shelf = guest("shelf");
     let together = Starter::three(&["--storage", "memory", "--vnode", arg(&shelf)]).start();
     let later = Node::in_memory();

@@ -73,7 +73,7 @@ fn a_client_that_never_reads_does_not_fill_the_memory_and_others_are_served() {
 }
 
 #[test]
-fn earlier_small_replies_do_not_let_large_replies_exceed_the_memory_bound() {
+fn memory_stays_bounded_when_large_replies_follow_many_small_ones() {
     let node = Node::in_memory();
     let mut other = node.client();
     assert_eq!(
@@ -111,8 +111,8 @@ fn a_client_that_resumes_reading_gets_every_reply() {
     asking.join().unwrap();
 }
 
-/// Flags that raise the output buffer limit above the 100 MiB of unread replies that `stay_behind`
-/// causes.
+/// Flags that raise the output buffer limit above 100 MiB, which is the amount of replies that
+/// `stay_behind` leaves unread.
 const LARGE_OUTPUT_BUFFER: &[&str] =
     &["--storage", "memory", "--output-buffer-bytes-max", "256MiB"];
 

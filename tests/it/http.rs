@@ -278,7 +278,7 @@ fn the_stats_endpoint_returns_per_second_samples_for_each_service() {
     has(sample, &["time", "clients", "services"]);
     let latency = ["failed", "latency_p50_us", "latency_p99_us"];
     has(&sample["services"]["kv"], &latency);
-    // `since` leaves out the samples up to the given time.
+    // With `since`, the response contains only samples taken after the given time.
     let last = last.as_str().unwrap();
     let later = node.json(&format!("/v1/stats?since={last}"));
     let later = later["samples"].as_array().unwrap();

@@ -30,8 +30,8 @@ fn value<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
 }
 
-/// Waits until `INFO keyspace` covers every range, and reports `keys` keys, `expires` of them with
-/// a TTL, for each of the [`SERVICES`].
+/// Waits until `INFO keyspace` has counted every range and reports the expected totals. Each of the
+/// [`SERVICES`] must have `keys` keys, of which `expires` have a TTL.
 fn await_counts(node: &Node, keys: u64, expires: u64) {
     let each = format!("keys={keys}");
     let all = format!("keys={},expires={},", 2 * keys, 2 * expires);

@@ -241,7 +241,7 @@ fn command_list_includes_both_guest_commands_and_built_in_commands() {
 }
 
 #[test]
-fn a_redis_library_reads_the_documentation_of_guest_commands() {
+fn the_redis_crate_can_parse_command_docs_for_guest_commands() {
     let node = Node::in_memory();
     let mut redis = node.redis();
     let docs: Value = redis::cmd("COMMAND")

@@ -48,8 +48,8 @@ fn a_pipeline_gets_the_same_replies_as_sequential_commands() {
     let node = Node::in_memory();
     for protocol in BOTH {
         let mut client = node.client_in(protocol);
-        // Commands on one key keep their order, and multi-key commands wait for earlier ones, so
-        // the replies must be the same.
+        // Pipelining must not change the replies: commands on the same key run in order, and
+        // multi-key commands wait for earlier commands.
         let commands: Vec<_> = script().iter().map(|(words, _)| line(words)).collect();
         let replies = client.pipeline(&commands);
         for (reply, (words, expected)) in replies.into_iter().zip(script()) {
@@ -246,7 +246,8 @@ fn vput_refuses_a_malformed_causal_context_and_stores_nothing() {
     assert_eq!(client.run("EXISTS k"), 0.into());
 }
 
-/// Another key's context could overwrite values that the client has never seen.
+/// A `VPUT` with the causal context of another key could overwrite values that the client has never
+/// seen.
 #[test]
 fn vput_refuses_the_causal_context_of_another_key() {
     let node = Node::in_memory();

@@ -174,7 +174,7 @@ fn unacknowledged_put_that_takes_effect_late_is_not_reported_as_incorrect() {
 }
 
 #[test]
-fn benchmark_worker_counts_error_replies_by_error_code_and_missing_replies_by_cause() {
+fn worker_groups_failures_by_error_code_or_by_the_cause_of_a_missing_reply() {
     let shared = shared(Workload::named("write").unwrap());
     let (mut worker, mut tally) = (Worker::new(0, &shared), tally(&shared));
     (0..4).for_each(|_| worker.enqueue(&shared, Duration::ZERO, Duration::ZERO));

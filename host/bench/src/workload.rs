@@ -13,8 +13,8 @@ pub(super) enum Check {
     /// The reply must be a value or nil. After an acknowledged put, it must be that put's value or
     /// a newer one.
     Get,
-    /// Like `Get`, but reads a key that this worker has written. It is not sent until the worker
-    /// has an acknowledged put.
+    /// Like `Get`, but reads a key that this worker has written. The worker skips this operation
+    /// until one of its puts has been acknowledged.
     GetOwnPut,
     /// The reply must be an integer greater than any that this worker has seen for the key.
     Increment,
@@ -29,7 +29,7 @@ pub(super) enum Check {
 /// One operation of a workload.
 #[derive(Clone, Debug)]
 pub(super) struct Operation {
-    /// Its name in reports and files.
+    /// The operation's name in reports and file names.
     pub name: String,
     /// The command template as written.
     pub(super) command: String,
@@ -42,7 +42,7 @@ pub(super) struct Operation {
 /// A weighted set of operations, with an optional preload of their keys.
 #[derive(Clone, Debug)]
 pub struct Workload {
-    /// Its name in reports.
+    /// The workload's name in reports.
     pub(super) name: String,
     pub(super) operations: Vec<Operation>,
     /// The command that preloads all keys, so that every read can be verified.
@@ -69,7 +69,7 @@ pub enum WorkloadError {
         /// Why the template is invalid.
         why: String,
     },
-    /// The weights given with `--mix` do not fit the operations.
+    /// The value of `--mix` is not a valid list of weights for the workload's operations.
     #[error(
         "{mix:?} is not a valid mix: {why}\n  next: name operations with their weights, such as \
          {example}"
@@ -249,7 +249,8 @@ impl Workload {
         reads || has(&[Check::Increment, Check::Count])
     }
 
-    /// Draws the index of an operation, in proportion to the weights.
+    /// Picks a random operation, with a probability proportional to its weight, and returns its
+    /// index.
     pub(super) fn draw(&self, rng: &mut SplitMix64) -> usize {
         if self.operations.len() == 1 {
             return 0;
@@ -286,7 +287,7 @@ enum Part {
 
 /// The values to substitute for a template's placeholders.
 pub(super) struct Substitutions<'a> {
-    /// The key's number.
+    /// The number that replaces `{key}`.
     pub(super) key: u64,
     /// The write id to embed in the value.
     pub(super) write_id: WriteId,

@@ -106,7 +106,7 @@ pub(crate) fn kv() -> Arc<Service> {
     ))
 }
 
-/// A vnode's state with empty rows in `storage`.
+/// Creates the state of an empty vnode, backed by `storage`.
 pub(crate) fn state(service: &Service, storage: &Storage) -> VnodeState {
     let (guest, placement) = (
         Arc::clone(&service.first().guest),

@@ -11,8 +11,8 @@ use crate::rig::{Backend, KEYS, Storage, VALUE, key};
 const FILL: usize = 1000;
 const STRIDE: usize = 7919;
 
-/// Prepared benchmark data: the hash and key of each row, and one encoded object that all rows
-/// store.
+/// Precomputed benchmark data: the hash and key of each row, and one encoded object that is used as
+/// the value of every row.
 struct Rows {
     keys: Vec<(u64, Vec<u8>)>,
     object: Vec<u8>,

@@ -1,5 +1,5 @@
-//! The `host` binary with failpoints armed. Tests configure them in the directory named by
-//! `VNODE_FAILPOINTS`.
+//! The `host` binary with failpoints enabled. Tests configure the failpoints through the directory
+//! named by `VNODE_FAILPOINTS`.
 
 #[path = "../../src/main.rs"]
 mod host;

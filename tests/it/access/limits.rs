@@ -6,7 +6,7 @@ use tests::{Node, arg, guest};
 use super::User;
 
 #[test]
-fn a_limited_user_can_access_only_its_own_keys_and_channels() {
+fn a_restricted_user_can_access_only_its_own_keys_and_channels() {
     let node = Node::in_memory();
     let admin = User::first(&node);
     admin.must(&node, &format!("service deploy {}", arg(&guest("badge"))));

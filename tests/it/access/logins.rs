@@ -186,7 +186,7 @@ fn a_dashboard_session_lasts_until_logout_or_revocation() {
 }
 
 #[test]
-fn users_survive_a_kill_and_a_lost_password_can_be_replaced() {
+fn user_accounts_survive_a_crash_and_a_forgotten_password_can_be_reset() {
     let folder = tempfile::tempdir().unwrap();
     let start = |flags: &[&str]| {
         Starter::three(flags)

@@ -162,7 +162,7 @@ fn a_backup_taken_during_wallet_transfers_preserves_the_total_balance() {
 }
 
 #[test]
-fn pausing_messages_for_a_backup_fails_no_command_and_loses_none_in_a_failover() {
+fn commands_succeed_and_messages_survive_a_failover_while_a_backup_pauses_delivery() {
     let mut cluster = settled_cluster(3, &in_memory());
     deploy(cluster.node(1), "wallet", &[]);
     await_in_sync(&cluster);
@@ -206,7 +206,7 @@ fn pausing_messages_for_a_backup_fails_no_command_and_loses_none_in_a_failover()
 }
 
 #[test]
-fn a_backup_is_atomic_for_a_tag_that_spans_several_pages_and_is_being_written() {
+fn a_backup_captures_a_multi_page_tag_atomically_under_concurrent_writes() {
     let (old, folder) = (
         settled_cluster(2, &in_memory()),
         tempfile::tempdir().unwrap(),

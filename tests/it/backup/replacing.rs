@@ -45,7 +45,7 @@ fn a_service_stays_available_during_a_restore_and_after_the_restore_is_killed() 
 }
 
 #[test]
-fn a_restore_that_runs_out_of_memory_frees_what_it_loaded() {
+fn a_restore_that_runs_out_of_memory_frees_the_rows_it_loaded() {
     let (source, folder) = (kv_node(), tempfile::tempdir().unwrap());
     let at = folder.path().to_str().unwrap();
     fill(&source, "kv", ("k", 100, 100_000));
@@ -61,7 +61,7 @@ fn a_restore_that_runs_out_of_memory_frees_what_it_loaded() {
 }
 
 #[test]
-fn a_restart_keeps_the_old_rows_during_a_restore_and_the_new_rows_once_it_has_finished() {
+fn a_crash_keeps_the_old_rows_during_a_restore_and_the_restored_rows_after_it() {
     let mut cluster = Cluster::of(1, SMALL);
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();
@@ -73,7 +73,7 @@ fn a_restart_keeps_the_old_rows_during_a_restore_and_the_new_rows_once_it_has_fi
     retry(cluster.node(1), "KV.SET k backed-up");
     fill(cluster.node(1), "kv", ("more", 300, 1_000));
     cluster.node(1).must(&["backup", "create", at]);
-    // A causal write survives a kill only once it is synced.
+    // A write to a causal service survives a crash only after it has been synced to disk.
     let synced = retry(cluster.node(1), "VNODE.WITH DW 1 -- KV.SET k later");
     assert_eq!(synced, Reply::ok());
 

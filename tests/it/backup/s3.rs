@@ -12,7 +12,8 @@ const KEY: &str = "backup-test";
 const SECRET: &str = "a-secret-of-this-test";
 const AT: &str = "s3://backups/some/prefix";
 
-/// Runs `host backup` with only these settings for S3, and without a proxy.
+/// Runs `host backup` with `settings` as its only environment variables, so that it inherits no S3
+/// or proxy settings.
 fn backup(node: &Node, settings: &[(&str, &str)], args: &[&str]) -> Output {
     let mut command = tests::command();
     command.env_clear().envs(settings.iter().copied());
@@ -96,8 +97,8 @@ impl Drop for Seaweed {
     }
 }
 
-/// Emulates an empty S3 bucket that never answers the first PUT and fails the second. Returns the
-/// headers of all PUT requests when the backup deletes its in-progress marker.
+/// Emulates an empty S3 bucket that never answers the first PUT and fails the second. Runs until
+/// the backup deletes its in-progress marker, then returns the headers of all PUT requests.
 fn serve_flaky_bucket(listener: &TcpListener) -> Vec<String> {
     let (mut puts, mut stalled) = (Vec::new(), Vec::new());
     loop {

@@ -21,7 +21,7 @@ fn a_low_soft_limit_on_open_files_is_raised() {
 }
 
 #[test]
-fn idle_clients_leave_file_descriptors_for_the_journal_peers_and_health_checks() {
+fn idle_clients_do_not_starve_storage_peers_or_health_checks_of_file_descriptors() {
     let node = start_under("-n 256");
     let mut writer = node.client();
     let ports = [node.resp, node.http].repeat(270).into_iter();

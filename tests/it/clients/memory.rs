@@ -38,7 +38,7 @@ const SLACK_MIB: usize = 16;
 /// The quick tests divide value sizes, limits and memory caps by this factor.
 const SMALL: usize = 8;
 
-/// A cluster with a large value on its last node, and a client of its first node.
+/// A cluster that stores a large value on its last node, and a client connected to its first node.
 struct Fixture {
     cluster: Cluster,
     client: Client,
@@ -47,7 +47,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Sets up a 1 MB value and the default limits, all divided by `scale`.
+    /// Starts a cluster and stores a 1 MB value in it. The value's size and the default size limits
+    /// are divided by `scale`.
     fn new(nodes: usize, scale: usize) -> Fixture {
         let [value, output, joined] = [1, 32, 256].map(|mib| mib * 1024 / scale);
         let flags = format!(

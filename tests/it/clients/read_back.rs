@@ -53,7 +53,7 @@ fn a_json_body_may_start_with_a_byte_order_mark() {
 }
 
 #[test]
-fn a_sibling_is_refused_if_the_key_would_become_too_large_to_read() {
+fn a_put_is_refused_if_another_sibling_would_make_the_object_too_large_to_read() {
     let node = Starter::three(&[]).start();
     let mut client = node.client();
     let mut put =

@@ -9,8 +9,8 @@ use super::{get_everywhere, retry_until_ok, set_and_get_everywhere};
 /// With a single replica, a trace shows which node stored a key.
 const ONE_REPLICA: &[&str] = &["--storage", "memory", "--n", "1"];
 
-/// Starts a cluster in a network that can be partitioned, waits for its voters and writes keys.
-/// Returns `None` if this machine cannot create such a network.
+/// Starts a cluster in a network that can be partitioned, waits until its Raft voters are in place,
+/// and writes test keys. Returns `None` if this machine cannot create such a network.
 fn settled(count: usize) -> Option<Cluster> {
     let cluster = Cluster::in_network(count, ONE_REPLICA)?;
     cluster.seated();
@@ -34,7 +34,7 @@ fn epoch(node: &Node) -> u64 {
     view["epoch"].as_u64().expect("the JSON field is a number")
 }
 
-/// Waits until each of `nodes` sees exactly `nodes` as up.
+/// Waits until each node in `nodes` sees those nodes as up and all others as down.
 fn await_only_these_up(nodes: &[&Node]) {
     eventually("the nodes across the partition to be seen as down", || {
         let await_only_these_up = |node: &&Node| {
@@ -77,7 +77,7 @@ fn location(node: &Node, of: &str) -> Value {
 
 /// The claimant is in the minority, so the majority must elect a new one.
 #[test]
-fn a_partitioned_minority_serves_clients_cannot_commit_a_plan_and_catches_up_later() {
+fn a_partitioned_minority_serves_clients_but_cannot_commit_and_catches_up_once_healed() {
     let Some(cluster) = settled(5) else { return };
     let claimant = cluster.claimant();
     let minority = [claimant, claimant % 5 + 1];
@@ -214,8 +214,8 @@ fn a_one_way_link_failure_neither_splits_the_cluster_nor_causes_flapping() {
     cluster.network().heal();
     cluster.agree();
     get_everywhere(&cluster, "k", 60);
-    // Commit a leave, whose event reaches every node and marks the end of the test. Then read each
-    // node's events up to that marker.
+    // Commit a leave. Every node records an event for it, which serves as an end marker. Then read
+    // each node's events up to that marker.
     let leaver = cluster.node(deaf).name.as_str();
     cluster.node(between).must(&["cluster", "leave", leaver]);
     cluster.node(between).must(&["cluster", "plan"]);

@@ -21,7 +21,8 @@ fn peer_at(port: u16) -> String {
     format!("127.0.0.1:{}", port + 2)
 }
 
-/// Starts all nodes at once with the same `--join`, and waits until they are one settled cluster.
+/// Starts all nodes at once with the same `--join` list, and waits until they have formed one
+/// cluster with no pending transfers.
 fn start_together(cluster: &mut Cluster, ports: &[u16], seeds: &str) {
     for (index, port) in ports.iter().enumerate().rev() {
         cluster.spawn(index + 1, *port, &["--join", seeds]);
@@ -216,7 +217,7 @@ fn ordinary_joins_log_no_warning() {
 }
 
 #[test]
-fn auto_commit_does_not_commit_a_join_while_a_node_has_rows_of_a_service_it_cannot_run() {
+fn a_join_is_not_auto_committed_while_a_node_has_rows_of_an_unloadable_service() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let data = folder.path().join("data");
     let first = Starter::three(FLAGS).data(&data).start();

@@ -187,7 +187,7 @@ fn a_wiped_node_refuses_commands_while_its_peers_are_down() {
 }
 
 #[test]
-fn a_member_restored_from_a_copy_taken_when_it_was_the_only_node_refuses_commands() {
+fn a_member_refuses_commands_if_its_restored_data_directory_predates_the_first_join() {
     let mut cluster = Cluster::apart(1, &["--ring-size", "8"]);
     let (data, copy) = (cluster.node(1).data.clone(), cluster.folder().join("copy"));
     cluster.kill(1);
@@ -216,7 +216,7 @@ fn nodes_on_one_machine_start_afresh_when_all_their_data_directories_are_deleted
 }
 
 #[test]
-fn a_member_on_a_new_machine_refuses_commands_and_remembers_the_peers_that_contact_it() {
+fn a_member_on_a_new_machine_refuses_commands_and_persists_the_peers_that_contact_it() {
     let (mut cluster, _) = formed(3);
     cluster.replace_machine(3);
     cluster.restart_with(3, &["--founding-delay", "1h"]);

@@ -41,7 +41,7 @@ fn value(n: usize) -> String {
     format!("{n:06}").repeat(VALUE / 6)
 }
 
-/// One client's record of a counter that no other client increments.
+/// The outcomes of one client's increments of a counter. No other client increments that counter.
 #[derive(Clone, Copy, Default)]
 struct Count {
     /// Increments that were acknowledged.

@@ -53,7 +53,8 @@ fn cluster_serves_while_a_node_is_dead_and_the_node_returns_with_its_data() {
     get_everywhere(&cluster, "k", 100);
 }
 
-/// The numbers, below `count`, of the keys that node `number` does not coordinate.
+/// Returns the indexes in `0..count` of the keys whose coordinating replica is not on node
+/// `number`.
 fn keys_of_others(cluster: &Cluster, number: usize, count: usize) -> Vec<usize> {
     let name = &cluster.node(number).name;
     let mut client = cluster.node(1).client();
@@ -143,7 +144,7 @@ fn the_transfer_list_names_nodes_that_did_not_answer() {
 }
 
 #[test]
-fn a_minority_serves_clients_refuses_membership_changes_and_converges_later() {
+fn a_minority_serves_clients_but_refuses_membership_changes_and_converges_later() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 30);
     cluster.kill(1);

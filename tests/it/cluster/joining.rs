@@ -55,7 +55,7 @@ fn joining_a_resp_address_is_refused_with_an_explanation() {
 }
 
 #[test]
-fn a_node_killed_before_its_join_is_committed_can_auto_commit_it_after_a_restart() {
+fn a_staged_join_is_committed_when_the_joining_node_restarts_with_auto_commit() {
     let mut cluster = Cluster::apart(1, DISK);
     let first = cluster.node(1).http.to_string();
     let second = cluster.add(&["--join", &first]);
@@ -251,7 +251,7 @@ fn refused_start(data: &Path, flags: &[&str]) -> String {
 }
 
 #[test]
-fn a_node_with_a_different_replica_count_can_neither_join_nor_restart() {
+fn a_node_with_a_mismatched_replication_factor_can_neither_join_nor_restart() {
     let words = "has n=3 in the cluster and n=1 on this node; start this node with --n 3";
     let mut cluster = Cluster::of(2, DISK);
     let first = cluster.node(1).http.to_string();

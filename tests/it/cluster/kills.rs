@@ -248,8 +248,8 @@ impl Scenario {
         }
     }
 
-    /// Asserts that every node reads each key from its owner, with at least the last acknowledged
-    /// value.
+    /// Asserts that a read of each key through any node is served by the key's owner, and returns
+    /// the last acknowledged value or a newer one.
     fn assert_all_keys_served(&self) {
         let owners = Owners::of(self.cluster.node(1)).now;
         for node in self.cluster.nodes() {

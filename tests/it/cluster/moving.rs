@@ -90,7 +90,7 @@ impl Drop for Stop<'_> {
 
 /// No command is refused, applied twice or lost while partitions move.
 #[test]
-fn counters_and_keys_stay_exact_while_a_node_joins() {
+fn counters_and_keys_stay_correct_while_a_node_joins() {
     for flags in [MEMORY.to_vec(), [MEMORY, &["--n", "1"]].concat()] {
         let cluster = Cluster::apart(2, &flags);
         fill(cluster.node(1));

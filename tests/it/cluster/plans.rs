@@ -1,4 +1,5 @@
-//! A plan's estimates and warnings, and what waiting for a commit guarantees.
+//! Tests a plan's estimates and warnings, and that the cluster tolerates a node failure as soon as
+//! a commit has finished.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +91,7 @@ fn a_plan_estimates_the_size_and_duration_of_its_transfers() {
 }
 
 #[test]
-fn a_plan_reports_how_many_partitions_have_an_unknown_size_because_their_owner_is_down() {
+fn a_plan_reports_partition_sizes_as_unknown_if_their_owner_is_down() {
     let mut cluster = Cluster::of(3, MEMORY);
     cluster.add(&[]);
     cluster.join(4);
@@ -132,7 +133,7 @@ fn a_plan_warns_of_down_nodes_that_send_or_receive_partitions() {
 }
 
 #[test]
-fn killing_a_node_right_after_a_plan_settles_leaves_a_working_majority() {
+fn a_raft_majority_survives_a_node_crash_right_after_a_commit_finishes() {
     let mut cluster = Cluster::apart(3, MEMORY);
     cluster.join(2);
     cluster.join(3);

@@ -1,5 +1,5 @@
-//! `host recover`: one node continues without a majority, and what happens to the other nodes and
-//! their rows.
+//! Tests `host recover`, which lets one node continue without a Raft majority. Also tests its
+//! effect on the other nodes and their rows.
 
 use tests::{Cluster, arg, eventually, run, text};
 
@@ -95,7 +95,7 @@ fn a_running_majority_adopts_the_map_of_a_force_recovered_node_and_keeps_its_row
 }
 
 #[test]
-fn if_a_force_recovered_node_missed_a_resize_its_peers_exit_and_keep_their_rows() {
+fn peers_exit_and_keep_their_rows_if_a_force_recovered_node_missed_a_resize() {
     let mut cluster = Cluster::of(3, &[DISK, &["--ring-size", "16"]].concat());
     set_and_get_everywhere(&cluster, "k", 60);
     cluster.kill(3);

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use tests::PATIENCE;
 use tests::resp::{Client, Reply};
 
-/// The bounds of the values that a key may hold.
+/// The lowest and highest value that a read of one key may return.
 #[derive(Clone, Copy, Default)]
 struct Register {
     /// The newest value that was acknowledged; 0 for none.

@@ -1,5 +1,5 @@
-//! Resizing the ring of a serving cluster: no reply is wrong, whichever node crashes during the
-//! resize.
+//! Tests resizing the ring under client load. Replies must stay correct even if any node crashes
+//! during the resize.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,14 +25,15 @@ fn seed(node: &Node) {
     }
 }
 
-/// Asserts that every node serves each key exactly once.
+/// Runs [`assert_keys_on`] on every node, for all `KEYS` keys.
 fn assert_all_keys(cluster: &Cluster) {
     for node in cluster.nodes() {
         assert_keys_on(node, KEYS);
     }
 }
 
-/// Asserts that a node serves exactly the first `count` keys, each once.
+/// Asserts that a node has exactly the first `count` keys: `DBSIZE` counts them, `KEYS` lists each
+/// once, and `GET` returns their values.
 fn assert_keys_on(node: &Node, count: usize) {
     let mut client = node.client();
     let keys = i64::try_from(count).expect("the number is in range");
@@ -390,8 +391,8 @@ fn nodes_with_and_without_data_join_a_ring_that_was_doubled_and_halved() {
             (view["ring_size"] == json!(partitions) && view["resize"] == Value::Null).then_some(())
         });
     }
-    // Node 2 joins without data. Node 3 joins with rows that are stored under the partition ids of
-    // a ring that was never resized.
+    // Node 2 joins without data. Node 3 joins with data, and its partition ids differ from the
+    // cluster's because its own ring was never resized.
     let mut client = cluster.node(3).client();
     for n in KEYS..KEYS + 100 {
         assert_eq!(client.run(&format!("SET k{n} v{n}")), Reply::ok());
@@ -466,7 +467,7 @@ fn a_ring_resize_retries_its_store_writes_when_they_fail() {
 }
 
 #[test]
-fn during_a_resize_commands_that_wait_for_rows_from_the_old_ring_time_out() {
+fn commands_time_out_if_a_resize_cannot_copy_their_rows_from_the_old_ring() {
     let flags = [FLAGS, &["--request-timeout", "2s"]].concat();
     let cluster = &mut Cluster::faulty(1, &flags);
     seed(cluster.node(1));
@@ -533,8 +534,8 @@ enum Role {
     Other,
 }
 
-/// Resizes the ring and crashes a node at failpoint `place`, after it has passed that failpoint
-/// `passes` times.
+/// Resizes the ring and crashes a node at the failpoint `place`. The node passes that failpoint
+/// `passes` times before it crashes.
 fn crash_during_resize(role: Role, (from, to): (u16, u16), place: &str, passes: usize) {
     let size = from.to_string();
     let mut cluster = Cluster::faulty(3, &["--sync", "always", "--ring-size", &size]);

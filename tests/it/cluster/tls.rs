@@ -157,7 +157,7 @@ fn a_node_does_not_start_with_another_nodes_certificate() {
 }
 
 #[test]
-fn the_start_error_names_an_invalid_or_missing_tls_file() {
+fn startup_fails_and_reports_the_path_if_a_tls_file_is_invalid_or_missing() {
     for (name, words) in [
         ("ca.pem", "the file contains no certificate"),
         ("node.pem", "the file contains no certificate"),

@@ -176,8 +176,8 @@ fn repair_restores_all_keys_of_a_large_tag_within_the_rate_limit() {
     see_repaired(&cluster, lost);
 }
 
-/// Erases node 3's rows and starts the repair of one of its partitions that had at least `least`
-/// rows. Returns that partition and its former row count.
+/// Erases node 3's rows, then starts repairing one of its partitions. The partition must have had
+/// at least `least` rows. Returns that partition and its former row count.
 fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Value) {
     // Wait until all replicas have their rows, because a write is acknowledged before its third
     // replica has it.

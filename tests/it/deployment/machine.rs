@@ -101,8 +101,8 @@ impl Machine {
             env.iter()
                 .map(|(name, value)| (name, self.localize_word(value))),
         );
-        // Long timeouts keep a loaded test machine from failing commands. A small ring settles
-        // faster.
+        // Use long timeouts, so that commands do not fail on a busy test machine. Use a small ring,
+        // so that handoffs finish sooner.
         command
             .env("VNODE_REQUEST_TIMEOUT", "20s")
             .env("VNODE_COMMAND_BUDGET", "10s");

@@ -58,9 +58,9 @@ fn a_new_guest_project_includes_its_sdk_and_host_build_reports_a_missing_tool() 
     }
 }
 
-/// Creates a project, serves it with `host dev` and runs the project's own tests. Then replaces the
-/// code `counted` with the code `fails` in the file `source`, and checks that the new version is
-/// swapped in.
+/// Creates a project, serves it with `host dev` and runs the project's own tests. Then edits the
+/// file `source`, replacing the snippet `counted` with the snippet `fails`, and checks that the new
+/// version is hot-swapped in.
 ///
 /// `fails` must be one line that prints "about to fail" and raises an exception.
 fn build_test_and_swap(language: &str, test: &[&str], source: &str, [counted, fails]: [&str; 2]) {

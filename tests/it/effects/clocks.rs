@@ -62,7 +62,7 @@ fn await_report(node: &Node, is_reported: bool) {
 }
 
 #[test]
-fn a_member_whose_clock_jumps_or_starts_wrong_uses_its_peers_time() {
+fn a_member_uses_the_time_of_its_peers_if_its_clock_jumps_or_is_wrong_at_startup() {
     let mut cluster = Cluster::of(3, SMALL);
     let distortion = cluster.distort();
     deploy(cluster.node(1), "courier", &[]);
@@ -87,7 +87,7 @@ fn a_member_whose_clock_jumps_or_starts_wrong_uses_its_peers_time() {
 }
 
 #[test]
-fn the_timers_of_a_single_node_recover_from_a_start_with_a_wrong_clock() {
+fn timers_on_a_single_node_work_after_it_restarts_with_a_corrected_clock() {
     let mut cluster = Cluster::of(1, SMALL);
     let distortion = cluster.distort();
     cluster.stop(1);

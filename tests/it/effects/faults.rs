@@ -44,7 +44,7 @@ fn await_transfers(progress: &Progress) {
 }
 
 #[test]
-fn the_total_of_all_wallets_is_exact_after_kills_a_join_a_rollout_and_a_resize() {
+fn the_total_wallet_balance_is_preserved_across_crashes_a_join_a_rollout_and_a_resize() {
     let mut cluster = Cluster::of(3, SMALL);
     cluster.seated();
     for guest in ["wallet", "courier"] {

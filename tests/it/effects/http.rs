@@ -117,7 +117,7 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
 }
 
 #[test]
-fn an_http_effect_is_retried_on_status_409_only_after_its_first_attempt() {
+fn an_http_effect_is_retried_on_status_409_unless_it_was_the_first_attempt() {
     let (url, requests) = endpoint(&[
         "409 First",
         "504 Unknown",
@@ -149,7 +149,7 @@ fn an_http_effect_is_retried_according_to_the_retry_after_header() {
 }
 
 #[test]
-fn a_restore_can_pause_effects_and_keeps_their_idempotency_keys() {
+fn restored_effects_can_start_paused_and_keep_their_idempotency_keys() {
     for mode in MODES {
         let (url, requests) = endpoint(&["200 OK"; 6]);
         let live = couriers(1, &["--consistency", mode, "--allow-http", &url]);

@@ -31,7 +31,7 @@ fn assert_prints(node: &Node, args: &[&str], words: &str) {
 }
 
 #[test]
-fn paused_effects_run_exactly_once_after_a_restart_a_service_removal_and_a_conversion() {
+fn paused_effects_survive_a_restart_a_redeploy_and_a_consistency_change_and_run_once() {
     let mut cluster = Cluster::of(1, SMALL);
     deploy(cluster.node(1), "courier", &["--consistency", "causal"]);
     assert_prints(cluster.node(1), &["effects", "pause", "courier"], "paused");
@@ -59,7 +59,7 @@ fn paused_effects_run_exactly_once_after_a_restart_a_service_removal_and_a_conve
 }
 
 #[test]
-fn purging_a_service_clears_the_setting_that_paused_its_effects() {
+fn effects_are_no_longer_paused_after_a_service_is_purged_and_redeployed() {
     let cluster = couriers(1, &[]);
     let node = cluster.node(1);
     node.must(&["effects", "pause", "courier"]);

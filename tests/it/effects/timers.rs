@@ -1,4 +1,4 @@
-//! Timers are named, repeat, can be cancelled, and are as durable as rows.
+//! Tests named, repeating and cancelled timers, and that timers are as durable as rows.
 
 use tests::{Cluster, eventually};
 

@@ -1,5 +1,5 @@
-//! A blocking command waits until a row with its tag changes. It waits on the node that the client
-//! is connected to, so it does not occupy a vnode.
+//! A blocking command waits until a row changes that has the same tag as the command's key. It
+//! waits on the node that the client is connected to, so it does not occupy a vnode.
 
 use tests::resp::{Client, Reply, line};
 use tests::{Cluster, Node};
@@ -73,7 +73,7 @@ fn a_blocking_command_times_out_and_a_disconnected_waiter_consumes_nothing() {
 }
 
 #[test]
-fn an_idempotency_token_stores_the_final_reply_of_a_blocking_command() {
+fn a_blocking_command_retried_with_its_idempotency_token_returns_the_same_reply() {
     let cluster = couriers(1, &[]);
     let (node, take) = (cluster.node(1), "VNODE.WITH ID t1 -- TAKE k 0");
     let mut client = waiter(node, take);
