@@ -112,7 +112,7 @@ impl Client {
 }
 
 #[test]
-fn redis_cli_curl_and_the_cli_use_tls() {
+fn resp_and_http_clients_connect_over_tls() {
     let (Some(mut redis_cli), Some(mut curl)) = (tool("redis-cli"), tool("curl")) else {
         return;
     };

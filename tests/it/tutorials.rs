@@ -90,7 +90,7 @@ fn rkv_tutorial_forms_a_cluster_and_reads_its_keys_through_every_node() {
         letters.chars().all(|letter| "abc|".contains(letter)),
         "{ring}"
     );
-    // In the tutorial: `Rkv.Service.put` and `get` for the keys k1, k2 and k10.
+    // These commands correspond to the tutorial's calls of `Rkv.Service.put` and `get`.
     let mut second = cluster.node(2).client();
     for (key, value) in [("k1", "v1"), ("k2", "v2"), ("k10", "v10")] {
         assert_eq!(second.run(&format!("PUT {key} {value}")), Reply::ok());

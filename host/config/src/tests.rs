@@ -413,7 +413,10 @@ const INVALID_FILES: &[(&str, &str)] = &[
         "sync_interval = \"5M\"",
         "sync_interval: \"5M\" is not a time from 1ms to 1h: M in \"5M\" means months",
     ),
-    ("log = \"a=b=c\"", "log: \"a=b=c\" is not a valid log filter"),
+    (
+        "log = \"a=b=c\"",
+        "log: \"a=b=c\" is not a valid log filter",
+    ),
     (
         "[limits]\nargs_max = 1",
         "limits.args_max: \"1\" is not a whole number from 2 to 65535",

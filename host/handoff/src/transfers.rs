@@ -475,7 +475,7 @@ impl Transfers {
         }
         let mut going = self.all.iter().filter(|(_, one)| one.sending);
         if going.any(|(other, _)| other.partition == which.partition) {
-            return Err("the receiver cannot accept this partition while it is sending it".into());
+            return Err("the target node is still sending this partition to another node".into());
         }
         let max = usize::from(self.limits().in_max);
         let name = (from.clone(), which);

@@ -146,7 +146,7 @@ pub enum RolloutEvent {
     Reported {
         /// The rollout.
         id: u64,
-        /// The step.
+        /// The number of the rollout step that the node reports on.
         step: u32,
         /// The node.
         node: NodeName,

@@ -270,7 +270,7 @@ fn all_at_once_rollout_has_no_canary_stage() {
 }
 
 #[test]
-fn new_rollout_is_rejected_until_the_previous_one_is_done_and_then_finalizes_it() {
+fn starting_a_rollout_requires_the_previous_rollout_to_be_done_and_finalizes_it() {
     let mut map = cluster(8, &["a"]);
     let at_once = RolloutOptions {
         all_at_once: true,

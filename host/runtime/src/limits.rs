@@ -35,7 +35,7 @@ pub struct Limits {
     /// The thresholds at which a rollout rejects a new guest version.
     pub gate: Thresholds,
     /// How many commands per thousand may give different results in the old and new guest versions
-    /// during a rollout.
+    /// during a rollout. In a guarded rollout, both 0 and 1 (the default) allow none.
     pub divergence_per_mille: u64,
     /// Limit on a new guest version's time per command, as a percentage of the old version's.
     pub time_percent: u64,

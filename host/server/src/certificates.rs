@@ -90,9 +90,9 @@ impl Certificates {
                 Err(error) => {
                     let summary = error.summary();
                     let earlier = self.failures.lock().insert(certificate, error);
-                    // Log only the first of consecutive failures, because every poll retries the
-                    // reload. Errors cannot be deduplicated by their text, which may contain the
-                    // current time.
+                    // Unless SIGHUP forced the reload, log only the first of consecutive failures,
+                    // because every poll retries the reload. Errors cannot be deduplicated by their
+                    // text, which may contain the current time.
                     if force || earlier.is_none() {
                         tracing::warn!(certificate, error = summary, "certificate not reloaded");
                     }

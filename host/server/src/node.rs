@@ -136,7 +136,8 @@ pub enum NodeError {
     },
 }
 
-/// A hint for join errors whose own message suggests no remedy.
+/// A hint for join errors that may be caused by a wrong address. Other errors name their own
+/// remedy.
 fn join_hint(error: &JoinError) -> &'static str {
     match error {
         JoinError::Dial(_) | JoinError::Itself { .. } => {

@@ -23,7 +23,7 @@ pub fn write(path: &Path, text: &str) -> Result<(), StoreError> {
     file.write_all(sealed.as_bytes())
         .map_err(io_error("write", &temporary))?;
     file.sync_all().map_err(io_error("sync", &temporary))?;
-    fs::rename(&temporary, path).map_err(io_error("rename a new file to", path))?;
+    fs::rename(&temporary, path).map_err(io_error("rename a temporary file to", path))?;
     match path.parent() {
         Some(directory) => sync_directory(directory),
         None => Ok(()),

@@ -352,8 +352,9 @@ impl Request {
         true
     }
 
-    /// Attaches `token` to the command. The token is dropped when the command is answered or routed
-    /// again.
+    /// Marks the command as running on another replica than its usual one. The command holds
+    /// `token` until it is answered or routed again, so the reference count shows how many such
+    /// commands are in flight.
     #[doc(hidden)]
     pub fn begin_detour(&mut self, token: Arc<()>) {
         let to = std::mem::replace(&mut self.reply_to, ReplyTo::Nobody);

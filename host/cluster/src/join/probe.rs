@@ -63,7 +63,7 @@ impl Reply {
 /// The results of one round of probes. The prober's own addresses are left out.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// Results for the seeds, the addresses that were known at the start of the round.
+    /// Results for the seeds, which are the `--join` addresses.
     pub seeds: Vec<Result<Reply, JoinError>>,
     /// Results for the addresses that other nodes supplied.
     pub referred: Vec<Result<Reply, JoinError>>,

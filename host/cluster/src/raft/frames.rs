@@ -99,7 +99,7 @@ impl Frames {
         file.write_all(&bytes)
             .map_err(io_error("write", &temporary))?;
         file.sync_all().map_err(io_error("sync", &temporary))?;
-        fs::rename(&temporary, path).map_err(io_error("rename a new file to", path))?;
+        fs::rename(&temporary, path).map_err(io_error("rename a temporary file to", path))?;
         if let Some(directory) = path.parent() {
             sync_directory(directory)?;
         }

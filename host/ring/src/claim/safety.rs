@@ -32,8 +32,8 @@ pub struct Spread {
     /// The preference lists that span fewer than `wanted` nodes or locations. Each is identified by
     /// its first partition, in ring order.
     pub bad: Vec<u16>,
-    /// A lower bound on the length of `bad`, however partitions are assigned to these nodes. It
-    /// assumes that no node gets more than twice its weighted share to balance the locations.
+    /// A lower bound on the length of `bad` for any assignment of partitions to these nodes. The
+    /// bound assumes that no node gets more than twice its weighted share.
     pub unavoidable: usize,
     /// The number of preference lists that would be unsafe if one node or location failed, in the
     /// worst case. The next partition's owner is assumed to be the fallback. A list counts as

@@ -270,7 +270,8 @@ impl Executor {
         }
     }
 
-    /// Answers `stale` if the command came over a link of this executor, and returns it otherwise.
+    /// If a peer sent the command over one of this executor's links, replies `stale` to that peer.
+    /// Otherwise gives the command back to the caller.
     pub(crate) fn answer_stale(&mut self, request: Box<Request>) -> Option<Box<Request>> {
         match *request.reply_to.sender() {
             ReplyTo::Peer { executor, link, id } if usize::from(executor) == self.index => {

@@ -106,7 +106,8 @@ pub(super) fn at_start(
     services
 }
 
-/// Waits until each service of the cluster is installed on this node or has failed to install.
+/// Waits until each service of the cluster is installed on this node or has failed to install, but
+/// at most for `INSTALL_WITHIN`.
 pub(super) async fn await_installed(node: &Shared) {
     let (runtime, deadline) = (node.runtime(), Instant::now() + INSTALL_WITHIN);
     // Also wait for the view to reach this epoch, because the view lags behind a cluster map that

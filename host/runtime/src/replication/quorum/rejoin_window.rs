@@ -24,7 +24,7 @@ pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 pub(super) struct RejoinWindow(BTreeMap<NodeName, Instant>);
 
 impl RejoinWindow {
-    /// The initial window, which includes this node if it is returning to a cluster.
+    /// The state at startup. If this node is returning to a cluster, it counts as just rejoined.
     pub(super) fn at_start(view: &View) -> RejoinWindow {
         let mut window = RejoinWindow::default();
         if is_returning(view) {
