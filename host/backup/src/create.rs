@@ -85,8 +85,8 @@ pub fn create(
         shortfalls: shortfalls.into_iter().collect(),
     };
     let version = match !senders.is_empty() && cluster.is_at_level_3()? {
-        true => crate::format::LEVEL_3_VERSION,
-        false => crate::format::VERSION,
+        true => format::LEVEL_3_VERSION,
+        false => format::VERSION,
     };
     repository.finish(&manifest, version)?;
     Ok(manifest)
