@@ -138,7 +138,8 @@ impl HealthReport {
                 "no claimant (Raft leader) is known: cluster changes are blocked, but causal \
                  services still serve commands",
                 "start the voters that are down: a majority has to be up; if the majority is \
-                 permanently lost, stop a surviving node and run `host recover --data DIR`",
+                 permanently lost, stop the survivor with the highest epoch in `host cluster \
+                 status --format json`, and run `host recover --data DIR --force` on it",
             ));
         }
         problems.extend(strong::problems(&view));
@@ -297,12 +298,12 @@ pub(crate) fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Prob
 fn membership_lost() -> Problem {
     Problem::new(
         "membership_lost",
-        "another cluster counts this node as a member, but the data directory has no record of \
+        "a cluster counts this node as a member, but the data directory has no record of \
          that: the directory was emptied, is not mounted, or is a copy from before the other \
          members joined",
-        "restart the node on its old data directory, or restart it with --join to rejoin and copy \
-         its data from other replicas; if that cluster is gone for good, delete the file `<data \
-         directory>.member`",
+        "restart the node on its old data directory, or rejoin with --join or `host cluster join \
+         ADDR` to copy its data from other replicas; if that cluster is gone for good, delete the \
+         `.member` file next to the data directory",
     )
     .stopping(true)
 }
@@ -325,7 +326,7 @@ fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
 fn describe_fallbacks(view: &View, member: &NodeName) -> String {
     let partitions = view.ring().partitions_of(member).count();
     let dead = match view.map().is_dead(member) {
-        true => "; the node counts as dead, so other nodes are rebuilding its replicas",
+        true => "; the node counts as dead, so other nodes take over its replicas",
         false => "",
     };
     format!("{partitions} partitions are on fallbacks{dead}")

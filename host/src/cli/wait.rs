@@ -137,8 +137,8 @@ impl Goal {
         match self {
             Goal::Ready => "`host status` shows the node's problems",
             Goal::Settled => {
-                "run `host transfers` to see why transfers are delayed, or `host cluster wait` to \
-                 keep waiting"
+                "see `host status` and `host transfers` for the cause, or run `host cluster wait` \
+                 to keep waiting"
             }
         }
     }

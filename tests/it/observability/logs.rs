@@ -74,7 +74,7 @@ fn logs_follow_shows_each_line_of_every_node_once_across_a_restart() {
             lost = logged;
             cluster.stop(2);
             let partial = cluster.node(1).must(&["logs", "hostile"]);
-            for words in ["node2@test does not answer", "INFO  first", "WARN  third"] {
+            for words in ["node2@test did not respond", "INFO  first", "WARN  third"] {
                 assert!(partial.contains(words), "{partial}");
             }
             cluster.restart(2);

@@ -65,7 +65,7 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
             ),
         ),
     };
-    let wait = || "do not stop another node until `host cluster wait` returns".into();
+    let wait = || "do not stop another node until this problem has cleared".into();
     Some(Problem::new(
         code,
         text,

@@ -17,7 +17,7 @@ pub(super) fn problems(view: &View) -> Vec<Problem> {
                 format!(
                     "{count} of {total} ranges of {name} have fewer in-sync copies than they should"
                 ),
-                "do not stop another node until `host cluster wait` returns",
+                "do not stop another node until this problem has cleared",
             ),
             (count, _) => Problem::new(
                 "ranges_unavailable",

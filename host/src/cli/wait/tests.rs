@@ -158,7 +158,7 @@ fn cluster_wait_timeout_error_names_the_unmet_conditions() {
     assert_eq!(
         render(&error),
         "error: not settled within 0s: 12 of 64 partitions are still moving: a -> b 12\n  next: \
-         run `host transfers` to see why transfers are delayed, or `host cluster wait` to keep \
+         see `host status` and `host transfers` for the cause, or run `host cluster wait` to keep \
          waiting"
     );
     let node = FakeNode::with(&[cluster(false, VALID), moves(&[])]);
