@@ -119,7 +119,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Ranges of {{ $labels.service }} have fewer in-sync copies than they should.
-          description: Stop no other node until `host cluster wait` returns.
+          description: Stop no other node until this alert has cleared.
 
       - alert: VnodeGuestTraps
         expr: sum by (job, service) (rate(vnode_guest_traps_total[5m])) > 0

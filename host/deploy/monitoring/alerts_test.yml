@@ -275,7 +275,7 @@ tests:
           - exp_labels: {job: vnode, service: kv, severity: warning}
             exp_annotations:
               summary: Ranges of kv have fewer in-sync copies than they should.
-              description: Stop no other node until `host cluster wait` returns.
+              description: Stop no other node until this alert has cleared.
 
   - interval: 1m
     input_series:

@@ -116,7 +116,7 @@ fn a_version_that_writes_different_values_is_stopped_at_the_canaries() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-stray");
     let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
-    assert!(why.contains(" = 1001, the old version "), "{why}");
+    assert!(why.contains(" = 1001 and the old version "), "{why}");
     serves_as_before(&cluster);
 }
 

@@ -234,7 +234,7 @@ fn an_invalid_service_deploy_or_setting_is_refused_and_changes_nothing() {
         ("deploy kv --as KV".into(), "already has a service named kv"),
         ("deploy kv --as a/b".into(), "a/b"),
         ("deploy kv --as vnode".into(), "vnode"),
-        ("deploy kv --as x --n 9".into(), "1 to 8 replicas"),
+        ("deploy kv --as x --n 9".into(), "must be from 1 to 8"),
         ("deploy kv --as x --n 2 --w 3".into(), "w=3"),
         ("deploy kv --as x --set novalue".into(), "KEY=VALUE"),
         (

@@ -287,7 +287,7 @@ fn shadow_runs_are_validated_and_end_when_they_time_out_or_a_rollout_starts() {
         });
         node.refuses(
             &["guest", "shadow", &two],
-            &["version 2.0.0 is tried already"],
+            &["version 2.0.0 is already running as a shadow"],
         );
         node.must(&["guest", "upgrade", &two, "--soak", "1h"]);
         first.join().expect("the CLI thread does not panic");
