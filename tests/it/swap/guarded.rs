@@ -227,6 +227,6 @@ fn depending_on_hash_map_order_causes_a_host_check_warning_but_no_rollback() {
         (rollout(node)["guard"] == "lifted").then_some(())
     });
     let report = tests::text(&tests::run(&["check", &quirks]));
-    assert_contains(&report, "POST looks like HTTP");
+    assert_contains(&report, "POST looks like an HTTP request");
     assert_contains(&report, "hash map iteration order");
 }

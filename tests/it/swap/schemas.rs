@@ -71,7 +71,7 @@ fn values_are_migrated_on_read_and_rewritten_once_the_rollout_is_finalized() {
         .for_each(|load_client| load_client.await_progress(100));
     node.refuses(
         &["guest", "upgrade", &guest("clerk"), "--service", "clerk"],
-        &["they have schema 2, but it reads only up to schema 1"],
+        &["reads schemas up to 1, but stored values have schema 2"],
     );
     let counted = 7 * KEYS as i64 + 2;
     client.run(&format!("ADD all-{counted} -{counted}"));
