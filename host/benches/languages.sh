@@ -60,9 +60,9 @@ printf "$row" guest 'PSS MiB' 'RSS MiB' INCR COUNT 'INCR P16' 'COUNT P16'
 for file in "$@"; do
     name=$(basename "$file" .wasm)
     # The second start finds the compiled guest, so that the compiler's memory is not counted.
-    start_node "$name" --vnode "$file"
+    start_node "node-$name" --vnode "$file"
     stop "$node_pid"
-    start_node "$name" --vnode "$file"
+    start_node "node-$name" --vnode "$file"
     [ "$(redis-cli -p "$node_port" INCR first)" = 1 ] || fail "$file does not count"
     rates=()
     for pipeline in 1 16; do
