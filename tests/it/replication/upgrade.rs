@@ -293,7 +293,7 @@ fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
 fn the_second_release_refuses_a_backup_whose_timers_need_feature_level_3() {
     let (release, folder) = (Release::second(), tempfile::tempdir().unwrap());
     let source = crate::effects::couriers(1, &[]);
-    let timer = "TIMER k t 3600000 0 TIMER k t 0 0";
+    let timer = "TIMER k t 3600000 0 TIMER k t 0 0 HOOK k url";
     assert_eq!(source.node(1).client().run(timer), Reply::ok());
     let at = folder.path().to_str().unwrap();
     source.node(1).must(&["backup", "create", at]);
