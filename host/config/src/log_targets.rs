@@ -1,5 +1,4 @@
-//! Translates the module names of release 0.1.0 in log filters to the current log targets. In that
-//! release, the host was a single crate.
+//! Translates the module names of earlier releases in log filters to the current log targets.
 
 /// Maps each module of release 0.1.0's `vnode_host` crate to the log targets that its code uses
 /// now.
@@ -28,9 +27,12 @@ const MOVED: [(&str, &[&str]); 12] = [
     ("wasm", &["vnode_wasm", "vnode_replica"]),
 ];
 
-/// Extends a log filter so that the module names of release 0.1.0 still work. For each directive
-/// that names such a module, it adds directives for the current log targets. Naming a submodule
-/// selects the whole module.
+/// Maps log targets of release 0.1.1 whose modules have been renamed to their current names.
+const RENAMED: [(&str, &str); 1] = [("vnode_cluster::keeper", "vnode_cluster::reconnect")];
+
+/// Extends a log filter so that the module names of earlier releases still work. For each directive
+/// that names such a module, it adds directives for the current log targets. Naming a submodule of
+/// `vnode_host` selects the whole module.
 pub fn expand_log_targets(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {
@@ -48,6 +50,8 @@ pub fn expand_log_targets(filter: &str) -> String {
                     .map(|new| format!("{new}{rest}")),
             );
         }
+        let renamed = RENAMED.iter().filter(|(old, _)| target == *old);
+        directives.extend(renamed.map(|(_, new)| format!("{new}{rest}")));
         directives.push(directive.to_owned());
     }
     directives.join(",")
@@ -70,5 +74,13 @@ mod tests {
         );
         assert!(!all.contains("vnode_cluster"), "{all}");
         assert_eq!(expand("info,vnode_cluster=off"), "info,vnode_cluster=off");
+    }
+
+    #[test]
+    fn the_old_name_of_a_renamed_module_selects_its_new_name() {
+        assert_eq!(
+            expand("vnode_cluster::keeper=debug"),
+            "vnode_cluster::reconnect=debug,vnode_cluster::keeper=debug"
+        );
     }
 }
