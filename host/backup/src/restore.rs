@@ -95,6 +95,9 @@ fn check_level(
     repository: &Repository,
     manifest: &Manifest,
 ) -> Result<(), Error> {
+    if !manifest.services.iter().any(|one| one.definition.has_tasks) {
+        return Ok(());
+    }
     let (_, version) = repository.versioned_manifest(&manifest.id)?;
     if version < LEVEL_3_VERSION || cluster.is_at_level_3()? {
         return Ok(());

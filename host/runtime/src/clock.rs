@@ -87,22 +87,17 @@ impl Clock {
 
     /// Waits until [`Clock::is_trusted`].
     pub(crate) async fn trusted(&self) {
-        drop(
-            self.basis
-                .subscribe()
-                .wait_for(|basis| basis.is_trusted())
-                .await,
-        );
+        self.wait_until(Basis::is_trusted).await;
     }
 
     /// Waits until [`Clock::is_verified`].
     pub(crate) async fn verified(&self) {
-        drop(
-            self.basis
-                .subscribe()
-                .wait_for(|basis| basis.is_verified())
-                .await,
-        );
+        self.wait_until(Basis::is_verified).await;
+    }
+
+    async fn wait_until(&self, is_enough: fn(Basis) -> bool) {
+        let mut changes = self.basis.subscribe();
+        drop(changes.wait_for(|basis| is_enough(*basis)).await);
     }
 }
 

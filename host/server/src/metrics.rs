@@ -553,25 +553,19 @@ pub fn classic(text: &str) -> String {
 
 /// Resident memory of this process in bytes; 0 if the system does not report it.
 pub fn resident_bytes() -> u64 {
-    let pages = std::fs::read_to_string("/proc/self/statm")
-        .ok()
-        .and_then(|statm| statm.split(' ').nth(1)?.parse::<u64>().ok())
-        .unwrap_or(0);
-    pages * rustix::param::page_size() as u64
+    status_bytes("VmRSS:").unwrap_or(0)
 }
 
 /// Peak resident memory of this process in bytes; 0 if the system does not report it.
 pub fn peak_bytes() -> u64 {
-    let kilobytes = std::fs::read_to_string("/proc/self/status")
-        .ok()
-        .and_then(|status| {
-            let line = status
-                .lines()
-                .find_map(|line| line.strip_prefix("VmHWM:"))?;
-            line.trim().strip_suffix(" kB")?.parse::<u64>().ok()
-        })
-        .unwrap_or(0);
-    kilobytes * 1024
+    status_bytes("VmHWM:").unwrap_or(0)
+}
+
+/// Reads a memory size from `/proc/self/status`.
+fn status_bytes(field: &str) -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix(field))?;
+    Some(size.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ pub(super) fn grouped_settings() -> Vec<&'static Setting> {
 pub(super) fn shorten(command: clap::Command) -> clap::Command {
     command.mut_args(|arg| {
         let key = arg.get_id().as_str();
-        let is_rare = !COMMON.contains(&key) && SETTINGS.iter().any(|setting| setting.key == key);
+        let is_rare = !COMMON.contains(&key) && vnode_config::setting(key).is_some();
         if is_rare { arg.hide(true) } else { arg }
     })
 }
