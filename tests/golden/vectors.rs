@@ -2,7 +2,7 @@
 //! unit tests of each crate include this file by path.
 //!
 //! A vector is one line: `kind hex [json]`. Released vectors never change; see
-//! host/docs/guides/upgrading.md for how to extend a format.
+//! host/docs/internals/formats.md for how to extend a format.
 
 #![allow(dead_code, reason = "each crate uses a part")]
 

@@ -1,7 +1,7 @@
 """Turns rustdoc's JSON into a test that compiles only while a release's public API exists.
 
 Usage: record_api.py VERSION CRATE.json... > host/tests/released_api/FILE.rs
-host/docs/guides/upgrading.md has the command that makes the JSON.
+host/docs/internals/formats.md has the command that makes the JSON.
 """
 
 import json
