@@ -76,7 +76,23 @@ pub async fn execute_once(
     command: WithOptions,
     token: Option<Token>,
 ) -> (Reply, Vec<Step>) {
-    execute_for(runtime, command, token, (Client::default(), || false)).await
+    execute_on(runtime, None, command, token).await
+}
+
+/// Like [`execute_once`]. If the calling task runs on an executor, `executor` is its index, and the
+/// command's requests stay on that thread.
+#[doc(hidden)]
+pub async fn execute_on(
+    runtime: &Arc<Runtime>,
+    executor: Option<usize>,
+    command: WithOptions,
+    token: Option<Token>,
+) -> (Reply, Vec<Step>) {
+    let client = Client {
+        executor,
+        is_slot_aware: false,
+    };
+    execute_for(runtime, command, token, (client, || false)).await
 }
 
 /// Like [`execute_once`], for a RESP client. A blocked command stops waiting once `has_left`
