@@ -1,5 +1,6 @@
 //! Command output: the writer, the requested format, and colours.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -13,28 +14,11 @@ use crate::text;
 /// The default timeout for a node's response.
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A terminal text style, such as bold.
-///
-/// Styled text holds a Unicode noncharacter as a placeholder for the style's ANSI escape sequence.
-/// Printing first escapes all control characters, which are untrusted, and only the placeholders
-/// become ANSI sequences.
-#[derive(Clone, Copy)]
-struct Style {
-    mark: char,
-    sequence: &'static str,
-}
-
-impl Style {
-    const PLAIN: Style = Style::new('\u{fdd0}', "\u{1b}[0m");
-    const BOLD: Style = Style::new('\u{fdd1}', "\u{1b}[1m");
-    const RED: Style = Style::new('\u{fdd2}', "\u{1b}[31m");
-    const GREEN: Style = Style::new('\u{fdd3}', "\u{1b}[32m");
-    const ALL: [Style; 4] = [Style::PLAIN, Style::BOLD, Style::RED, Style::GREEN];
-
-    const fn new(mark: char, sequence: &'static str) -> Style {
-        Style { mark, sequence }
-    }
-}
+/// The ANSI codes of the text styles.
+const PLAIN: u8 = 0;
+const BOLD: u8 = 1;
+const RED: u8 = 31;
+const GREEN: u8 = 32;
 
 /// The output stream and global options that every command uses.
 pub struct Session<'a> {
@@ -42,18 +26,23 @@ pub struct Session<'a> {
     pub out: &'a mut dyn Write,
     global: &'a Global,
     ca_file: Option<&'a Path>,
-    colours: bool,
+    /// Stands for the start of an ANSI sequence in styled text, until [`Session::print`] has
+    /// escaped the text's control characters. It is random and never printed, so users' text cannot
+    /// contain it. `None` if the output has no colours.
+    style_mark: Option<String>,
     live: bool,
 }
 
 impl<'a> Session<'a> {
     /// A session that prints to `out`.
     pub fn new(global: &'a Global, out: &'a mut dyn Write) -> Self {
+        let has_colours = colours(global.color) && global.format != Format::Json;
+        let random_mark = || format!("<{:016x}>", RandomState::new().hash_one(()));
         Self {
             out,
             global,
             ca_file: None,
-            colours: colours(global.color),
+            style_mark: has_colours.then(random_mark),
             live: global.color != Color::Never && !dumb() && std::io::stdout().is_terminal(),
         }
     }
@@ -98,10 +87,8 @@ impl<'a> Session<'a> {
     /// session added to the text are still applied.
     pub(super) fn print(&mut self, text: &str) -> anyhow::Result<()> {
         let mut shown = text::escape(text);
-        for Style { mark, sequence } in Style::ALL {
-            if self.colours && !self.wants_json() && shown.contains(mark) {
-                shown = shown.replace(mark, sequence).into();
-            }
+        if let Some(mark) = &self.style_mark {
+            shown = shown.replace(mark, "\x1b[").into();
         }
         Ok(self.out.write_all(shown.as_bytes())?)
     }
@@ -119,24 +106,23 @@ impl<'a> Session<'a> {
 
     /// Styles text as a success (green).
     pub(super) fn good(&self, text: &str) -> String {
-        self.painted(Style::GREEN, text)
+        self.painted(GREEN, text)
     }
 
     /// Styles text as a problem (red).
     pub(super) fn bad(&self, text: &str) -> String {
-        self.painted(Style::RED, text)
+        self.painted(RED, text)
     }
 
     /// Styles text as bold.
     pub(super) fn strong(&self, text: &str) -> String {
-        self.painted(Style::BOLD, text)
+        self.painted(BOLD, text)
     }
 
-    fn painted(&self, style: Style, text: &str) -> String {
-        if self.colours && !self.wants_json() {
-            format!("{}{text}{}", style.mark, Style::PLAIN.mark)
-        } else {
-            text.to_owned()
+    fn painted(&self, style: u8, text: &str) -> String {
+        match &self.style_mark {
+            Some(mark) => format!("{mark}{style}m{text}{mark}{PLAIN}m"),
+            None => text.to_owned(),
         }
     }
 }
@@ -178,5 +164,16 @@ mod tests {
         let mut session = Session::new(&cli.global, &mut out);
         session.print(&session.bad("\x1b[32mok")).unwrap();
         assert_eq!(out, b"\x1b[31m\\u001b[32mok\x1b[0m");
+    }
+
+    #[test]
+    fn users_text_cannot_imitate_a_style() {
+        let cli = Cli::parse_from(["host", "--color", "always"]);
+        let imitation = Session::new(&cli.global, &mut Vec::new()).bad("\u{fdd2}red\u{fdd0}");
+        let mut out = Vec::new();
+        Session::new(&cli.global, &mut out)
+            .print(&imitation)
+            .unwrap();
+        assert_eq!(out, imitation.as_bytes());
     }
 }
