@@ -238,6 +238,7 @@ impl HealthReport {
             problems.push(Problem::new("service_missing", text, hint).about(&service));
         }
         problems.extend(clocks::own_problem(&self.runtime));
+        problems.extend(self.clocks.unverified(&self.runtime.clock, view));
         problems.extend(effects::failing(&self.runtime, view));
         if let Some(certificates) = self.certificates.get() {
             problems.extend(certificates.problems(self.runtime.clock.now_ms()));

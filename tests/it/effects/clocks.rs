@@ -102,3 +102,23 @@ fn timers_on_a_single_node_work_after_it_restarts_with_a_corrected_clock() {
     cluster.restart(1);
     assert_unharmed(cluster.node(1));
 }
+
+#[test]
+fn status_reports_that_expired_rows_are_kept_until_a_majority_of_clocks_agrees() {
+    let mut cluster = Cluster::of(2, SMALL);
+    let distortion = cluster.distort();
+    cluster.stop(1);
+    cluster.stop(2);
+    distortion.shift_clock(2, YEAR);
+    cluster.restart(1);
+    cluster.restart(2);
+    let await_unverified = |is_reported: bool| {
+        eventually("clock_unverified to appear in or leave the status", || {
+            let problems = cluster.node(1).json("/v1/status")["problems"].to_string();
+            (problems.contains("clock_unverified") == is_reported).then_some(())
+        });
+    };
+    await_unverified(true);
+    distortion.shift_clock(2, 0);
+    await_unverified(false);
+}

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Instant, sleep};
 use vnode_ring::{MemberStatus, NodeName, View};
-use vnode_runtime::clock::ClockReport;
+use vnode_runtime::clock::{Clock, ClockReport};
 use vnode_runtime::peer::rpc::extension::Extension;
 use vnode_runtime::peer::rpc::observe::Observe;
 use vnode_runtime::{Runtime, join_all};
@@ -81,6 +81,21 @@ impl PeerClocks {
                 "synchronize the clocks with NTP; until then nodes use the time of the majority",
             )
             .about(node.as_str())
+        })
+    }
+
+    /// Reports a problem if no majority of the clocks confirms this node's time. Every node starts
+    /// in that state, so it counts only once a clock differs or the node has stopped waiting.
+    pub(super) fn unverified(&self, clock: &Clock, view: &View) -> Option<Problem> {
+        let is_lasting = || clock.is_trusted() || self.problems(view).next().is_some();
+        (!clock.is_verified() && is_lasting()).then(|| {
+            Problem::new(
+                "clock_unverified",
+                "no majority of the members' clocks agrees on the time, so this node frees no \
+                 expired rows and no tombstones",
+                "synchronize the clocks with NTP and start the members that are down, until more \
+                 than half of all members agree within 2 s",
+            )
         })
     }
 }
