@@ -24,7 +24,7 @@ use self::proposing::{JOIN_BYTES_MAX, too_long};
 use crate::events::Feed;
 use crate::features::FeatureStore;
 use crate::hello::{self, DialError, Me};
-use crate::join::{JoinCredentials, NotAdmitted};
+use crate::join::{JoinCredentials, NotAdmitted, OrphanState};
 use crate::join::{LostVoter, OtherReplicas, Relocations};
 use crate::peers::{PeerError, Peers};
 use crate::raft::memory::{self, Memory};
@@ -155,14 +155,7 @@ pub struct Cluster {
     pub(crate) rng: Mutex<SmallRng>,
     /// Set when the node's pending join has been cancelled.
     pub(crate) gives_up: AtomicBool,
-    /// See [`Cluster::is_orphaned`].
-    pub(crate) orphaned: AtomicBool,
-    /// A cluster that still treats this node as a member, although this node has no record of that
-    /// membership. Set when a member of that cluster connects to this node.
-    pub(crate) orphaned_by: watch::Sender<Option<ClusterId>>,
-    /// Set if the [`MemberFile`](crate::join::MemberFile) shows that this node was a cluster member
-    /// and has lost its data directory.
-    pub(crate) lost_membership: AtomicBool,
+    pub(crate) orphan: OrphanState,
     memory: Arc<Mutex<Memory>>,
     /// See [`Cluster::is_restored_and_alone`].
     restored_and_alone: AtomicBool,
@@ -241,9 +234,7 @@ impl Cluster {
             join_credentials: Mutex::default(),
             rng: Mutex::new(rng),
             gives_up: AtomicBool::new(false),
-            orphaned: AtomicBool::new(false),
-            orphaned_by: watch::Sender::new(None),
-            lost_membership: AtomicBool::new(false),
+            orphan: OrphanState::default(),
             memory,
             restored_and_alone: AtomicBool::new(false),
             relocations: Arc::default(),

@@ -31,6 +31,7 @@ pub use self::admission::{JoinCredentials, NotAdmitted};
 pub use self::discovery::{Decision, Discovery, Target};
 #[doc(hidden)]
 pub use self::member_file::MemberFile;
+pub(crate) use self::orphan::OrphanState;
 pub(crate) use self::probe::Introduction;
 pub use self::probe::{Prober, Reply, Survey};
 pub(crate) use self::relocation::Relocations;
@@ -522,8 +523,7 @@ impl Cluster {
         })?;
         self.consensus().stop().await;
         self.me.set_cluster(Some(id));
-        self.orphaned.store(false, Ordering::Relaxed);
-        self.lost_membership.store(false, Ordering::Relaxed);
+        self.orphan.clear();
         for (node, member) in about.map.members() {
             self.peers.set_address(node, &member.card.addresses.peer);
         }

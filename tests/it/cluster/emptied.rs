@@ -334,3 +334,16 @@ fn an_interrupted_replacement_of_a_wiped_node_resumes_during_a_ring_resize() {
     settle(&mut cluster);
     get_everywhere(&cluster, "k", KEYS);
 }
+
+#[test]
+fn a_restored_node_that_reaches_no_member_logs_why_it_refuses_commands() {
+    let mut cluster = Cluster::of(2, &[]);
+    cluster.seated();
+    cluster.stop(2);
+    cluster.stop(1);
+    cluster.restart_with(1, &["--assume-restored"]);
+    assert!(cluster.node(1).client().run("GET k").is_error("LOADING"));
+    let node = cluster.take(1);
+    let log = node.banner.clone() + &node.terminate().printed;
+    assert!(log.contains("refusing commands until another"), "{log}");
+}

@@ -63,7 +63,17 @@ impl Cluster {
         let result = change(&mut memory);
         memory.settle(&own);
         let is_alone = memory.is_restored_and_alone();
-        self.restored_and_alone.store(is_alone, Ordering::Relaxed);
+        match (
+            self.restored_and_alone.swap(is_alone, Ordering::Relaxed),
+            is_alone,
+        ) {
+            (false, true) => tracing::warn!(
+                "the data directory was restored from an older copy; refusing commands until \
+                 another member answers, see `host status`"
+            ),
+            (true, false) => tracing::info!("this restored node has stopped refusing commands"),
+            _ => {}
+        }
         result
     }
 

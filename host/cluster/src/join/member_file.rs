@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use std::{fs, io};
 
 use vnode_ring::{ClusterId, ClusterMap, NodeName};
 
+use super::orphan::Evidence;
 use super::remote::{ABOUT_TIMEOUT, RemoteNode};
 use crate::cluster::Cluster;
 use crate::rpc::{Answer, ControlRequest};
@@ -125,24 +125,24 @@ impl MemberFile {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let (mut maps, mut callers) = (self.cluster.maps(), self.cluster.orphaned_by.subscribe());
+        let (mut maps, mut orphan) = (self.cluster.maps(), self.cluster.orphan.subscribe());
         let mut stored = Content::read(&self.path);
         loop {
-            let (map, caller) = (
+            let (map, evidence) = (
                 maps.borrow_and_update().clone(),
-                *callers.borrow_and_update(),
+                *orphan.borrow_and_update(),
             );
             let node = &self.cluster.name;
-            let now = match caller.filter(|_| self.cluster.is_orphaned()) {
+            let now = match evidence {
                 // Store the id of the cluster that dialled this node, so that the node keeps
                 // refusing commands after a restart.
-                Some(cluster) => Some(Content {
+                Some(Evidence::Call(cluster)) => Some(Content {
                     cluster,
                     node: node.clone(),
                     epoch: 0,
                     others: BTreeMap::new(),
                 }),
-                None => map.and_then(|map| Content::of(&map, node)),
+                _ => map.and_then(|map| Content::of(&map, node)),
             };
             if now.as_ref().map(Content::members) != stored.as_ref().map(Content::members) {
                 stored = self.store(now).await;
@@ -150,7 +150,7 @@ impl MemberFile {
             // Errors can be ignored, because both channels stay open as long as the cluster exists.
             tokio::select! {
                 _ = maps.changed() => {}
-                _ = callers.changed() => {}
+                _ = orphan.changed() => {}
             }
         }
     }
@@ -181,7 +181,7 @@ impl MemberFile {
     }
 
     /// Checks for a lost membership: one that the member file records but the data directory does
-    /// not. Returns the file's contents in that case, and sets or clears `lost_membership`.
+    /// not. Returns the file's contents in that case, and updates the node's orphan state.
     fn check(&self) -> Option<Content> {
         let cluster = &self.cluster;
         let is_lost = |content: &Content| {
@@ -202,9 +202,7 @@ impl MemberFile {
                 && !self.remove_if_all_emptied(content)
         };
         let lost = Content::read(&self.path).filter(is_lost);
-        cluster
-            .lost_membership
-            .store(lost.is_some(), Ordering::Relaxed);
+        cluster.orphan.note_member_file(lost.is_some());
         lost
     }
 

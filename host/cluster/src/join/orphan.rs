@@ -5,9 +5,10 @@
 //! cluster, but it has none of the data, and no other node would see writes made to it. The [member
 //! file](super::member_file) lets the node detect this before any peer dials.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use vnode_ring::ClusterId;
 
@@ -15,12 +16,65 @@ use crate::cluster::Cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How a node knows that it is an orphan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Evidence {
+    /// The member file names a cluster of which the data directory has no record.
+    MemberFile,
+    /// A member of this cluster has dialled the node. Deleting the member file does not undo this.
+    Call(ClusterId),
+}
+
+/// Whether this node is an orphan, and why.
+#[derive(Default)]
+pub(crate) struct OrphanState {
+    evidence: watch::Sender<Option<Evidence>>,
+    /// Whether there is evidence. Every command reads this, so it must take no lock.
+    is_orphaned: AtomicBool,
+}
+
+impl OrphanState {
+    pub(super) fn subscribe(&self) -> watch::Receiver<Option<Evidence>> {
+        self.evidence.subscribe()
+    }
+
+    /// Records whether the member file shows a lost membership.
+    pub(super) fn note_member_file(&self, is_lost: bool) {
+        self.update(|known| match known {
+            Some(Evidence::Call(_)) => known,
+            _ => is_lost.then_some(Evidence::MemberFile),
+        });
+    }
+
+    /// Records an unexpected call from cluster `caller`. Returns whether it is the first.
+    fn note_call(&self, caller: ClusterId) -> bool {
+        self.update(|known| match known {
+            Some(Evidence::Call(_)) => known,
+            _ => Some(Evidence::Call(caller)),
+        })
+    }
+
+    /// Forgets all evidence, because the node has joined a cluster.
+    pub(super) fn clear(&self) {
+        self.update(|_| None);
+    }
+
+    /// Returns whether the evidence has changed.
+    fn update(&self, next: impl FnOnce(Option<Evidence>) -> Option<Evidence>) -> bool {
+        self.evidence.send_if_modified(|evidence| {
+            let next = next(*evidence);
+            self.is_orphaned.store(next.is_some(), Ordering::Relaxed);
+            std::mem::replace(evidence, next) != next
+        })
+    }
+}
+
 impl Cluster {
     /// Whether another cluster counts this node as a member and the node has no record of that. The
     /// state lasts until the node joins a cluster or restarts.
     #[inline]
     pub fn is_orphaned(&self) -> bool {
-        self.orphaned.load(Ordering::Relaxed) || self.lost_membership.load(Ordering::Relaxed)
+        self.orphan.is_orphaned.load(Ordering::Relaxed)
     }
 
     /// Waits up to `period` to see whether a member of a former cluster dials this node, which
@@ -40,13 +94,36 @@ impl Cluster {
             return;
         };
         let was_removed = self.standing().now().rows_from.contains(&caller);
-        if self.is_standalone() && !was_removed && !self.orphaned.swap(true, Ordering::Relaxed) {
-            self.orphaned_by.send_replace(Some(caller));
+        if self.is_standalone() && !was_removed && self.orphan.note_call(caller) {
             tracing::error!(
                 cluster = %caller,
                 "another cluster counts this node as a member, but its data directory has no record \
                  of that; refusing commands, see `host status`"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleting_the_member_file_ends_the_orphan_state_unless_a_member_has_called() {
+        let state = OrphanState::default();
+        let is_orphaned = || state.is_orphaned.load(Ordering::Relaxed);
+        for is_lost in [true, false] {
+            state.note_member_file(is_lost);
+            assert_eq!(is_orphaned(), is_lost);
+        }
+        assert!(state.note_call(ClusterId([1; 16])) && !state.note_call(ClusterId([2; 16])));
+        state.note_member_file(false);
+        assert!(is_orphaned());
+        assert_eq!(
+            *state.subscribe().borrow(),
+            Some(Evidence::Call(ClusterId([1; 16])))
+        );
+        state.clear();
+        assert!(!is_orphaned());
     }
 }
