@@ -63,7 +63,7 @@ async function watchesTransfers(page) {
   await checkLayout(page, 'transfers');
   await click(page, 'Resume transfers');
   await sees(page, 'No data is moving.');
-  await sees(card(page, 'History'), 'changed their owner');
+  await sees(card(page, 'History'), 'changed owner');
 }
 
 async function chartsLatency(page) {

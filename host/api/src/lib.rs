@@ -25,5 +25,7 @@ pub mod rollout;
 pub mod service;
 pub mod shadow;
 pub mod tasks;
+#[doc(hidden)]
+pub mod text;
 pub mod transfers;
 pub mod users;

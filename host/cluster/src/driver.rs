@@ -155,7 +155,10 @@ fn log_changes(
             "plan",
             None,
             epoch,
-            format!("{begun} partitions are scheduled to move"),
+            match begun {
+                1 => "1 partition is scheduled to move".into(),
+                _ => format!("{begun} partitions are scheduled to move"),
+            },
         );
     }
     log_resize(cluster, old, new);
@@ -170,7 +173,10 @@ fn log_changes(
         .filter(|(new, old)| new != old)
         .count();
     if moved > 0 {
-        let text = format!("{moved} partitions have changed their owner");
+        let text = match moved {
+            1 => "1 partition has changed owner".into(),
+            _ => format!("{moved} partitions have changed owner"),
+        };
         feed.add("transfer", None, epoch, text);
     }
 }

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use vnode_api::text::{count, count_is};
 use vnode_handoff::HandoffManager;
 use vnode_ring::{ClusterMap, MemberStatus, NodeName, View};
 use vnode_rollout::RolloutManager;
@@ -151,8 +152,8 @@ impl HealthReport {
             && moving > 0
         {
             let text = format!(
-                "{moving} partitions cannot move to their new owners because transfers are \
-                    paused"
+                "{} cannot move because transfers are paused",
+                count(moving, "partition")
             );
             problems.push(Problem::new("transfers_paused", text, why));
         }
@@ -224,10 +225,13 @@ impl HealthReport {
         }
         problems.extend(readiness::replica_problem(&self.runtime.replica_state));
         problems.extend(readiness::handover_problem(&self.runtime));
-        if let count @ 1.. = self.handoff.unfilled_substitutes() {
+        if let unfilled @ 1.. = self.handoff.unfilled_substitutes() {
             problems.push(Problem::new(
                 "substitutes_incomplete",
-                format!("{count} partitions of dead nodes have not been copied here yet"),
+                format!(
+                    "{} still to be copied here in place of dead nodes",
+                    count_is(unfilled, "partition")
+                ),
                 "do not stop another node; copying needs 20% of the store to be free, and `host \
                  transfers` shows the progress",
             ));
@@ -254,12 +258,12 @@ impl HealthReport {
         if let Some((service, partition, why)) = down.first()
             && let Some(service) = self.runtime.service_at(*service)
         {
-            let (count, service) = (down.len(), service.name());
+            let (vnodes, service) = (count(down.len(), "vnode"), service.name());
             problems.push(
                 Problem::new(
                     "vnodes_down",
                     format!(
-                        "{count} vnodes do not start, for example partition {partition} of \
+                        "{vnodes} cannot start, for example partition {partition} of \
                          {service}: {why}"
                     ),
                     "check the guest's init function; the node keeps trying to start the vnodes",
@@ -330,7 +334,7 @@ fn describe_fallbacks(view: &View, member: &NodeName) -> String {
         true => "; the node counts as dead, so other nodes take over its replicas",
         false => "",
     };
-    format!("{partitions} partitions are on fallbacks{dead}")
+    format!("{} on fallbacks{dead}", count_is(partitions, "partition"))
 }
 
 fn unreachable(view: &View) -> impl Iterator<Item = Problem> {

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use bytesize::ByteSize;
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use vnode_api::text::count;
 use vnode_backup::format::Manifest;
 use vnode_backup::{CreateOptions, Error, Listed, Repository, RestoreOptions};
 
@@ -17,7 +18,7 @@ use super::import::Interrupt;
 use super::output::{Session, warn};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
-use super::table::{Table, count, optional, size};
+use super::table::{Table, optional, size};
 
 /// The commands of `host backup`.
 #[derive(Debug, Subcommand)]
@@ -169,11 +170,9 @@ pub(super) fn run(session: &mut Session<'_>, command: &Backup) -> anyhow::Result
         Backup::Create { .. } => format!(" ({} new)", size(written)),
         _ => String::new(),
     };
-    let (id, rows, stored) = (&summary.id, summary.rows(), size(stored));
+    let (id, rows, stored) = (&summary.id, count(summary.rows(), "row"), size(stored));
     let services = count(summary.services.len(), "service");
-    session.print(&format!(
-        "{verb} {id}: {services}, {rows} rows, {stored}{new}\n"
-    ))?;
+    session.print(&format!("{verb} {id}: {services}, {rows}, {stored}{new}\n"))?;
     if matches!(command, Backup::Restore { .. }) {
         let names = Vec::from_iter(summary.services.iter().map(|one| one.name.as_str()));
         super::effects::report(session, &names)?;

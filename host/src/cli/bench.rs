@@ -12,6 +12,7 @@ use anyhow::Context;
 use reports::Folder;
 use serde_json::Value;
 use vnode_api::cluster::{Cluster, Member, MemberStatus};
+use vnode_api::text::count;
 use vnode_bench::figures::{grouped, latency, rate};
 use vnode_bench::report::{ClusterView, Report};
 use vnode_bench::{Fault, Progress, Settings, Window, Workload};
@@ -21,7 +22,7 @@ use super::client::{Client, ClientError};
 use super::output::{DEFAULT_TIMEOUT, Session};
 use super::progress::Bar;
 use super::report::{Exit, Failure};
-use super::table::{Table, count};
+use super::table::Table;
 
 /// Runs one subcommand of `host bench`.
 pub(super) fn run(session: &mut Session<'_>, command: &Bench) -> anyhow::Result<Exit> {

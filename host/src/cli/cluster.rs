@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use vnode_api::cluster::{Cluster, Member, MemberStatus};
+use vnode_api::text::count;
 
 use super::output::Session;
 use super::report::Exit;
-use super::table::{banner, count, percent};
+use super::table::{banner, percent};
 use super::{args, changes, plan, wait};
 
 /// Width of the member table, in characters.

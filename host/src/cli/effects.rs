@@ -4,6 +4,7 @@
 use clap::Subcommand;
 use serde_json::json;
 use vnode_api::effects::{AllEffects, Effects};
+use vnode_api::text::count;
 
 use super::client::Client;
 use super::output::{Session, warn};
@@ -110,8 +111,10 @@ fn summary(effects: &Effects) -> String {
 fn counts(effects: &Effects) -> String {
     let least = if effects.complete { "" } else { "at least " };
     format!(
-        "{least}{} timers, {} messages and {} requests",
-        effects.timers, effects.messages, effects.requests
+        "{least}{}, {} and {}",
+        count(effects.timers, "timer"),
+        count(effects.messages, "message"),
+        count(effects.requests, "request")
     )
 }
 

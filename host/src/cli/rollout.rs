@@ -9,6 +9,7 @@ use vnode_api::rollout::{
     GateState, GuardState, Release, Rollout, RolloutAction, RolloutPlan, RolloutQuery, RolloutState,
 };
 use vnode_api::service::{Service, Services};
+use vnode_api::text::count;
 use vnode_config::GuestSource;
 use vnode_server::node::{self, GuestError};
 
@@ -423,7 +424,7 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
     }
     let stages = plan.stages.iter();
     let stages: Vec<String> = stages
-        .map(|stage| format!("{}: {} partitions", stage.stage, stage.partitions))
+        .map(|stage| format!("{}: {}", stage.stage, count(stage.partitions, "partition")))
         .collect();
     list("stages", &stages);
     let canaries: Vec<String> = plan.canaries.iter().map(u16::to_string).collect();

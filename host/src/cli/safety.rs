@@ -2,9 +2,9 @@
 //! location, whether that is avoidable, and how to fix it.
 
 use vnode_api::plan::{Safety, Spread};
+use vnode_api::text::count;
 
 use super::output::Session;
-use super::table::count;
 
 /// Maximum number of partitions that a warning lists individually. Above it, only their count is
 /// shown.

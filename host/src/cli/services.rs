@@ -3,6 +3,7 @@
 
 use vnode_api::rollout::Rollout;
 use vnode_api::service::{Command, Consistency, KeyRange, Service, Services, Versions};
+use vnode_api::text::count;
 
 use super::client::Client;
 use super::output::Session;
@@ -27,7 +28,7 @@ pub(super) fn show(session: &mut Session<'_>) -> anyhow::Result<Exit> {
     Ok(Exit::Ok)
 }
 
-/// Formats a service's guest, settings, commands, in-sync sets and versions.
+/// Formats a service's guest, settings, in-sync sets, commands and versions.
 pub(super) fn full_text(
     session: &Session<'_>,
     client: &Client,
@@ -35,10 +36,9 @@ pub(super) fn full_text(
 ) -> anyhow::Result<String> {
     let title = session.strong(&format!("{} {}", service.name, service.version));
     let mut text = format!(
-        "{title}   sha256 {}\n{}{}",
+        "{title}   sha256 {}\n{}",
         service.digest,
-        settings_text(service),
-        commands(&service.commands)
+        settings_text(service)
     );
     for set in &service.in_sync {
         let members = match set.members.split_first() {
@@ -46,11 +46,10 @@ pub(super) fn full_text(
             Some((primary, followers)) => format!("{primary} (primary), {}", followers.join(", ")),
             None => "no node".into(),
         };
-        text.push_str(&format!(
-            "in sync    {members}: {} ranges\n",
-            set.ranges.len()
-        ));
+        let ranges = count(set.ranges.len(), "range");
+        text.push_str(&format!("in sync    {members}: {ranges}\n"));
     }
+    text.push_str(&commands(&service.commands).to_string());
     if let Some(versions) = &service.versions {
         text.push_str(&versions_text(client, &service.name, versions)?);
     }
@@ -61,7 +60,7 @@ pub(super) fn full_text(
 fn versions_text(client: &Client, service: &str, versions: &Versions) -> anyhow::Result<String> {
     let running = versions.running.iter();
     let running: Vec<String> = running
-        .map(|(version, partitions)| format!("{version} on {partitions} partitions"))
+        .map(|(version, partitions)| format!("{version} on {}", count(partitions, "partition")))
         .collect();
     let mut text = format!("runs       {}\n", running.join(", "));
     let past: Vec<&str> = versions

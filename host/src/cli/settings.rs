@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use serde_json::json;
+use vnode_api::text::count;
 use vnode_config::{Config, FileContents, Kind, Layers, Origin, SETTINGS, Setting};
 
 use super::output::{Session, warn};
@@ -77,8 +78,10 @@ pub(super) fn check(session: &mut Session<'_>, file: &Path) -> anyhow::Result<Ex
         let ok = session.good("ok");
         let services = config.services.len();
         session.print(&format!(
-            "{ok}  {}: {set} settings, {services} services\n",
-            file.display()
+            "{ok}  {}: {}, {}\n",
+            file.display(),
+            count(set, "setting"),
+            count(services, "service")
         ))?;
     }
     Ok(Exit::Ok)

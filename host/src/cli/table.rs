@@ -78,12 +78,6 @@ pub(super) fn optional(value: Option<impl fmt::Display>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-/// Formats a count with its noun: `1 change`, `2 changes`.
-pub(super) fn count(number: usize, what: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {what}{plural}")
-}
-
 /// Formats a fraction as a five-character percentage, such as `31.3`. Rounds halves up, as
 /// riak_core does.
 pub(super) fn percent(share: f64) -> String {

@@ -520,7 +520,7 @@ fn config_check_validates_a_settings_file() {
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(
         output,
-        format!("ok  {}: 1 settings, 1 services\n", file.display())
+        format!("ok  {}: 1 setting, 1 service\n", file.display())
     );
     std::fs::write(&file, "n = 1\nm = 1\n").unwrap();
     let error = execute(&format!("host config check {}", file.display()))

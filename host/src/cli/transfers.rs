@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use vnode_api::text::count;
 use vnode_api::transfers::{
     LimitRequest, Limits, LimitsChanged, PauseRequest, RepairRequest, RepairStarted, TransferState,
     Transfers,
@@ -11,7 +12,7 @@ use vnode_api::transfers::{
 use super::args;
 use super::output::Session;
 use super::report::Exit;
-use super::table::{Table, count, optional, size};
+use super::table::{Table, optional, size};
 
 /// How often `--watch` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

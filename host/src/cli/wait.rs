@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use vnode_api::cluster::{Cluster, Member, MemberStatus};
+use vnode_api::text::count_is;
 use vnode_api::transfers::{Transfer, TransferKind, Transfers};
 use vnode_cluster::raft::voters::VOTERS_MAX;
 
@@ -158,18 +159,32 @@ fn ready(client: &Client) -> Result<Check, ClientError> {
     }
     let failed: Vec<&str> = words
         .lines()
-        .filter_map(|line| line.strip_prefix("[-]"))
+        .filter_map(|line| line.strip_prefix("[-]")?.split(' ').next())
+        .map(explain_check)
         .collect();
     let why = if failed.is_empty() {
         "the node reports that it is not ready".into()
     } else {
-        failed.join(", ")
+        failed.join("; ")
     };
     Ok(Check::Open {
         why,
         moving: 0,
         others: Vec::new(),
     })
+}
+
+/// Says what it means that the readiness check with this name fails.
+fn explain_check(name: &str) -> &str {
+    match name {
+        "draining" => "the node is stopping",
+        "cluster" => "the node has not found its cluster",
+        "storage" => "the node's store has failed",
+        "peers" => "the node is still connecting to the other members",
+        "vnodes" => "a guest does not start",
+        "replicas" => "the node's replicas are still catching up",
+        unknown => unknown,
+    }
 }
 
 /// Checks whether the cluster is settled: no data is moving, no member is leaving, and every member
@@ -202,8 +217,8 @@ fn settled(client: &Client) -> Result<Check, ClientError> {
     }
     if view.moving_ranges > 0 {
         open.push(format!(
-            "{} ranges of strong services are still being copied or handed over",
-            view.moving_ranges
+            "{} still being copied or handed over",
+            count_is(view.moving_ranges, "strong range")
         ));
     }
     if resizes {

@@ -1,8 +1,7 @@
 //! Prints the keys that a new guest version wrote before it was rolled back.
 
 use vnode_api::rollout::{Key, Writes};
-
-use super::table::count;
+use vnode_api::text::count;
 
 /// Maximum number of keys per list in text output. `--format json` lists all keys.
 const SHOWN_MAX: usize = 50;

@@ -164,7 +164,7 @@ fn restored_effects_can_start_paused_and_keep_their_idempotency_keys() {
         let restore = ["backup", "restore", backup, "--yes", "--pause-effects"];
         let said = drill.node(1).must(&restore);
         assert!(
-            said.contains("paused: 1 timers, 1 messages and 1 requests"),
+            said.contains("paused: 1 timer, 1 message and 1 request"),
             "{said}"
         );
 

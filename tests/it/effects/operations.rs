@@ -40,7 +40,7 @@ fn paused_effects_survive_a_restart_a_redeploy_and_a_consistency_change_and_run_
     cluster.stop(1);
     cluster.restart(1);
 
-    let (node, pending) = (cluster.node(1), "1 timers, 1 messages and 0 requests");
+    let (node, pending) = (cluster.node(1), "1 timer, 1 message and 0 requests");
     await_problem(node, "host effects resume courier", true);
     assert_eq!(counts(node), [1, 1]);
     assert_prints(node, &["export", "courier"], pending);

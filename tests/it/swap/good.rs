@@ -134,7 +134,7 @@ fn a_rollout_plan_lists_the_changes_and_marks_those_that_need_the_force_flag() {
     for line in [
         "clerk 1.0.0 -> 2.0.0",
         "added      DOUBLE",
-        "canary: 1 partitions, wave 25%: 16 partitions",
+        "canary: 1 partition, wave 25%: 16 partitions",
         "way back   roll back without data loss",
     ] {
         assert!(plan.contains(line), "{line}: {plan}");

@@ -1,5 +1,6 @@
 //! Health problems of timers, messages and HTTP requests.
 
+use vnode_api::text::count;
 use vnode_ring::View;
 use vnode_runtime::Runtime;
 use vnode_runtime::tasks::census;
@@ -17,9 +18,8 @@ pub(super) fn failing(runtime: &Runtime, view: &View) -> Vec<Problem> {
             continue;
         }
         let census = census::local(view, service);
-        if let count @ 1.. = census.dead {
-            let text =
-                format!("{count} timers, messages or requests of {name} have failed permanently");
+        if let dead @ 1.. = census.dead {
+            let text = format!("{} of {name} failed permanently", count(dead, "task"));
             let hint = format!(
                 "`host service dead-letters {name}` lists, retries and deletes the failed \
                     tasks"

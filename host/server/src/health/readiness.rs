@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use vnode_api::text::count_is;
 use vnode_runtime::Runtime;
 use vnode_runtime::replication::state::ReplicaState;
 
@@ -61,7 +62,8 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
         (count, _) => (
             "replicas_incomplete",
             format!(
-                "{count} partitions are incomplete until they are refilled from other replicas"
+                "{} incomplete until refilled from other replicas",
+                count_is(count, "partition")
             ),
         ),
     };

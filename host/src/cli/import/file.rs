@@ -8,6 +8,7 @@ use std::path::Path;
 
 use anyhow::Context;
 use vnode_api::backup::{CatalogEntry, ImportQuery};
+use vnode_api::text::count;
 use vnode_backup::lines::{Header, Line, decode_line};
 use vnode_ring::{ObjectRef, is_private};
 use vnode_store::{Batch, KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey};
@@ -18,7 +19,6 @@ use crate::cli::export;
 use crate::cli::output::Session;
 use crate::cli::progress::Bar;
 use crate::cli::report::{Exit, Failure};
-use crate::cli::table::count;
 
 /// Maximum length of a line. The largest value fits within this limit, even if JSON escapes every
 /// byte.

@@ -176,13 +176,16 @@ fn cluster_wait_for_ready_polls_the_readyz_endpoint() {
     let node = FakeNode::answering(vec![unready.clone(), (200, "ready\n".into())]);
     let (exit, output, requests) = node.run("host cluster wait --for ready");
     assert_eq!(exit.unwrap(), Exit::Ok);
-    assert_eq!(output, "storage failed\nready\n");
+    assert_eq!(output, "the node's store has failed\nready\n");
     assert_eq!(requests[0].0, "GET /readyz");
     let node = FakeNode::answering(vec![unready]);
     let line = "host cluster wait --for ready --timeout 0s";
     let error = node.run(line).0.unwrap_err();
     assert_eq!(exit_of(&error), Exit::WaitRanOut);
-    assert!(render(&error).starts_with("error: not ready within 0s: storage failed\n  next: "));
+    assert!(
+        render(&error)
+            .starts_with("error: not ready within 0s: the node's store has failed\n  next: ")
+    );
 }
 
 #[test]

@@ -8,6 +8,7 @@ use vnode::service::Service;
 use vnode_api::command::Binary;
 use vnode_api::rollout::{self as api, GuardState, Key, PlannedStage, RolloutPlan, RolloutState};
 use vnode_api::service;
+use vnode_api::text::count_is;
 use vnode_protocol::descriptor::changes::Changes;
 use vnode_ring::rollout::shadow::Expected;
 use vnode_ring::service::Guarding;
@@ -41,7 +42,8 @@ pub(super) fn plan(
     let moving = view.map().transfers().len();
     if moving > 0 {
         warnings.push(format!(
-            "{moving} partitions are being transferred to other owners"
+            "{} being transferred to other owners",
+            count_is(moving, "partition")
         ));
     }
     let versions = view.map().versions().get(service.name());

@@ -1,0 +1,36 @@
+//! Formats counts in the messages of the server and the CLI.
+
+use std::fmt::Display;
+
+/// Formats a count with its noun: `1 change`, `2 changes`.
+pub fn count(number: impl Display, noun: &str) -> String {
+    inflect(number, noun, ["", "s"])
+}
+
+/// Formats a count as the subject of a sentence: `1 range is`, `2 ranges are`.
+pub fn count_is(number: impl Display, noun: &str) -> String {
+    inflect(number, noun, [" is", "s are"])
+}
+
+fn inflect(number: impl Display, noun: &str, [one, many]: [&str; 2]) -> String {
+    let number = number.to_string();
+    let ending = if number == "1" { one } else { many };
+    format!("{number} {noun}{ending}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_count_of_one_is_singular() {
+        assert_eq!(
+            [0, 1, 11].map(|n| count(n, "row")),
+            ["0 rows", "1 row", "11 rows"]
+        );
+        assert_eq!(
+            [1, 2].map(|n| count_is(n, "row")),
+            ["1 row is", "2 rows are"]
+        );
+    }
+}
