@@ -145,10 +145,10 @@ impl Replica {
         if let Some(version) = ran_for
             && let Some(found) = self.task_at(version)?
         {
-            cause = Some(Cause::Task(found.identity));
+            cause = Some(Cause(found.identity));
             changes.insert(version.id, found.succeeded(now_ms));
         }
-        let mut descendants = Descendants::new(cause, self.log.is_some());
+        let mut descendants = Descendants::new(cause);
         for one in deferred {
             let (id, action, identity) = match one {
                 Deferred::Publish(_) => continue,
@@ -165,12 +165,15 @@ impl Replica {
                         seq: self.next_seq(hash, &mut last_seq)?,
                         nonce: 0,
                     };
-                    id.nonce = descendants.next(id).map_or_else(|| self.next_nonce(), Ok)?;
-                    // If a command runs twice, both runs send their HTTP request with the same
-                    // idempotency key. Give each run's task a separate identity, because each
-                    // handles its own response.
-                    let identity = descendants.may_repeat().then(|| self.next_nonce());
-                    (id, Some(action), identity.transpose()?)
+                    // Receivers drop a strong service's message if its nonce repeats, and a derived
+                    // identity can repeat. Such a message stores both.
+                    let is_deduplicated = id.kind == Kind::Message && self.log.is_some();
+                    let (nonce, identity) = match descendants.next(id) {
+                        Some(derived) if !is_deduplicated => (derived, None),
+                        derived => (self.next_nonce()?, derived),
+                    };
+                    id.nonce = nonce;
+                    (id, Some(action), identity)
                 }
             };
             let task = action.map(|action| self.new_task(action.clone(), now_ms));
@@ -274,6 +277,12 @@ impl Replica {
     /// A task and the size of its row.
     pub fn stored_task(&mut self, id: TaskId) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
         Ok(self.find_task(id)?.map(|found| (found.stored, found.bytes)))
+    }
+
+    /// The identity of a task; `None` if the task does not exist.
+    #[doc(hidden)]
+    pub fn task_identity(&mut self, id: TaskId) -> Result<Option<u64>, ReplicaError> {
+        Ok(self.find_task(id)?.map(|found| found.identity))
     }
 
     fn find_task(&mut self, id: TaskId) -> Result<Option<Found>, ReplicaError> {

@@ -26,7 +26,7 @@ use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::Work;
 use vnode::service::Service;
-use vnode::tasks::{TaskRequest, listing_of};
+use vnode::tasks::{IDENTITIES, TaskRequest, identified_listing_of, listing_of};
 use vnode_cluster::features::FeatureLevel;
 pub use vnode_replica::tasks::Kind;
 use vnode_replica::tasks::{Backlog, Listing};
@@ -189,25 +189,26 @@ async fn poll(
     permits: Arc<Semaphore>,
 ) -> PartitionId {
     service.agenda.allow_identities(has_identities(&runtime));
-    let take = TaskRequest::Take(kind, limits_of(kind).1);
     let listing = match is_paused(&runtime, &service) {
         // Index the range's tasks even while dispatching is paused, since the metrics and queue
         // limits need the counts.
-        true => (census::of_range(&runtime, &service, range).await).map(|_| Listing::default()),
-        false => request_listing(&runtime, &service, range, &take).await,
+        true => (census::of_range(&runtime, &service, range).await).map(|_| Default::default()),
+        false => take_due(&runtime, &service, (range, kind)).await,
     };
-    let listing = listing.unwrap_or_else(|_| Listing {
-        tasks: Vec::new(),
-        more_at_ms: Some(runtime.clock.now_ms() + RETRY_AFTER_MS),
+    let (listing, identities) = listing.unwrap_or_else(|_| {
+        let (tasks, more_at_ms) = (Vec::new(), Some(runtime.clock.now_ms() + RETRY_AFTER_MS));
+        (Listing { tasks, more_at_ms }, Vec::new())
     });
+    let mut identities = identities.into_iter();
     for task in listing.tasks {
+        let identity = identities.next().flatten();
         let permit = Arc::clone(&permits).acquire_owned().await;
         let (runtime, service) = (Arc::clone(&runtime), Arc::clone(&service));
         tokio::spawn(async move {
             // The node that dispatched this range's tasks earlier may have tried this task without
             // recording the attempt.
             let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
-            attempt::run(&runtime, &service, task, is_repeat).await;
+            attempt::run(&runtime, &service, (task, identity), is_repeat).await;
             drop(permit);
         });
     }
@@ -215,6 +216,20 @@ async fn poll(
         service.agenda.of(kind).add(range, due_ms);
     }
     range
+}
+
+/// Leases a range's due tasks. Messages come with their identities, which their receivers need.
+async fn take_due(
+    runtime: &Runtime,
+    service: &Service,
+    (range, kind): (PartitionId, Kind),
+) -> Result<(Listing, Vec<Option<u64>>), Failure> {
+    let take = encode(&TaskRequest::Take(kind, limits_of(kind).1));
+    let words: &[&[u8]] = match kind == Kind::Message && has_identities(runtime) {
+        true => &[&take, IDENTITIES],
+        false => &[&take],
+    };
+    identified_listing_of(&request(runtime, service, range, words).await?)
 }
 
 fn is_paused(runtime: &Runtime, service: &Service) -> bool {

@@ -42,11 +42,15 @@ impl Origin {
         marked(&encode(&self), args)
     }
 
-    /// Builds the argument list of a message that is not deduplicated by a ticket, and appends the
-    /// message's `identity` to its origin. Needs feature level 3.
+    /// Like [`words`](Self::words), and appends a message's `cause` to the origin. Needs feature
+    /// level 3.
     #[doc(hidden)]
-    pub fn of_identity<'a>(identity: u64, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
-        marked(&encode(&(Origin::Message(None), identity)), args)
+    pub fn caused_words<'a>(
+        self,
+        cause: Cause,
+        args: impl Iterator<Item = &'a [u8]>,
+    ) -> CommandArgs {
+        marked(&encode(&(self, cause.0)), args)
     }
 
     /// The origin of a command; `None` for an ordinary one.
@@ -65,10 +69,10 @@ impl Origin {
     fn parse(bytes: &[u8]) -> Option<(Origin, Option<Cause>)> {
         match decode(bytes) {
             Some(origin @ Origin::Message(Some(Ticket { stream, nonce, .. }))) => {
-                Some((origin, Some(Cause::Task(Cause::identity(stream, nonce)))))
+                Some((origin, Some(Cause::of_message(stream, nonce))))
             }
             Some(origin) => Some((origin, None)),
-            None => decode(bytes).map(|(origin, id)| (origin, Some(Cause::Repeatable(id)))),
+            None => decode(bytes).map(|(origin, id)| (origin, Some(Cause(id)))),
         }
     }
 
@@ -193,11 +197,11 @@ mod tests {
     fn message_identity_is_appended_so_that_older_releases_can_decode_the_origin() {
         let (origin, words) = (
             Origin::Message(None),
-            Origin::of_identity(7, [].into_iter()),
+            Origin::Message(None).caused_words(Cause(7), [].into_iter()),
         );
         assert_eq!(words.get(0), [MARK, 2, 0, 7]);
         assert_eq!(Origin::parse(&[2, 0]), Some((origin, None)));
-        let cause = Some(Cause::Repeatable(7));
+        let cause = Some(Cause(7));
         assert_eq!(Origin::parse(&[2, 0, 7]), Some((origin, cause)));
     }
 }

@@ -38,6 +38,11 @@ pub enum TaskRequest {
 #[doc(hidden)]
 pub const CENSUS: &[u8] = b"\xffcensus";
 
+/// Sent after a [`TaskRequest`] to have the identity of each task appended to the [`Listing`].
+/// Older hosts ignore it.
+#[doc(hidden)]
+pub const IDENTITIES: &[u8] = b"\xffidentities";
+
 impl Vnode {
     /// Whether the vnode stores any task or private row. Also true if its rows cannot be read.
     pub fn holds_uncounted(&mut self) -> bool {
@@ -50,6 +55,12 @@ impl Vnode {
         let committed = self.commit_staged(|replica| {
             answer.extend(match request.words.get(0) {
                 CENSUS => encode(&replica.census(request.range)?),
+                _ if request.words.get(1) == IDENTITIES => {
+                    let listing = serve(replica, &request)?;
+                    let ids = listing.tasks.iter().map(|task| task.version.id);
+                    let identities = ids.map(|id| replica.task_identity(id));
+                    encode(&(&listing, identities.collect::<Result<Vec<_>, _>>()?))
+                }
                 _ => encode(&serve(replica, &request)?),
             });
             Ok(())
@@ -105,6 +116,16 @@ fn serve(replica: &mut Replica, request: &Request) -> Result<Listing, Refusal> {
 pub fn listing_of(answer: &[u8]) -> Result<Listing, Failure> {
     let listing = answer.strip_prefix(DONE).and_then(decode);
     listing.ok_or_else(|| Failure::of_answer(answer))
+}
+
+/// Decodes a listing and the identities of its tasks. There are none unless the request asked for
+/// [`IDENTITIES`] and the vnode's host knows them.
+#[doc(hidden)]
+pub fn identified_listing_of(answer: &[u8]) -> Result<(Listing, Vec<Option<u64>>), Failure> {
+    match answer.strip_prefix(DONE).and_then(decode) {
+        Some(both) => Ok(both),
+        None => Ok((listing_of(answer)?, Vec::new())),
+    }
 }
 
 /// Decodes the task counts in a vnode's reply; `None` while the range's tasks are being indexed.

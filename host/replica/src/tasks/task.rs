@@ -79,7 +79,11 @@ impl TaskId {
     /// The identity of a message or HTTP request whose row stores no explicit identity. Returns
     /// `None` for a timer, because later timers of the same name reuse its id.
     pub(super) fn identity(self) -> Option<u64> {
-        (self.kind != Kind::Timer).then_some(self.hash ^ self.nonce)
+        match self.kind {
+            Kind::Timer => None,
+            Kind::Message => Some(self.nonce),
+            Kind::Http => Some(self.hash ^ self.nonce),
+        }
     }
 
     /// The lowest and the highest id in this task's queue.

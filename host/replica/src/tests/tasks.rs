@@ -9,7 +9,7 @@ use vnode_ring::strong::{decode, encode};
 use super::strong::primary;
 use super::{NOW_MS, merge, range, replica, row, write};
 use crate::tasks::{
-    Action, Deferred, HoldStep, Invocation, Kind, Settlement, StoredTask, Task, Ticket,
+    Action, Cause, Deferred, HoldStep, Invocation, Kind, Settlement, StoredTask, Task, Ticket,
 };
 use crate::{MEMO_RETENTION, Memo, Replica};
 
@@ -172,18 +172,18 @@ fn original_and_restored(timer: Deferred) -> [Replica; 2] {
     [original, restored]
 }
 
-/// Runs the timer that is due, and returns the nonces of the messages that its command sends.
+/// Runs the timer that is due, and returns the identities of the messages that its command sends.
 fn fire(replica: &mut Replica, deferred: &[Deferred], now_ms: u64) -> Vec<u64> {
     let due = take(replica, Kind::Timer, now_ms).remove(0);
     let of = (row(1).hash, Some(due.version));
     replica.stage_deferred(of, deferred, now_ms).unwrap();
     replica.commit().unwrap();
-    let mut nonces = Vec::new();
+    let mut identities = Vec::new();
     while let Some(sent) = take(replica, Kind::Message, now_ms).pop() {
-        nonces.push(sent.version.id.nonce);
+        identities.push(replica.task_identity(sent.version.id).unwrap().unwrap());
         settle(replica, &sent, Settlement::Succeeded, now_ms);
     }
-    nonces
+    identities
 }
 
 #[test]
@@ -196,9 +196,9 @@ fn chained_timers_send_messages_with_the_same_ids_after_a_restore() {
         let step = [timer(now_ms, None), message(1, "a"), message(1, "a")];
         [(); 2].map(|()| fire(replica, &step, now_ms)).concat()
     };
-    let nonces = run(&mut original, NOW_MS);
-    assert_eq!(BTreeSet::from_iter(&nonces).len(), 4);
-    assert_eq!(run(&mut restored, NOW_MS + 777), nonces);
+    let identities = run(&mut original, NOW_MS);
+    assert_eq!(BTreeSet::from_iter(&identities).len(), 4);
+    assert_eq!(run(&mut restored, NOW_MS + 777), identities);
 }
 
 #[test]
@@ -361,4 +361,23 @@ fn backup_pauses_message_delivery_and_cannot_renew_the_pause_after_delivery_resu
     );
     replica.commit().unwrap();
     assert!(!hold(&mut replica, HoldStep::Renew, NOW_MS + 60_000));
+}
+
+#[test]
+fn command_that_runs_twice_sends_messages_with_one_identity_and_different_nonces() {
+    let mut replica = primary();
+    replica.tasks.agenda.allow_identities(true);
+    let [first, second] = [(); 2].map(|()| {
+        let (of, cause) = ((row(1).hash, None), Some(Cause(7)));
+        replica
+            .stage_caused(of, cause, &[message(1, "a")], NOW_MS)
+            .unwrap();
+        replica.commit().unwrap();
+        let sent = take(&mut replica, Kind::Message, NOW_MS).remove(0);
+        let identity = replica.task_identity(sent.version.id).unwrap();
+        settle(&mut replica, &sent, Settlement::Succeeded, NOW_MS);
+        (identity.unwrap(), sent.version.id.nonce)
+    });
+    assert_eq!(first.0, second.0);
+    assert_ne!(first.1, second.1);
 }

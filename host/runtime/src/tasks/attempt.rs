@@ -14,7 +14,7 @@ use vnode_replica::tasks::{
 use vnode_ring::service::storage_name;
 use vnode_ring::strong::encode;
 
-use super::{has_identities, http, is_paused, request};
+use super::{http, is_paused, request};
 use crate::Runtime;
 use crate::router::route::{self, Route};
 use crate::router::submit::{Submission, submit};
@@ -41,8 +41,14 @@ impl From<Failure> for Failed {
     }
 }
 
-/// Tries a task. `is_repeat` means that an earlier attempt may have been made.
-pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask, is_repeat: bool) {
+/// Tries a task. `identity` is that of a message, if the feature level allows sending it.
+/// `is_repeat` means that an earlier attempt may have been made.
+pub(super) async fn run(
+    runtime: &Runtime,
+    service: &Service,
+    (stored, identity): (StoredTask, Option<u64>),
+    is_repeat: bool,
+) {
     let StoredTask { version, task } = &stored;
     let attempts_max = service.settings().limits.delivery_attempts;
     let attempts_max = attempts_max.map_or(ATTEMPTS_DEFAULT, |attempts_max| {
@@ -60,7 +66,7 @@ pub(super) async fn run(runtime: &Runtime, service: &Service, stored: StoredTask
     };
     // On a repeat attempt, HTTP 409 may mean that an earlier attempt is still running, so it is
     // retried. On the last attempt, a 409 is final.
-    let attempted = attempt(runtime, service, &stored, is_repeat && !is_last).await;
+    let attempted = attempt(runtime, service, &stored, identity, is_repeat && !is_last).await;
     let (outcome, settlement, delay_ms) = match attempted {
         Ok(settlement) => (TaskOutcome::Done, settlement, 0),
         Err(Failed::Deferred(failure)) => {
@@ -85,6 +91,7 @@ async fn attempt(
     runtime: &Runtime,
     service: &Service,
     StoredTask { version, task }: &StoredTask,
+    identity: Option<u64>,
     retries_conflict: bool,
 ) -> Result<Option<Settlement>, Failed> {
     if is_paused(runtime, service) {
@@ -108,9 +115,10 @@ async fn attempt(
                 attempt: task.attempts,
             });
             let key = run.args.first().map_or(&[][..], Vec::as_slice);
-            let words = match ticket.is_none() && has_identities(runtime) {
-                true => Origin::of_identity(Cause::identity(stream, id.nonce), args_of(run)),
-                false => Origin::Message(ticket).words(args_of(run)),
+            let origin = Origin::Message(ticket);
+            let words = match identity.map(|identity| Cause::of_message(stream, identity)) {
+                Some(cause) => origin.caused_words(cause, args_of(run)),
+                None => origin.words(args_of(run)),
             };
             let to = (words, receiver.placement.hash_of(key));
             invoke(runtime, receiver, run, to).await?;
