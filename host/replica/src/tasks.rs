@@ -12,6 +12,8 @@
 mod agenda;
 mod cause;
 mod census;
+#[cfg(test)]
+mod golden;
 mod hold;
 mod inbox;
 mod index;

@@ -169,3 +169,44 @@ fn strong_replication_messages_match_golden_bytes() {
     ];
     assert_bytes("strong-answers", &encode(&answers));
 }
+
+#[test]
+fn origins_and_identities_of_tasks_match_golden_bytes() {
+    use std::iter::empty;
+
+    use vnode_replica::tasks::{Cause, Kind, TaskId, TaskVersion, Ticket};
+
+    use crate::origin::Origin;
+    use crate::tasks::{IDENTITIES, identified_listing_of};
+
+    let (vectors, identity) = (Vectors::load("tasks.txt"), 0x0102_0304_0506_0708);
+    let id = TaskId {
+        hash: 10,
+        kind: Kind::Message,
+        queue: 11,
+        seq: 12,
+        nonce: 13,
+    };
+    let task = Origin::Task(TaskVersion { id, digest: 14 });
+    vectors.assert_bytes("origin-task", task.words(empty()).get(0));
+    let ticket = Ticket {
+        stream: 1,
+        seq: 2,
+        nonce: 3,
+        attempt: 4,
+    };
+    for (kind, ticket) in [("origin-message", None), ("origin-ticket", Some(ticket))] {
+        let origin = Origin::Message(ticket);
+        vectors.assert_bytes(kind, origin.words(empty()).get(0));
+        let caused = origin.caused_words(Cause(identity), empty());
+        vectors.assert_bytes(&format!("{kind}-cause"), caused.get(0));
+    }
+
+    vectors.assert_bytes("identities-request", IDENTITIES);
+    let answer = b"+\0\x01\x05\x01\x01\xfd\x08\x07\x06\x05\x04\x03\x02\x01";
+    vectors.assert_bytes("identities-answer", answer);
+    for (answer, expected) in [(&answer[..], vec![Some(identity)]), (&answer[..4], vec![])] {
+        let (listing, identities) = identified_listing_of(answer).unwrap();
+        assert_eq!((listing.more_at_ms, identities), (Some(5), expected));
+    }
+}

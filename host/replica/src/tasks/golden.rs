@@ -1,0 +1,88 @@
+//! Golden tests for the rows of tasks, and for the identities behind idempotency keys.
+
+#[path = "../../../../tests/golden/vectors.rs"]
+mod vectors;
+
+use vnode_ring::strong::{decode, encode};
+
+use self::vectors::Vectors;
+use super::{Action, Cause, Descendants, HttpRequest, Invocation, Kind, Row, Task, TaskId};
+
+fn assert_bytes(kind: &str, bytes: &[u8]) {
+    Vectors::load("tasks.txt").assert_bytes(kind, bytes);
+}
+
+fn id(kind: Kind) -> TaskId {
+    TaskId {
+        hash: 10,
+        kind,
+        queue: 11,
+        seq: 12,
+        nonce: 13,
+    }
+}
+
+fn actions() -> [Action; 3] {
+    let run = || Invocation {
+        command: "RUN".into(),
+        args: vec![b"k".into()],
+    };
+    let request = HttpRequest {
+        method: "POST".into(),
+        url: "u".into(),
+        headers: vec![("h".into(), "v".into())],
+        body: b"b".into(),
+    };
+    [
+        Action::Timer {
+            name: b"t".into(),
+            at_ms: 250,
+            every_ms: Some(50),
+            run: run(),
+        },
+        Action::Message {
+            service: "s".into(),
+            run: run(),
+        },
+        Action::Http {
+            request,
+            on_response: Some(run()),
+        },
+    ]
+}
+
+#[test]
+fn task_rows_with_and_without_an_identity_match_golden_bytes() {
+    assert_bytes("row-key", &id(Kind::Message).key());
+    for action in actions() {
+        let kind = action.kind().name();
+        let task = Task {
+            due_ms: Some(300),
+            set_ms: 200,
+            attempts: 2,
+            rejections: 1,
+            error: "no".into(),
+            is_sequenced: true,
+            action,
+        };
+        for (suffix, identity) in [("", None), ("-identity", Some(0x0102_0304_0506_0708))] {
+            let bytes = encode(&Row {
+                task: task.clone(),
+                identity,
+            });
+            assert_bytes(&format!("row-{kind}{suffix}"), &bytes);
+            let read: Row = decode(&bytes).unwrap();
+            assert_eq!((&read.task, read.identity), (&task, identity));
+        }
+    }
+}
+
+#[test]
+fn derived_identities_match_golden_bytes() {
+    let cause = Cause::of_message(1, 2);
+    assert_bytes("cause", &cause.0.to_le_bytes());
+    let mut descendants = Descendants::new(Some(cause));
+    let kinds = [Kind::Timer, Kind::Message, Kind::Http, Kind::Http];
+    let identities = kinds.map(|kind| descendants.next(id(kind)).unwrap().to_le_bytes());
+    assert_bytes("descendants", identities.as_flattened());
+}
