@@ -167,13 +167,23 @@ pub enum LeaseStep {
 }
 
 /// The query parameters of the requests that begin and finish a restore.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct RestoreQuery {
     /// Leave the timers, messages and HTTP requests of the restored services paused.
     pub pause_effects: bool,
+    /// Leave those of these services paused. The names are separated by commas.
+    pub paused: String,
+}
+
+impl RestoreQuery {
+    /// Whether the restore leaves the effects of `service` paused.
+    #[must_use]
+    pub fn pauses(&self, service: &str) -> bool {
+        self.pause_effects || self.paused.split(',').any(|name| name == service)
+    }
 }
 
 /// The query parameters of an import request.

@@ -1,5 +1,6 @@
 //! The trait through which backup and restore code talks to the cluster. The caller implements it.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use vnode_api::backup::{Catalog, HoldRequest, LeaseRequest, LoadQuery, ReadQuery, RestoreRequest};
@@ -20,6 +21,11 @@ pub trait Cluster: Sync {
     #[doc(hidden)]
     fn is_at_level_3(&self) -> Result<bool, ClusterError> {
         Ok(true)
+    }
+    /// The services whose effects are paused. Needs feature level 3.
+    #[doc(hidden)]
+    fn paused_effects(&self) -> Result<BTreeSet<String>, ClusterError> {
+        Ok(BTreeSet::new())
     }
     /// Downloads the component of a service.
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError>;
@@ -46,4 +52,17 @@ pub trait Cluster: Sync {
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError>;
     /// Replaces the old services with the staged ones.
     fn finish_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError>;
+    /// Like [`finish_restore`](Self::finish_restore), and pauses the effects of the `paused`
+    /// services in the same step.
+    #[doc(hidden)]
+    fn finish_restore_pausing(
+        &self,
+        request: &RestoreRequest,
+        paused: &BTreeSet<String>,
+    ) -> Result<(), ClusterError> {
+        match paused.is_empty() {
+            true => self.finish_restore(request),
+            false => Err("this client cannot keep the backup's effects paused".into()),
+        }
+    }
 }

@@ -7,7 +7,7 @@ use vnode_api::backup::{Catalog, CatalogEntry, ReadQuery, ServiceDefinition};
 use vnode_ring::service::{Mode, is_staged};
 
 use crate::error::random_id;
-use crate::format::{self, Chunk, Manifest, Page, ServiceBackup};
+use crate::format::{self, Additions, Chunk, Manifest, Page, ServiceBackup};
 use crate::hold::while_held;
 use crate::pace::Pacer;
 use crate::segments::{SegmentWriter, Stored};
@@ -84,11 +84,13 @@ pub fn create(
         written_bytes: copier.written_bytes,
         shortfalls: shortfalls.into_iter().collect(),
     };
-    let version = match !senders.is_empty() && cluster.is_at_level_3()? {
-        true => format::LEVEL_3_VERSION,
-        false => format::VERSION,
+    let additions = match !senders.is_empty() && cluster.is_at_level_3()? {
+        true => Some(Additions {
+            paused_effects: cluster.paused_effects()?,
+        }),
+        false => None,
     };
-    repository.finish(&manifest, version)?;
+    repository.finish(&manifest, additions.as_ref())?;
     Ok(manifest)
 }
 

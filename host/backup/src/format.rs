@@ -1,7 +1,8 @@
 //! The backup file format. All functions are pure, and safe on untrusted input.
 //!
 //! ```text
-//! manifest  "vnode-backup " version " " SHA-256 of the JSON in hex "\n" JSON
+//! manifest  "vnode-backup " version " " SHA-256 of the rest in hex "\n" JSON
+//!           in version 2, followed by "\n" and the JSON of the additions
 //! chunk     "VNBK" 1:u8 zstd(content)         named by the SHA-256 of its content
 //! rows      (hash:u64 flags:u8 key length:u16 object length:u32 key object)*     big-endian
 //! page      length:u32 position  length:u32 corrections  rows                    little-endian
@@ -10,6 +11,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::io::Read;
 
@@ -21,10 +23,10 @@ use vnode_store::{Change, Changes, KEY_BYTES_MAX, OBJECT_BYTES_MAX};
 
 /// The version of the backup format.
 pub const VERSION: u8 = 1;
-/// The manifest version used when a backup's timers and messages need feature level 3. The layout
-/// is the same as in [`VERSION`]. The higher number makes older hosts reject the backup, instead of
-/// restoring rows that they would ignore.
-pub(crate) const LEVEL_3_VERSION: u8 = 2;
+/// The manifest version used when a backup's timers and messages need feature level 3. It has
+/// [`Additions`]. The higher number makes older hosts reject the backup, instead of restoring rows
+/// that they would ignore.
+const LEVEL_3_VERSION: u8 = 2;
 /// Size limit for a chunk's content, large enough for a full segment plus one row of the maximum
 /// size.
 pub const CHUNK_BYTES_MAX: usize = OBJECT_BYTES_MAX + 8 * 1024 * 1024;
@@ -74,6 +76,14 @@ pub struct Manifest {
     pub shortfalls: Vec<String>,
     /// The services, in the order in which they were deployed.
     pub services: Vec<ServiceBackup>,
+}
+
+/// What a manifest of version 2 has besides the [`Manifest`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Additions {
+    /// The services whose effects an operator had paused.
+    pub(crate) paused_effects: BTreeSet<String>,
 }
 
 /// One service of a backup.
@@ -137,11 +147,18 @@ pub fn digest(bytes: &[u8]) -> String {
 
 /// Encodes a manifest as a file.
 pub fn encode_manifest(manifest: &Manifest) -> Result<Vec<u8>, FormatError> {
-    encode_versioned(manifest, VERSION)
+    encode_versioned(manifest, None)
 }
 
-pub(crate) fn encode_versioned(manifest: &Manifest, version: u8) -> Result<Vec<u8>, FormatError> {
-    let json = serde_json::to_string(manifest).map_err(malformed)? + "\n";
+pub(crate) fn encode_versioned(
+    manifest: &Manifest,
+    additions: Option<&Additions>,
+) -> Result<Vec<u8>, FormatError> {
+    let mut json = serde_json::to_string(manifest).map_err(malformed)? + "\n";
+    if let Some(additions) = additions {
+        json += &(serde_json::to_string(additions).map_err(malformed)? + "\n");
+    }
+    let version = additions.map_or(VERSION, |_| LEVEL_3_VERSION);
     let file = format!(
         "{MANIFEST_MAGIC} {version} {}\n{json}",
         digest(json.as_bytes())
@@ -157,7 +174,7 @@ pub fn decode_manifest(file: &[u8]) -> Result<Manifest, FormatError> {
     decode_versioned(file).map(|(manifest, _)| manifest)
 }
 
-pub(crate) fn decode_versioned(file: &[u8]) -> Result<(Manifest, u8), FormatError> {
+pub(crate) fn decode_versioned(file: &[u8]) -> Result<(Manifest, Option<Additions>), FormatError> {
     let foreign = || malformed("it is not a manifest");
     let text = std::str::from_utf8(file).map_err(|_| foreign())?;
     let (head, json) = text.split_once('\n').ok_or_else(foreign)?;
@@ -170,9 +187,16 @@ pub(crate) fn decode_versioned(file: &[u8]) -> Result<(Manifest, u8), FormatErro
     if words.next() != Some(digest(json.as_bytes()).as_str()) {
         return Err(FormatError::Checksum);
     }
+    let (json, additions) = match version {
+        VERSION => (json, None),
+        _ => {
+            let (json, rest) = json.split_once('\n').ok_or_else(foreign)?;
+            (json, Some(serde_json::from_str(rest).map_err(malformed)?))
+        }
+    };
     let manifest: Manifest = serde_json::from_str(json).map_err(malformed)?;
     manifest.services.iter().try_for_each(check_service)?;
-    Ok((manifest, version))
+    Ok((manifest, additions))
 }
 
 fn check_service(service: &ServiceBackup) -> Result<(), FormatError> {

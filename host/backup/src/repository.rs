@@ -17,7 +17,9 @@ use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt};
 
 use crate::Error;
-use crate::format::{self, CHUNK_BYTES_MAX, Chunk, FormatError, MANIFEST_BYTES_MAX, Manifest};
+use crate::format::{
+    self, Additions, CHUNK_BYTES_MAX, Chunk, FormatError, MANIFEST_BYTES_MAX, Manifest,
+};
 
 const MANIFEST: &str = "manifest";
 const UNFINISHED: &str = "unfinished";
@@ -131,12 +133,15 @@ impl Repository {
         self.versioned_manifest(id).map(|(manifest, _)| manifest)
     }
 
-    /// The manifest of a backup, and its format version.
-    pub(crate) fn versioned_manifest(&self, id: &str) -> Result<(Manifest, u8), Error> {
+    /// The manifest of a backup, and its additions if it has format version 2.
+    pub(crate) fn versioned_manifest(
+        &self,
+        id: &str,
+    ) -> Result<(Manifest, Option<Additions>), Error> {
         let file = format!("backups/{id}.{MANIFEST}");
         let manifest = format::decode_versioned(&self.get(&file, MANIFEST_BYTES_MAX)?);
-        let manifest = manifest.and_then(|(manifest, version)| match manifest.id == id {
-            true => Ok((manifest, version)),
+        let manifest = manifest.and_then(|(manifest, additions)| match manifest.id == id {
+            true => Ok((manifest, additions)),
             false => Err(FormatError::Malformed(
                 "the manifest belongs to another backup".into(),
             )),
@@ -148,10 +153,14 @@ impl Repository {
         self.put(&format!("backups/{id}.{UNFINISHED}"), Vec::new())
     }
 
-    pub(crate) fn finish(&self, manifest: &Manifest, version: u8) -> Result<(), Error> {
+    pub(crate) fn finish(
+        &self,
+        manifest: &Manifest,
+        additions: Option<&Additions>,
+    ) -> Result<(), Error> {
         let file = format!("backups/{}.{MANIFEST}", manifest.id);
-        let bytes =
-            format::encode_versioned(manifest, version).map_err(|why| self.failed(&file, &why))?;
+        let bytes = format::encode_versioned(manifest, additions)
+            .map_err(|why| self.failed(&file, &why))?;
         self.put(&file, bytes)?;
         // Ignore a failure to delete the marker file. The manifest alone marks a backup as
         // finished, so backups work without delete permission.

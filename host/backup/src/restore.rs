@@ -2,7 +2,7 @@
 
 use vnode_api::backup::{Catalog, LoadQuery, RestoreRequest};
 
-use crate::format::{LEVEL_3_VERSION, Manifest};
+use crate::format::{Additions, Manifest};
 use crate::pace::Pacer;
 use crate::segments::fold;
 use crate::{Cluster, Error, Progress, Repository, with_lease};
@@ -41,7 +41,7 @@ pub fn restore(
     progress: [&mut Progress<'_>; 2],
 ) -> Result<(), Error> {
     let [verifying, loading] = progress;
-    check_level(cluster, repository, manifest)?;
+    let additions = read_additions(cluster, repository, manifest)?;
     if !options.replace {
         check_unused(&cluster.catalog()?, manifest)?;
     }
@@ -61,7 +61,7 @@ pub fn restore(
         let pacer = Pacer::new(options.bytes_per_second, loading);
         let loaded = load(cluster, (repository, manifest), id, pacer);
         loaded.map_err(|error| Error::HalfRestored(Box::new(error)))?;
-        Ok(cluster.finish_restore(&request)?)
+        Ok(cluster.finish_restore_pausing(&request, &additions.paused_effects)?)
     })?
 }
 
@@ -89,18 +89,19 @@ fn load(
     Ok(())
 }
 
-/// Fails if some members of the cluster might not be able to read the backup's rows.
-fn check_level(
+/// Reads what feature level 3 has added to the manifest. Fails if the backup needs that level and
+/// the cluster lacks it.
+fn read_additions(
     cluster: &dyn Cluster,
     repository: &Repository,
     manifest: &Manifest,
-) -> Result<(), Error> {
+) -> Result<Additions, Error> {
     if !manifest.services.iter().any(|one| one.definition.has_tasks) {
-        return Ok(());
+        return Ok(Additions::default());
     }
-    let (_, version) = repository.versioned_manifest(&manifest.id)?;
-    if version < LEVEL_3_VERSION || cluster.is_at_level_3()? {
-        return Ok(());
+    let (_, additions) = repository.versioned_manifest(&manifest.id)?;
+    if additions.is_none() || cluster.is_at_level_3()? {
+        return Ok(additions.unwrap_or_default());
     }
     Err(Error::Refused {
         why: format!(

@@ -141,7 +141,7 @@ impl RolloutManager {
         let names = Vec::from_iter(switch.services.keys().cloned());
         let epoch = match self.has_leases() {
             true => self.propose_lease(LeaseEvent::Switch(switch)).await,
-            false if switch.pauses_effects => return Err(DeployError::OldMembers),
+            false if !switch.paused.is_empty() => return Err(DeployError::OldMembers),
             false => {
                 self.commit(ServiceEvent::RestoreFinished(id, switch.services))
                     .await

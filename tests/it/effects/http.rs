@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tests::resp::Reply;
 
 use super::{MODES, await_dead_letters, await_note, couriers, ok};
+use crate::strong::{await_in_sync, deploy};
 
 /// Starts a server that sends `answers` in order. Returns its URL and a channel of the requests, in
 /// lower case.
@@ -179,4 +180,33 @@ fn restored_effects_can_start_paused_and_keep_their_idempotency_keys() {
         });
         assert_eq!((first.len(), &first), (3, &second), "{mode}");
     }
+}
+
+#[test]
+fn a_restore_keeps_a_causal_sender_paused_and_the_keys_of_requests_that_it_causes_later() {
+    let (url, requests) = endpoint(&["200 OK"; 2]);
+    let (live, drill) = (couriers(1, &["--allow-http", &url]), couriers(1, &[]));
+    let (node, backup) = (live.node(1), tempfile::tempdir().unwrap());
+    let folder = backup.path();
+    deploy(
+        node,
+        "courier",
+        &["--as", "relay", "--consistency", "causal"],
+    );
+    node.must(&["effects", "pause", "relay"]);
+    let timer = format!("TIMER a t 0 0 TELL a courier HOOK b {url}/");
+    ok(node, &format!("RELAY.TELL k courier {timer}"));
+    node.must(&["backup", "create", tests::arg(&folder)]);
+    let restore = ["backup", "restore", tests::arg(&folder), "--yes"];
+    let said = drill.node(1).must(&restore);
+    assert!(said.contains("relay are paused"), "{said}");
+
+    // Only the sender is resumed, so the chain ends only if the restore left `courier` running.
+    let [first, second] = [&live, &drill].map(|cluster| {
+        assert!(requests.try_recv().is_err());
+        cluster.node(1).must(&["effects", "resume", "relay"]);
+        await_note(cluster.node(1), "b", "200 pong");
+        idempotency_key(&requests.try_recv().unwrap()).to_owned()
+    });
+    assert_eq!(first, second);
 }

@@ -42,8 +42,16 @@ fn any_corruption_of_a_backup_manifest_is_detected() {
     let manifest = golden().find(None).unwrap();
     let file = encode_manifest(&manifest).unwrap();
     assert_eq!(decode_manifest(&file).unwrap(), manifest);
-    let later = encode_versioned(&manifest, LEVEL_3_VERSION).unwrap();
-    assert_eq!(decode_versioned(&later).unwrap(), (manifest, 2));
+    let additions = Additions {
+        paused_effects: ["shop".into()].into(),
+    };
+    let later = encode_versioned(&manifest, Some(&additions)).unwrap();
+    assert!(later.starts_with(b"vnode-backup 2 "));
+    assert!(later.ends_with(b"}\n{\"paused_effects\":[\"shop\"]}\n"));
+    assert_eq!(
+        decode_versioned(&later).unwrap(),
+        (manifest, Some(additions))
+    );
     for at in 0..file.len() {
         let mut flipped = file.clone();
         flipped[at] ^= 1 << (at % 8);

@@ -84,9 +84,9 @@ pub struct Switch {
     /// Every service of the lease, with the commands that clients may call without a service
     /// prefix. `None` leaves the service in the removed state.
     pub services: BTreeMap<String, Option<BTreeSet<String>>>,
-    /// Whether to pause the timers, messages and HTTP requests of the restored services that use
-    /// them. A service that was already paused stays paused either way.
-    pub pauses_effects: bool,
+    /// The services whose timers, messages and HTTP requests are to be paused, if they use any. A
+    /// service that was already paused stays paused either way.
+    pub paused: BTreeSet<String>,
 }
 
 impl From<LeaseEvent> for MapEvent {
@@ -102,7 +102,7 @@ impl Switch {
         Switch {
             id,
             services,
-            pauses_effects: false,
+            paused: BTreeSet::new(),
         }
     }
 }
@@ -248,7 +248,10 @@ impl ClusterMap {
                 let was_paused = self.has_paused_effects(name);
                 self.promote(name, lease.purpose)?;
                 let has_tasks = self.services.get(name).is_some_and(|entry| entry.has_tasks);
-                self.pause_effects(name, was_paused || switch.pauses_effects && has_tasks)?;
+                self.pause_effects(
+                    name,
+                    was_paused || switch.paused.contains(name) && has_tasks,
+                )?;
             }
             for name in &lease.services {
                 self.services.check_name(name)?;

@@ -1,5 +1,6 @@
 //! Client for the routes under `/v1/backups`. Retries while the cluster recovers from a failure.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -7,6 +8,7 @@ use vnode_api::backup::{
     Catalog, HoldAction, HoldRequest, INTERRUPTED, ImportQuery, LeaseRequest, LeaseStep, LoadQuery,
     ReadQuery, RestoreRequest,
 };
+use vnode_api::effects::AllEffects;
 use vnode_backup::{Cluster, ClusterError};
 
 use crate::cli::client::{Client, ClientError};
@@ -47,8 +49,19 @@ impl Remote {
         Ok(())
     }
 
-    fn restore_step(&self, path: &str, request: &RestoreRequest) -> Result<(), ClusterError> {
-        let path = format!("{path}?pause_effects={}", self.pauses_effects);
+    fn restore_step(
+        &self,
+        path: &str,
+        request: &RestoreRequest,
+        paused: &BTreeSet<String>,
+    ) -> Result<(), ClusterError> {
+        // The names need no escaping, because they come from a validated manifest.
+        let names = request.services.iter().map(|one| one.name.as_str());
+        let paused = Vec::from_iter(names.filter(|name| paused.contains(*name))).join(",");
+        let path = format!(
+            "{path}?pause_effects={}&paused={paused}",
+            self.pauses_effects
+        );
         self.retry(|| self.client.post(&path, request))?;
         Ok(())
     }
@@ -141,6 +154,12 @@ impl Cluster for Remote {
         Ok(self.retry(fetch)?.feature_level >= Some(3))
     }
 
+    fn paused_effects(&self) -> Result<BTreeSet<String>, ClusterError> {
+        let all: AllEffects = self.retry(|| self.client.fetch(crate::cli::effects::PATH))?;
+        let paused = all.services.into_iter().filter(|one| one.paused);
+        Ok(paused.map(|one| one.service).collect())
+    }
+
     fn component(&self, service: &str) -> Result<Vec<u8>, ClusterError> {
         let path = route(service, "component");
         Ok(self.retry(|| self.client.download(&path, &(), None))?)
@@ -184,7 +203,7 @@ impl Cluster for Remote {
     }
 
     fn begin_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
-        self.restore_step("/v1/backups/restore", request)
+        self.restore_step("/v1/backups/restore", request, &BTreeSet::new())
     }
 
     fn load(&self, service: &str, query: &LoadQuery, rows: &[u8]) -> Result<(), ClusterError> {
@@ -194,6 +213,14 @@ impl Cluster for Remote {
     }
 
     fn finish_restore(&self, request: &RestoreRequest) -> Result<(), ClusterError> {
-        self.restore_step("/v1/backups/restore/finish", request)
+        self.finish_restore_pausing(request, &BTreeSet::new())
+    }
+
+    fn finish_restore_pausing(
+        &self,
+        request: &RestoreRequest,
+        paused: &BTreeSet<String>,
+    ) -> Result<(), ClusterError> {
+        self.restore_step("/v1/backups/restore/finish", request, paused)
     }
 }

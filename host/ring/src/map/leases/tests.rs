@@ -262,9 +262,9 @@ fn paused_effects_flag_survives_a_restore_can_be_set_by_one_and_is_cleared_by_pu
     assert_eq!(paused(&kept), [true, false]);
 
     let mut pausing = Switch::new(7, [("a".into(), None), ("b".into(), None)].into());
-    pausing.pauses_effects = true;
-    let both = after(&[begun(), LeaseEvent::Switch(pausing).into()]);
-    assert_eq!(paused(&both), [true, true]);
+    pausing.paused = ["b".into()].into();
+    let one = after(&[begun(), LeaseEvent::Switch(pausing).into()]);
+    assert_eq!(paused(&one), [false, true]);
     assert_eq!(
         paused(&after(&[pause(), purge("a"), deploy("a")])),
         [false; 2]

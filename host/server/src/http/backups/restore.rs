@@ -219,7 +219,8 @@ pub(in crate::http) async fn finish_restore(
     let services = request.services.into_iter();
     let services = services.map(|one| (one.name, (!one.is_removed).then_some(one.short_names)));
     let mut switch = Switch::new(request.id, services.collect());
-    switch.pauses_effects = query.pause_effects;
+    let names = switch.services.keys().cloned();
+    switch.paused = names.filter(|name| query.pauses(name)).collect();
     node.rollouts().switch(switch).await.map_err(refused)?;
     Ok(DONE)
 }
