@@ -210,3 +210,38 @@ fn a_restore_keeps_a_causal_sender_paused_and_the_keys_of_requests_that_it_cause
     });
     assert_eq!(first, second);
 }
+
+#[test]
+fn pending_timers_messages_and_requests_survive_a_ring_resize() {
+    const TAGS: usize = 8;
+    for mode in MODES {
+        let (url, requests) = endpoint(&["200 OK"; 4 * TAGS]);
+        let cluster = couriers(3, &["--consistency", mode, "--allow-http", &url]);
+        let node = cluster.node(1);
+        node.must(&["effects", "pause", "courier"]);
+        for n in 0..TAGS {
+            ok(node, &format!("TIMER t{n} t 0 0 NOTE t{n} timer"));
+            ok(node, &format!("TELL s{n} courier NOTE m{n} message"));
+            ok(node, &format!("HOOK h{n} {url}/"));
+        }
+        for size in ["32", "16"] {
+            node.must(&["cluster", "resize", size]);
+            cluster.commit();
+            await_in_sync(&cluster);
+        }
+
+        assert!(requests.try_recv().is_err());
+        node.must(&["effects", "resume", "courier"]);
+        for n in 0..TAGS {
+            for (tag, note) in [("t", "timer"), ("m", "message"), ("h", "200 pong")] {
+                let notes = await_note(node, &format!("{tag}{n}"), note);
+                // A causal service may run a task more than once.
+                assert!(mode == "causal" || notes == format!("{note};"), "{notes}");
+            }
+        }
+        let keys = requests
+            .try_iter()
+            .map(|request| idempotency_key(&request).to_owned());
+        assert_eq!(BTreeSet::from_iter(keys).len(), TAGS, "{mode}");
+    }
+}
