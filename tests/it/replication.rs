@@ -131,15 +131,29 @@ fn seen_down(cluster: &Cluster, gone: &[usize]) {
     });
 }
 
-/// Runs a command with `R 3 W 3`. Retries quorum failures, because a node that just returned may
-/// not be reachable yet.
+/// Waits until every running node is ready. A restarted node prints its banner earlier, before it
+/// has caught up and opened its data links.
+fn await_ready(cluster: &Cluster) {
+    eventually("all nodes to be ready", || {
+        let is_ready = |node: &Node| node.get("/readyz").0 == 200;
+        cluster.alive().all(is_ready).then_some(())
+    });
+}
+
+/// Runs a command with `R 3 W 3`.
 fn with_all(client: &mut Client, command: &[&str]) -> Reply {
-    let all = [&["VNODE.WITH", "R", "3", "W", "3", "--"], command].concat();
-    eventually("all three replicas to answer", || {
-        let reply = client.call(&all);
+    client.call(&[&["VNODE.WITH", "R", "3", "W", "3", "--"], command].concat())
+}
+
+/// Sets a key on three replicas, and retries missed quorums. Use it only while a fault that the
+/// test has caused is active.
+fn set_despite_fault(client: &mut Client, key: &str, value: &str) {
+    let reply = eventually("three replicas to answer", || {
+        let reply = with_all(client, &["SET", key, value]);
         let lacks = matches!(&reply, Reply::Error(why) if why.starts_with("NOREPLICAS") || why.starts_with("TIMEOUT wanted"));
         (!lacks).then_some(reply)
-    })
+    });
+    assert_eq!(reply, Reply::ok(), "{key}");
 }
 
 /// Sets a key on all of its replicas.

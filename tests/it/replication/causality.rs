@@ -6,8 +6,8 @@ use tests::resp::{Client, Reply};
 use tests::{Cluster, eventually};
 
 use super::{
-    ALWAYS, MEMORY, ReplicaValues, all_equal, await_no_hints, equal, hints, replicas, seen_down,
-    set_on_all_replicas, with_all,
+    ALWAYS, MEMORY, ReplicaValues, all_equal, await_no_hints, await_ready, equal, hints, replicas,
+    seen_down, set_on_all_replicas, with_all,
 };
 
 fn versions(client: &mut Client, key: &str) -> (String, BTreeSet<String>) {
@@ -81,6 +81,7 @@ fn settled(count: usize) -> Cluster {
 
 /// Asserts that every node returns `value` for each key, and that no replica holds anything else.
 fn assert_everywhere(cluster: &Cluster, count: usize, value: Option<&str>) {
+    await_ready(cluster);
     let expected = value.map_or(Reply::Nil, Reply::from);
     for node in cluster.nodes() {
         let mut client = node.client();

@@ -11,8 +11,8 @@ use tests::{Cluster, Node, eventually, signal};
 use super::healing::check_history;
 use super::sessions::{Run, lossless_workloads};
 use super::{
-    ALWAYS, MEMORY, all_equal, assert_values_everywhere, await_no_hints, healed, healed_by_all,
-    hints, replicas, seen_down, set_on_all_replicas, with_all,
+    ALWAYS, MEMORY, all_equal, assert_values_everywhere, await_no_hints, await_ready, healed,
+    healed_by_all, hints, replicas, seen_down, set_despite_fault, set_on_all_replicas, with_all,
 };
 
 /// Starts three nodes with a hundred keys, kills node 3 and waits until it is seen as down.
@@ -45,14 +45,15 @@ fn a_resumed_node_does_not_run_commands_that_timed_out() {
     let soon = ["--request-timeout", "1s", "--command-budget", "1s"];
     let cluster = Cluster::of(3, &[MEMORY, &soon].concat());
     let mut client = cluster.node(1).client();
+    // The short timeout is already a fault: a busy machine can exceed it.
     for n in 0..100 {
-        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
+        set_despite_fault(&mut client, &format!("k{n}"), "old");
     }
     let stopped = cluster.node(3).pid().to_string();
     signal("STOP", &stopped);
     send_failing_deletes(&cluster, &mut client);
     for n in 0..100 {
-        set_on_all_replicas(&mut client, &format!("k{n}"), "new");
+        set_despite_fault(&mut client, &format!("k{n}"), "new");
     }
     signal("CONT", &stopped);
     cluster.agree();
@@ -69,8 +70,9 @@ fn commands_that_timed_out_in_a_partition_do_not_run_after_it_heals() {
         return;
     };
     let mut client = cluster.node(1).client();
+    // The short timeout is already a fault: a busy machine can exceed it.
     for n in 0..100 {
-        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
+        set_despite_fault(&mut client, &format!("k{n}"), "old");
     }
     cluster.network().cut(&[3], &[1, 2]);
     send_failing_deletes(&cluster, &mut client);
@@ -382,6 +384,7 @@ fn a_fallback_does_not_overwrite_its_own_writes_from_an_earlier_outage() {
         cluster.agree();
         await_no_hints(&cluster);
     }
+    await_ready(&cluster);
     let versions = with_all(&mut client, &["VGET", &key]).items();
     let found: BTreeSet<String> = versions[1]
         .clone()

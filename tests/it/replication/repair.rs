@@ -6,8 +6,8 @@ use tests::Cluster;
 use tests::resp::Reply;
 
 use super::{
-    ALWAYS, MEMORY, all_equal, assert_values_everywhere, await_no_hints, healed_by_all, replicas,
-    seen_down, set_on_all_replicas, with_all,
+    ALWAYS, MEMORY, all_equal, assert_values_everywhere, await_no_hints, await_ready,
+    healed_by_all, replicas, seen_down, set_on_all_replicas, with_all,
 };
 
 /// Starts three nodes and writes `count` keys to all their replicas.
@@ -115,6 +115,7 @@ fn a_wiped_node_does_not_overwrite_values_that_only_other_replicas_hold() {
         }
     }
     assert!(!owned.is_empty());
+    await_ready(&cluster);
     for (key, value) in owned {
         let versions = with_all(&mut client, &["VGET", &key]).items();
         let found: BTreeSet<String> = versions[1]

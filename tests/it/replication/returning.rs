@@ -3,7 +3,9 @@
 use tests::resp::{Client, Reply};
 use tests::{Cluster, copy, eventually, signal};
 
-use super::{MEMORY, await_no_hints, hints, seen_down, set_on_all_replicas};
+use super::{
+    MEMORY, await_no_hints, await_ready, hints, seen_down, set_despite_fault, set_on_all_replicas,
+};
 
 const KEYS: usize = 60;
 
@@ -88,7 +90,7 @@ fn a_plain_write_replaces_values_written_while_the_owner_was_down() {
     seen_down(&cluster, &[3]);
     let mut client = cluster.node(1).client();
     for n in 0..600 {
-        set_on_all_replicas(&mut client, &format!("k{n}"), "old");
+        set_despite_fault(&mut client, &format!("k{n}"), "old");
     }
     let waits = hints(cluster.node(1)).pop().expect("node1 holds a hint");
     assert_eq!(waits["reason"], "node3@test is not up");
@@ -101,7 +103,7 @@ fn a_plain_write_replaces_values_written_while_the_owner_was_down() {
     cluster.restart(3);
     let mut third = cluster.node(3).client();
     for n in 0..600 {
-        set_on_all_replicas(&mut third, &format!("k{n}"), "new");
+        set_despite_fault(&mut third, &format!("k{n}"), "new");
     }
     await_no_hints(&cluster);
     for n in 0..600 {
@@ -141,7 +143,7 @@ fn a_finished_hinted_handoff_is_no_longer_listed_even_if_its_hints_were_on_disk(
     // Write more than the write buffer holds, so that rows reach the on-disk tables.
     let value = "v".repeat(900 << 10);
     for n in 0..120 {
-        set_on_all_replicas(&mut client, &format!("k{n}"), &value);
+        set_despite_fault(&mut client, &format!("k{n}"), &value);
     }
     cluster.restart(3);
     await_no_hints(&cluster);
@@ -196,6 +198,7 @@ fn stop(cluster: &mut Cluster, number: usize) {
 fn a_node_whose_store_is_restored_from_a_copy_loses_no_new_write() {
     let mut cluster = Cluster::of(3, &[]);
     let write = |cluster: &Cluster, value: &str| {
+        await_ready(cluster);
         let mut client = cluster.node(1).client();
         (0..KEYS).for_each(|n| set_on_all_replicas(&mut client, &format!("k{n}"), value));
     };

@@ -4,7 +4,8 @@ use tests::resp::Reply;
 use tests::{Cluster, Node, eventually};
 
 use super::{
-    ALWAYS, MEMORY, await_no_hints, equal, replicas, seen_down, set_on_all_replicas, with_all,
+    ALWAYS, MEMORY, await_no_hints, await_ready, equal, replicas, seen_down, set_on_all_replicas,
+    with_all,
 };
 
 const KEYS: usize = 60;
@@ -95,6 +96,7 @@ fn tombstone_gc_waits_for_a_down_member_so_that_no_deleted_key_returns() {
     cluster.restart(3);
     cluster.agree();
     await_no_hints(&cluster);
+    await_ready(&cluster);
     for node in cluster.nodes() {
         let mut client = node.client();
         for n in 0..KEYS {
@@ -170,6 +172,7 @@ fn a_node_that_loses_unsynced_writes_resurrects_no_key() {
     cluster.kill(3);
     cluster.restart(3);
     cluster.agree();
+    await_ready(&cluster);
     for n in 0..KEYS {
         let read = with_all(&mut client, &["GET", &format!("k{n}")]);
         assert_eq!(read, Reply::Nil, "k{n}");
