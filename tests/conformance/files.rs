@@ -48,12 +48,12 @@ fn kv() -> Vec<u8> {
 }
 
 #[test]
-fn wasm_gc_components_need_the_guest_gc_flag() {
+fn wasm_gc_components_compile_unless_guest_gc_is_turned_off() {
     let text = "(component (core module (type (struct (field i32)))))";
     let made = TempGuest::new(&wat::parse_str(text).expect("a component"));
     refused(&[made.path()], &["--guest-gc=false"], &["--guest-gc"]);
-    // With the flag the component compiles, and is rejected for not being a guest.
-    refused(&[made.path()], &["--guest-gc"], &["this host serves"]);
+    // By default the component compiles, and is rejected for not being a guest.
+    refused(&[made.path()], &[], &["this host serves"]);
 }
 
 #[test]

@@ -127,7 +127,7 @@ pub struct Config {
     /// How long a guest instance may be idle before it is stopped; 0 disables the timeout. Default
     /// 60 s.
     pub instance_idle_timeout: Duration,
-    /// Whether guests may use WebAssembly's garbage collection proposal. Default false.
+    /// Whether guests may use WebAssembly's garbage collection proposal. Default true.
     pub guest_gc: bool,
     /// How long a member must be down before other nodes take over its replicas and its Raft vote;
     /// 0 disables the takeover. Default 10 min.
@@ -708,7 +708,7 @@ impl Default for Config {
             memory_per_vnode: 64 << 20,
             command_budget: Duration::from_millis(200),
             instance_idle_timeout: Duration::from_secs(60),
-            guest_gc: false,
+            guest_gc: true,
             dead_node_timeout: Duration::from_mins(10),
             location: None,
             log: "info".into(),
