@@ -6,9 +6,6 @@
 
 use bincode::BorrowDecode;
 use bincode::config::{self, Configuration};
-use bincode::enc::Encode;
-use bincode::enc::write::Writer;
-use bincode::error::EncodeError;
 
 use super::encoded::VersionRef;
 use super::{Actor, Dot, FIRST_SCHEMA, Hlc, ObjectError};
@@ -20,6 +17,8 @@ const U16_FOLLOWS: u8 = 251;
 const U32_FOLLOWS: u8 = 252;
 /// Tag of an eight-byte integer.
 const U64_FOLLOWS: u8 = 253;
+/// An option's tag when there is no value.
+const NO_VALUE: u8 = 0;
 /// An option's tag when there is a value.
 const VALUE_FOLLOWS: u8 = 1;
 /// The tag of a value that is preceded by its schema number. Values in `FIRST_SCHEMA` use
@@ -151,38 +150,73 @@ pub(super) fn put_format(out: &mut Vec<u8>, format: u8) {
     out.push(format);
 }
 
+#[inline]
 pub(super) fn put_count(out: &mut Vec<u8>, count: usize) {
-    put(out, count);
+    put_integer(out, count as u64);
 }
 
+#[inline]
 pub(super) fn put_dot(out: &mut Vec<u8>, dot: Dot) {
-    put(out, (dot.actor.0, dot.seq));
+    put_integer(out, dot.actor.0);
+    put_integer(out, dot.seq);
 }
 
 /// Appends one version's dot, timestamp and value.
+#[inline]
 pub(super) fn put_version(out: &mut Vec<u8>, version: VersionRef<'_>) {
     put_dot(out, version.dot);
-    put(out, version.hlc.0);
-    match version.value {
-        Some(value) if version.schema != FIRST_SCHEMA => {
-            put(out, (SCHEMA_FOLLOWS, version.schema, value));
-        }
-        value => put(out, value),
+    put_integer(out, version.hlc.0);
+    let Some(value) = version.value else {
+        return out.push(NO_VALUE);
+    };
+    if version.schema == FIRST_SCHEMA {
+        out.push(VALUE_FOLLOWS);
+    } else {
+        out.push(SCHEMA_FOLLOWS);
+        put_integer(out, version.schema.into());
+    }
+    put_count(out, value.len());
+    out.extend_from_slice(value);
+}
+
+/// The number of bytes that [`put_dot`] appends.
+#[inline]
+pub(super) fn dot_len(dot: Dot) -> usize {
+    integer_len(dot.actor.0) + integer_len(dot.seq)
+}
+
+/// The number of bytes that [`put_version`] appends.
+#[inline]
+pub(super) fn version_len(version: VersionRef<'_>) -> usize {
+    let schema = match version.schema {
+        FIRST_SCHEMA => 0,
+        schema => integer_len(schema.into()),
+    };
+    let value = version.value.map_or(0, |value| {
+        schema + integer_len(value.len() as u64) + value.len()
+    });
+    dot_len(version.dot) + integer_len(version.hlc.0) + 1 + value
+}
+
+#[inline]
+fn integer_len(number: u64) -> usize {
+    match number {
+        _ if number < U16_FOLLOWS.into() => 1,
+        ..=0xffff => 3,
+        0x1_0000..=0xffff_ffff => 5,
+        _ => 9,
     }
 }
 
-fn put<T: Encode>(out: &mut Vec<u8>, item: T) {
-    let written = bincode::encode_into_writer(item, Sink(out), CONFIG);
-    assert!(written.is_ok(), "integers and byte strings always encode");
-}
-
-/// Lets bincode append to a vector.
-struct Sink<'a>(&'a mut Vec<u8>);
-
-impl Writer for Sink<'_> {
-    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
+/// Appends a varint, as bincode would.
+#[inline]
+fn put_integer(out: &mut Vec<u8>, number: u64) {
+    let [a, b, c, d, e, f, g, h] = number.to_le_bytes();
+    match integer_len(number) {
+        1 => out.push(a),
+        3 => out.extend_from_slice(&[U16_FOLLOWS, a, b]),
+        5 => out.extend_from_slice(&[U32_FOLLOWS, a, b, c, d]),
+        _ => out.extend_from_slice(&[U64_FOLLOWS, a, b, c, d, e, f, g, h]),
     }
 }
 
@@ -198,7 +232,38 @@ mod tests {
             .prop_map(|(first, second, rest)| [&[first, second][..], &rest].concat())
     }
 
+    /// Integers of every encoded length, and those at which the length changes.
+    fn integer() -> impl Strategy<Value = u64> {
+        let any_length = (any::<u64>(), 0..64_u32).prop_map(|(number, shift)| number >> shift);
+        prop_oneof![
+            any_length,
+            249..253_u64,
+            0xfffe..0x1_0002_u64,
+            0xffff_fffe..0x1_0000_0002_u64
+        ]
+    }
+
     proptest! {
+        #[test]
+        fn inline_encoder_matches_bincode_and_predicts_its_length(
+            (actor, seq, hlc) in (integer(), integer(), integer()),
+            schema in prop_oneof![Just(FIRST_SCHEMA), 0..300_u32, any::<u32>()],
+            value in prop::option::of(prop::collection::vec(any::<u8>(), 0..300)),
+        ) {
+            let (dot, value) = (Dot { actor: Actor(actor), seq }, value.as_deref());
+            let version = VersionRef { dot, hlc: Hlc(hlc), schema, value };
+            let expected = match value {
+                Some(value) if schema != FIRST_SCHEMA => {
+                    bincode::encode_to_vec((actor, seq, hlc, SCHEMA_FOLLOWS, schema, value), CONFIG)
+                }
+                _ => bincode::encode_to_vec((actor, seq, hlc, value), CONFIG),
+            };
+            let mut bytes = Vec::new();
+            put_version(&mut bytes, version);
+            prop_assert_eq!(version_len(version), bytes.len());
+            prop_assert_eq!(bytes, expected.unwrap());
+        }
+
         /// For any input, the inline decoder returns the same result as bincode and consumes the
         /// same bytes.
         #[test]

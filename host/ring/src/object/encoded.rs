@@ -22,6 +22,8 @@ const WHAT: &str = "object";
 pub struct ObjectRef<'a> {
     pub(super) context: Entries<'a>,
     pub(super) versions: Versions<'a>,
+    /// The only version, if there is exactly one. It is kept so that it is decoded only once.
+    single: Option<VersionRef<'a>>,
 }
 
 /// One version inside an [`ObjectRef`].
@@ -50,12 +52,48 @@ impl<'a> ObjectRef<'a> {
     /// # Errors
     /// As [`Object::decode`].
     pub fn parse(bytes: &'a [u8]) -> Result<ObjectRef<'a>, ObjectError> {
+        match Self::parse_plain(bytes) {
+            Some(object) => Ok(object),
+            None => Self::parse_any(bytes),
+        }
+    }
+
+    /// Parses the common object, whose context is just the dot of its only version. Returns `None`
+    /// for any other bytes.
+    #[inline]
+    fn parse_plain(bytes: &'a [u8]) -> Option<ObjectRef<'a>> {
+        let start = Reader::new(bytes.strip_prefix(&[FORMAT, 1])?);
+        let mut reader = start;
+        let seen = reader.dot(WHAT).ok()?;
+        let context = Entries {
+            bytes: reader.since(start),
+            left: 1,
+        };
+        let versions = Versions {
+            bytes: reader.rest().strip_prefix(&[1])?,
+            left: 1,
+        };
+        let mut reader = Reader::new(versions.bytes);
+        let version = read_version(&mut reader).ok()?;
+        (version.dot == seen && reader.rest().is_empty()).then_some(ObjectRef {
+            context,
+            versions,
+            single: Some(version),
+        })
+    }
+
+    fn parse_any(bytes: &'a [u8]) -> Result<ObjectRef<'a>, ObjectError> {
         let mut reader = Reader::new(bytes);
         reader.format(WHAT, FORMAT)?;
         let context = Entries::parse(&mut reader)?;
-        let versions = Versions::parse(&mut reader, context)?;
+        let (versions, last) = Versions::parse(&mut reader, context)?;
         reader.finish(WHAT)?;
-        Ok(ObjectRef { context, versions })
+        let single = last.filter(|_| versions.left == 1);
+        Ok(ObjectRef {
+            context,
+            versions,
+            single,
+        })
     }
 
     /// How many versions there are, tombstones included.
@@ -65,23 +103,34 @@ impl<'a> ObjectRef<'a> {
     }
 
     /// All versions, ascending by dot.
+    #[inline]
     pub fn versions(&self) -> impl Iterator<Item = VersionRef<'a>> + use<'a> {
-        self.versions
+        let left = if self.single.is_some() {
+            0
+        } else {
+            self.versions.left
+        };
+        let (mut single, mut several) = (
+            self.single,
+            Versions {
+                left,
+                ..self.versions
+            },
+        );
+        std::iter::from_fn(move || single.take().or_else(|| several.next()))
     }
 
     /// The only version, which may be a tombstone, if the object has no siblings (the common case).
     #[must_use]
     pub fn single(&self) -> Option<VersionRef<'a>> {
-        let mut versions = self.versions;
-        let first = versions.next()?;
-        (versions.left == 0).then_some(first)
+        self.single
     }
 
     /// The timestamp of the latest version, tombstones included, or zero if the object has no
     /// versions. The next write's timestamp must exceed it.
     #[must_use]
     pub fn hlc(&self) -> Hlc {
-        self.versions
+        self.versions()
             .map(|version| version.hlc)
             .max()
             .unwrap_or_default()
@@ -90,8 +139,8 @@ impl<'a> ObjectRef<'a> {
     /// Whether no live value is left, as [`Object::is_deleted`].
     #[must_use]
     pub fn is_deleted(&self) -> bool {
-        let mut versions = self.versions;
-        versions.all(|version| version.content().value.is_none())
+        self.versions()
+            .all(|version| version.content().value.is_none())
     }
 
     /// Whether there is a live value.
@@ -145,8 +194,22 @@ impl<'a> ObjectRef<'a> {
 /// `old` is `None` for a key without an object; the value is `None` for a deletion. The version's
 /// dot must be new, as for [`Object::put`].
 pub fn encode_successor(old: Option<&ObjectRef<'_>>, version: VersionRef<'_>, out: &mut Vec<u8>) {
-    let (dot, value) = (version.dot, version.value);
     let context = old.map_or(Entries::EMPTY, |object| object.context);
+    // The common case: only this actor has written the key, so the new dot is the whole context.
+    let is_superseded = |seen: Dot| seen.actor == version.dot.actor && seen.seq <= version.dot.seq;
+    if context.left > 1 || !context.into_iter().all(is_superseded) {
+        return encode_with_context(context, version, out);
+    }
+    out.reserve(3 + codec::dot_len(version.dot) + codec::version_len(version));
+    out.extend_from_slice(&[FORMAT, 1]);
+    codec::put_dot(out, version.dot);
+    codec::put_count(out, 1);
+    codec::put_version(out, version);
+}
+
+/// Encodes an object whose only version is `version`, and whose context is `context` plus its dot.
+fn encode_with_context(context: Entries<'_>, version: VersionRef<'_>, out: &mut Vec<u8>) {
+    let (dot, value) = (version.dot, version.value);
     let mut entries = context;
     let known = entries.any(|entry| entry.actor == dot.actor);
     out.reserve(context.bytes.len() + value.map_or(0, <[u8]>::len) + FRAME_BYTES);
@@ -248,23 +311,27 @@ pub(super) struct Versions<'a> {
 }
 
 impl<'a> Versions<'a> {
-    fn parse(reader: &mut Reader<'a>, context: Entries<'a>) -> Result<Self, ObjectError> {
+    /// Validates the versions, and also returns the last of them.
+    fn parse(
+        reader: &mut Reader<'a>,
+        context: Entries<'a>,
+    ) -> Result<(Self, Option<VersionRef<'a>>), ObjectError> {
         let left = reader.count(WHAT)?;
         let start = *reader;
         let mut seen = Seen::new(context);
-        let mut last: Option<Dot> = None;
+        let mut last: Option<VersionRef<'a>> = None;
         for _ in 0..left {
-            let VersionRef { dot, .. } = read_version(reader)?;
-            if last.is_some_and(|last| last >= dot) {
+            let version @ VersionRef { dot, .. } = read_version(reader)?;
+            if last.is_some_and(|last| last.dot >= dot) {
                 return Err(ObjectError::VersionOrder { dot });
             }
-            last = Some(dot);
+            last = Some(version);
             if !seen.covers(dot) {
                 return Err(ObjectError::UncoveredVersion { dot });
             }
         }
         let bytes = reader.since(start);
-        Ok(Versions { bytes, left })
+        Ok((Versions { bytes, left }, last))
     }
 }
 
@@ -295,6 +362,8 @@ fn read_version<'a>(reader: &mut Reader<'a>) -> Result<VersionRef<'a>, ObjectErr
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::super::FIRST_SCHEMA;
     use super::*;
 
@@ -323,6 +392,36 @@ mod tests {
             codec::put_version(&mut bytes, version);
         }
         bytes
+    }
+
+    proptest! {
+        #[test]
+        fn fast_paths_for_one_version_agree_with_the_general_paths(
+            seen in prop::collection::btree_map(0..3_u64, 249..254_u64, 0..3),
+            old in prop::collection::vec((0..3_u64, 249..254_u64), 0..3),
+            (actor, seq) in (0..3_u64, 249..254_u64),
+            value in prop::option::of(prop::collection::vec(any::<u8>(), 0..300)),
+            damage in prop::option::of((any::<prop::sample::Index>(), any::<u8>())),
+        ) {
+            let old = Vec::from_iter(old.into_iter().map(|(actor, seq)| (actor, seq, Some("v"))));
+            let mut bytes = object(&Vec::from_iter(seen), &old);
+            if let Some((at, byte)) = damage {
+                *at.get_mut(&mut bytes) = byte;
+            }
+            let (old, general) = (ObjectRef::parse(&bytes), ObjectRef::parse_any(&bytes));
+            prop_assert_eq!(format!("{old:?}"), format!("{general:?}"));
+
+            let (old, dot, value) = (old.ok(), dot(actor, seq), value.as_deref());
+            let version = VersionRef { dot, hlc: Hlc(u64::MAX), schema: FIRST_SCHEMA, value };
+            let (mut fast, mut general) = (Vec::new(), Vec::new());
+            encode_successor(old.as_ref(), version, &mut fast);
+            let context = old.map_or(Entries::EMPTY, |old| old.context);
+            encode_with_context(context, version, &mut general);
+            prop_assert_eq!(&fast, &general);
+            prop_assert!(old.is_some() || fast.capacity() == fast.len());
+            let new = ObjectRef::parse(&fast).unwrap();
+            prop_assert_eq!(Vec::from_iter(new.versions()), [version]);
+        }
     }
 
     #[test]
