@@ -3,12 +3,40 @@
 //! With durability `always`, an acknowledgement waits until its commit is on disk. With any other
 //! setting it does not wait.
 
-use std::sync::Weak;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
 
 use super::disk::Shared;
 use super::{Commit, Durable};
+
+/// The journal's progress in one atomic: the commit, and the health in the lowest bit. Executors
+/// check it for every waiting reply, and would contend for the lock of a watch channel.
+#[derive(Debug)]
+pub(super) struct LatestDurable(AtomicU64);
+
+impl LatestDurable {
+    pub(super) fn new(durable: Durable) -> Self {
+        Self(AtomicU64::new(Self::pack(durable)))
+    }
+
+    pub(super) fn set(&self, durable: Durable) {
+        self.0.store(Self::pack(durable), Ordering::Release);
+    }
+
+    fn get(&self) -> Durable {
+        let bits = self.0.load(Ordering::Acquire);
+        Durable {
+            commit: Commit(bits >> 1),
+            healthy: bits & 1 == 1,
+        }
+    }
+
+    fn pack(durable: Durable) -> u64 {
+        durable.commit.0 << 1 | u64::from(durable.healthy)
+    }
+}
 
 /// Tracks disk progress for code that holds back acknowledgements. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -20,6 +48,8 @@ pub struct Acknowledge {
     /// The store whose journal [`hurry`](Self::hurry) syncs. The reference is dangling if there is
     /// no journal.
     store: Weak<Shared>,
+    /// The current value of `progress` and `disk`; `None` if there is no journal.
+    latest: Option<Arc<LatestDurable>>,
 }
 
 /// Whether a commit may be acknowledged.
@@ -44,6 +74,7 @@ impl Acknowledge {
         Self {
             progress,
             disk,
+            latest: store.upgrade().map(|store| store.journal.latest()),
             store,
         }
     }
@@ -57,23 +88,26 @@ impl Acknowledge {
 
     /// Whether a commit may be acknowledged now.
     pub fn verdict(&self, commit: Commit) -> Verdict {
-        Self::judge(self.progress.as_ref(), commit)
+        self.judge(self.progress.as_ref(), commit)
     }
 
     /// Like [`verdict`](Self::verdict). If `on_disk` is true, the commit must be on disk regardless
     /// of the durability setting.
     pub fn verdict_for(&self, commit: Commit, on_disk: bool) -> Verdict {
         match on_disk {
-            true => Self::judge(self.disk.as_ref(), commit),
+            true => self.judge(self.disk.as_ref(), commit),
             false => self.verdict(commit),
         }
     }
 
-    fn judge(progress: Option<&watch::Receiver<Durable>>, commit: Commit) -> Verdict {
+    fn judge(&self, progress: Option<&watch::Receiver<Durable>>, commit: Commit) -> Verdict {
         let Some(progress) = progress else {
             return Verdict::Now;
         };
-        let now = *progress.borrow();
+        let now = match &self.latest {
+            Some(latest) => latest.get(),
+            None => *progress.borrow(),
+        };
         if commit <= now.commit {
             Verdict::Now
         } else if now.healthy {

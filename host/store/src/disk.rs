@@ -27,7 +27,7 @@ use super::journal::Journal;
 use super::layers;
 use super::overlay::Overlay;
 use super::space::Space;
-use super::tables::{Io, Tables};
+use super::tables::{Io, Tables, Totals};
 use super::{
     Ahead, Batch, Commit, Dot, Misses, Page, RowKey, Scan, Stats, Store, StoreError, Visit,
 };
@@ -167,6 +167,8 @@ pub(super) struct DiskStore {
     lease: Lease,
     cache: RowCache,
     misses: Misses,
+    /// A copy of the overlay's totals, which only this store changes. Reading it takes no lock.
+    totals: Totals,
     /// The buffer for the object that `get` returns.
     object: Vec<u8>,
     scratch: Vec<u8>,
@@ -184,7 +186,9 @@ impl DiskStore {
     ) -> Self {
         shared.open.fetch_add(1, Ordering::Relaxed);
         let cache = RowCache::new(shared.cache_share());
+        let totals = slot.lock().totals;
         Self {
+            totals,
             shared,
             slot,
             place,
@@ -351,12 +355,15 @@ impl Store for DiskStore {
             overlay.apply(&change, || cached);
         }
         overlay.totals.commit = commit.0;
+        self.totals = overlay.totals;
         let after = overlay.active.footprint() as u64;
         // The counter is updated under the overlay's lock, so that a flush subtracts exactly what
         // was added. If the rows shrank, the wrapping addition subtracts the difference.
-        self.shared
-            .dirty
-            .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        if after != before {
+            self.shared
+                .dirty
+                .fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+        }
         drop(overlay);
         self.shared.consider_flush();
         Ok(commit)
@@ -382,7 +389,7 @@ impl Store for DiskStore {
             },
         );
         if matches!(stopped, Ok(None)) && limits.first && scan.is_whole() {
-            overlay.found_empty();
+            self.totals = overlay.found_empty();
         }
         drop(overlay);
         let stopped = stopped.map_err(|error| self.note_scan_error(error, scan.to_hash))?;
@@ -424,7 +431,7 @@ impl Store for DiskStore {
     }
 
     fn stats(&self) -> Stats {
-        let totals = self.slot.lock().totals;
+        let totals = self.totals;
         Stats {
             live: totals.live,
             bytes: totals.bytes.max(totals.guessed.into()),
@@ -459,7 +466,7 @@ impl Store for DiskStore {
         self.apply(&batch)?;
         self.dropped = last;
         if page == Page::Last {
-            self.slot.lock().found_empty();
+            self.totals = self.slot.lock().found_empty();
             self.dropped = None;
         }
         Ok(page)

@@ -17,12 +17,14 @@
 //! it to distinguish a torn tail, which a crash leaves, from damage to durable records.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use super::ack::LatestDurable;
 use super::catalog::PartitionKey;
 use super::engine::{Durability, Durable, Health};
 use super::sealed::checksum;
@@ -71,6 +73,7 @@ pub(super) struct Journal {
     /// Wakes waiters when the sync thread has made progress.
     pub(super) done: Condvar,
     progress: watch::Sender<Durable>,
+    latest: Arc<LatestDurable>,
 }
 
 #[derive(Debug)]
@@ -105,10 +108,10 @@ impl Journal {
         sealed: u64,
         file_bytes: u64,
     ) -> Self {
-        let (progress, _) = watch::channel(Durable {
+        let durable = Durable {
             commit: Commit(last),
             healthy: true,
-        });
+        };
         Self {
             directory,
             durability,
@@ -128,7 +131,8 @@ impl Journal {
             }),
             wake: Condvar::new(),
             done: Condvar::new(),
-            progress,
+            progress: watch::Sender::new(durable),
+            latest: Arc::new(LatestDurable::new(durable)),
         }
     }
 
@@ -214,11 +218,21 @@ impl Journal {
         self.progress.subscribe()
     }
 
+    /// The same progress, for readers that do not wait.
+    pub(super) fn latest(&self) -> Arc<LatestDurable> {
+        Arc::clone(&self.latest)
+    }
+
     /// Publishes the last durable commit to all waiters.
     pub(super) fn publish(&self, state: &State) {
-        self.progress.send_replace(Durable {
-            commit: Commit(state.durable),
-            healthy: state.failure.is_none() && !state.closed,
+        // Both copies change under the channel's lock, so a reader who has seen one never finds the
+        // other behind it.
+        self.progress.send_modify(|durable| {
+            *durable = Durable {
+                commit: Commit(state.durable),
+                healthy: state.failure.is_none() && !state.closed,
+            };
+            self.latest.set(*durable);
         });
         self.done.notify_all();
     }
@@ -312,23 +326,16 @@ impl Head {
     /// Encodes the header of a record whose rows have the checksum `rows_sum`.
     pub(super) fn encode(&self, salt: u64, rows_sum: u64) -> [u8; RECORD_HEAD] {
         let mut head = [0; RECORD_HEAD];
-        let (front, back) = head.split_at_mut(12);
         let len = u32::try_from(self.len).unwrap_or(u32::MAX);
-        let parts = len
-            .to_be_bytes()
-            .into_iter()
-            .chain(self.commit.to_be_bytes())
-            .chain(self.durable.to_be_bytes())
-            .chain(self.place.service.to_be_bytes())
-            .chain(self.place.partition.to_be_bytes())
-            .chain(rows_sum.to_be_bytes());
-        for (to, from) in back.iter_mut().zip(parts) {
-            *to = from;
-        }
-        let sum = checksum(salt, back).to_be_bytes();
-        for (to, from) in front.iter_mut().zip(MARK.into_iter().chain(sum)) {
-            *to = from;
-        }
+        head[..4].copy_from_slice(&MARK);
+        head[12..16].copy_from_slice(&len.to_be_bytes());
+        head[16..24].copy_from_slice(&self.commit.to_be_bytes());
+        head[24..32].copy_from_slice(&self.durable.to_be_bytes());
+        head[32..34].copy_from_slice(&self.place.service.to_be_bytes());
+        head[34..36].copy_from_slice(&self.place.partition.to_be_bytes());
+        head[36..].copy_from_slice(&rows_sum.to_be_bytes());
+        let sum = checksum(salt, &head[12..]);
+        head[4..12].copy_from_slice(&sum.to_be_bytes());
         head
     }
 

@@ -2,8 +2,8 @@
 //! in the tables yet.
 //!
 //! Writes go to the active rows. A flush freezes them and writes them to the tables. They stay
-//! readable until the next freeze, so that recent writes are read from memory. The overlay does no
-//! I/O.
+//! readable until the next freeze or their next write, so that recent writes are read from memory.
+//! The overlay does no I/O.
 
 use std::sync::Arc;
 
@@ -29,6 +29,26 @@ struct Frozen {
     rows: Arc<Rows>,
     totals: Totals,
     flushed: bool,
+}
+
+impl Frozen {
+    /// Handles the first write to a row since the freeze. Returns the row's size as
+    /// [`Rows::put`] does.
+    ///
+    /// The active rows hide the row from now on, so it is freed if the tables have it. Otherwise a
+    /// set of keys that is overwritten continuously would be in memory twice.
+    fn supersede(&mut self, row: RowKey<'_>) -> Option<Option<usize>> {
+        let size = self
+            .rows
+            .get(row)?
+            .map(|object| row.key.len() + object.len());
+        if self.flushed
+            && let Some(rows) = Arc::get_mut(&mut self.rows)
+        {
+            rows.remove(row);
+        }
+        Some(size)
+    }
 }
 
 impl Overlay {
@@ -59,10 +79,10 @@ impl Overlay {
             Some(known) => known,
             None => match self
                 .frozen
-                .as_ref()
-                .and_then(|frozen| frozen.rows.get(change.row))
+                .as_mut()
+                .and_then(|frozen| frozen.supersede(change.row))
             {
-                Some(object) => object.map(|object| change.row.key.len() + object.len()),
+                Some(known) => known,
                 None => elsewhere().or_else(|| {
                     let guess = after.filter(|_| change.live.before);
                     self.totals.guessed |= guess.is_some();
@@ -75,12 +95,13 @@ impl Overlay {
         self.totals.live = self.totals.live.saturating_add_signed(change.live.delta());
     }
 
-    /// Resets the totals after a full scan has found no rows.
-    pub(super) fn found_empty(&mut self) {
+    /// Resets the totals after a full scan has found no rows, and returns them.
+    pub(super) fn found_empty(&mut self) -> Totals {
         self.totals = Totals {
             commit: self.totals.commit,
             ..Totals::default()
         };
+        self.totals
     }
 
     /// Returns the rows to flush. After a failed flush these are the same frozen rows again.
@@ -117,5 +138,45 @@ impl Overlay {
     /// The frozen rows, for scans.
     pub(super) fn frozen(&self) -> Option<&Rows> {
         self.frozen.as_ref().map(|frozen| &*frozen.rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Liveness;
+
+    fn row(hash: u64) -> RowKey<'static> {
+        RowKey { hash, key: b"k" }
+    }
+
+    fn write(overlay: &mut Overlay, hash: u64, object: &[u8]) {
+        let live = Liveness {
+            before: overlay.get(row(hash)).is_some(),
+            after: true,
+        };
+        overlay.apply(
+            &Change {
+                row: row(hash),
+                object: Some(object),
+                live,
+            },
+            || None,
+        );
+    }
+
+    #[test]
+    fn overwritten_frozen_row_is_freed_only_after_it_was_flushed() {
+        let mut overlay = Overlay::default();
+        (0..3).for_each(|hash| write(&mut overlay, hash, b"old"));
+        drop(overlay.freeze());
+        write(&mut overlay, 0, b"newer");
+        assert_eq!(overlay.frozen().unwrap().len(), 3);
+        overlay.flushed();
+        write(&mut overlay, 1, b"newer");
+        assert_eq!(overlay.frozen().unwrap().get(row(1)), None);
+        assert_eq!(overlay.get(row(1)), Some(Some(&b"newer"[..])));
+        assert_eq!(overlay.get(row(2)), Some(Some(&b"old"[..])));
+        assert_eq!((overlay.totals.live, overlay.totals.bytes), (3, 6 + 6 + 4));
     }
 }

@@ -5,94 +5,37 @@
 //! one allocation with key and object, so a small row has little overhead, and most comparisons
 //! need only the hash.
 
-use std::cmp;
-use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, Ordering};
+mod recent;
+mod row;
 
+use std::cmp::Ordering;
+use std::ops::Bound;
+
+use self::recent::Recent;
+use self::row::{Row, sketch};
 use super::prefetch::prefetch;
+use super::sealed::checksum;
 use super::{Ahead, RowKey};
 
-/// A chunk is split when it exceeds this many rows. Larger chunks make inserts move more rows, and
-/// smaller chunks use more memory.
+/// The maximum number of rows in a chunk. Larger chunks make inserts move more rows, and smaller
+/// chunks use more memory.
 const CHUNK_ROWS: usize = 128;
 /// The number of rows prefetched on each side of a row's estimated position.
 const AROUND: usize = 3;
-/// The number of recent lookups whose positions are cached.
-const RECENT_ROWS: usize = 64;
+/// The most rows by which a chunk's capacity grows at once. Doubling would leave about half of all
+/// capacity unused.
+const GROWTH_ROWS: usize = 32;
+/// The number of rows that a search walks from an estimated position before it bisects the chunk.
+/// The estimate is poor in a chunk that has large tags.
+const WALK_MAX: usize = 12;
 /// The size of a CPU cache line, in bytes.
 const CACHE_LINE: usize = 64;
 /// The maximum number of cache lines that are prefetched for one row. They cover the start of a
 /// large row, which is parsed before the rest is copied.
 const LINES_MAX: usize = 4;
-/// A flag in the key length: the row was removed, so it must hide the same row in older layers.
-const REMOVED: u16 = 1 << 15;
 
-#[derive(Debug)]
-struct Row {
-    hash: u64,
-    /// The encoded row: the key's length (a u16 that includes the `REMOVED` bit), then the key,
-    /// then the object.
-    bytes: Box<[u8]>,
-}
-
-impl Row {
-    fn new(row: RowKey<'_>, object: Option<&[u8]>) -> Self {
-        let value = object.unwrap_or_default();
-        let mut bytes = Vec::with_capacity(2 + row.key.len() + value.len());
-        bytes.extend_from_slice(&head(row.key, object).to_ne_bytes());
-        bytes.extend_from_slice(row.key);
-        bytes.extend_from_slice(value);
-        Self {
-            hash: row.hash,
-            bytes: bytes.into_boxed_slice(),
-        }
-    }
-
-    /// The key and object. The fallback values are unreachable for rows built by `new`.
-    fn parts(&self) -> (&[u8], Option<&[u8]>) {
-        let Some((head, rest)) = self.bytes.split_first_chunk() else {
-            return (&[], None);
-        };
-        let head = u16::from_ne_bytes(*head);
-        let (key, object) = rest
-            .split_at_checked(usize::from(head & !REMOVED))
-            .unwrap_or((rest, &[]));
-        (key, (head & REMOVED == 0).then_some(object))
-    }
-
-    fn key(&self) -> RowKey<'_> {
-        RowKey {
-            hash: self.hash,
-            key: self.parts().0,
-        }
-    }
-
-    fn order(&self, row: RowKey<'_>) -> cmp::Ordering {
-        self.hash
-            .cmp(&row.hash)
-            .then_with(|| self.parts().0.cmp(row.key))
-    }
-
-    /// The combined size of the key and the object, in bytes.
-    fn size(&self) -> usize {
-        self.bytes.len().saturating_sub(2)
-    }
-
-    /// Replaces the row's object. If the length is unchanged, overwrites it in place to avoid an
-    /// allocation.
-    fn set(&mut self, row: RowKey<'_>, object: Option<&[u8]>) {
-        let value = object.unwrap_or_default();
-        if self.bytes.len() != 2 + row.key.len() + value.len() {
-            *self = Self::new(row, object);
-            return;
-        }
-        let (old_head, rest) = self.bytes.split_at_mut(2);
-        old_head.copy_from_slice(&head(row.key, object).to_ne_bytes());
-        if let Some(old) = rest.get_mut(row.key.len()..) {
-            old.copy_from_slice(value);
-        }
-    }
-}
+/// A row's chunk, and its index or insertion point in that chunk.
+type Place = (usize, Result<usize, usize>);
 
 /// Estimates the index of `hash` in a chunk whose hashes lie in `bounds`. Hashes are uniform, so
 /// the estimate is within a few rows.
@@ -106,99 +49,30 @@ fn interpolate(rows: usize, bounds: (u64, u64), hash: u64) -> usize {
     usize::try_from(guess).unwrap_or(last).min(last)
 }
 
-/// Finds a row's index, or its insertion point, in a chunk whose hashes lie in `bounds`.
-///
-/// Interpolation touches one or two cache lines, whereas binary search touches a new one at each
-/// step.
-fn place(rows: &[Row], bounds: (u64, u64), row: RowKey<'_>) -> Result<usize, usize> {
-    let at = walk_to_hash(rows, interpolate(rows.len(), bounds, row.hash), row.hash);
-    let Some(probe) = rows.get(at).filter(|probe| probe.hash == row.hash) else {
-        return Err(at);
-    };
-    // Keys with the same tag have the same hash, so interpolation cannot tell their rows apart. A
-    // binary search by key finds the row instead.
-    let (from, to) = match probe.parts().0.cmp(row.key) {
-        cmp::Ordering::Equal => return Ok(at),
-        cmp::Ordering::Greater => (0, at),
-        cmp::Ordering::Less => (at + 1, rows.len()),
-    };
-    let side = rows.get(from..to).unwrap_or_default();
-    let found = side.binary_search_by(|probe| probe.order(row));
-    found.map(|at| from + at).map_err(|at| from + at)
-}
-
 /// Finds the first row with `hash` in a chunk, or its insertion point, starting at the index
 /// `near`.
-fn place_of_hash(rows: &[Row], near: usize, hash: u64) -> usize {
-    let at = walk_to_hash(rows, near, hash);
-    let before = rows.get(..at).unwrap_or_default();
-    match before.last().is_some_and(|row| row.hash == hash) {
-        true => before.partition_point(|row| row.hash < hash),
-        false => at,
-    }
-}
-
-/// Walks from `at` to the nearest row with this hash, or to its insertion point.
+///
+/// A walk from a good estimate touches one or two cache lines, whereas binary search touches a new
+/// one at each step.
 #[inline]
-fn walk_to_hash(rows: &[Row], mut at: usize, hash: u64) -> usize {
-    at = at.min(rows.len().saturating_sub(1));
-    while at > 0 && rows.get(at).is_some_and(|row| row.hash > hash) {
-        at -= 1;
-    }
-    while rows.get(at).is_some_and(|row| row.hash < hash) {
-        at += 1;
-    }
-    at
-}
-
-/// Encodes a key's length with the `REMOVED` flag. Keys are at most `KEY_BYTES_MAX` long, which
-/// leaves the highest bit free.
-#[expect(clippy::cast_possible_truncation, reason = "Batch refuses longer keys")]
-fn head(key: &[u8], object: Option<&[u8]>) -> u16 {
-    let len = key.len() as u16 & !REMOVED;
-    if object.is_some() { len } else { len | REMOVED }
-}
-
-/// Caches the positions of recently looked-up rows, indexed by the lowest bits of the hash. This
-/// helps because one command looks up the same row for its read, its write and the hash tree
-/// update. Rows move, so a cached position must be verified.
-#[derive(Debug)]
-struct Recent([AtomicU64; RECENT_ROWS]);
-
-impl Default for Recent {
-    fn default() -> Self {
-        Self([const { AtomicU64::new(u64::MAX) }; RECENT_ROWS])
-    }
-}
-
-impl Recent {
-    /// Returns the cached position (chunk and index) for `hash`; it may be stale or belong to
-    /// another row. A cache entry packs three bytes of the hash, a four-byte chunk number and a
-    /// one-byte index.
-    fn get(&self, hash: u64) -> Option<(usize, usize)> {
-        let entry = self.slot(hash)?.load(Ordering::Relaxed);
-        let [place, a, b, c, d, ..] = entry.to_le_bytes();
-        let chunk = u32::from_le_bytes([a, b, c, d]);
-        (entry >> 40 == Self::tag(hash)).then_some((chunk as usize, place.into()))
-    }
-
-    fn set(&self, hash: u64, (chunk, at): (usize, usize)) {
-        if let (Some(slot), Ok(chunk), Ok(at)) =
-            (self.slot(hash), u32::try_from(chunk), u8::try_from(at))
-        {
-            let entry = Self::tag(hash) << 40 | u64::from(chunk) << 8 | u64::from(at);
-            slot.store(entry, Ordering::Relaxed);
+fn place_of_hash(rows: &[Row], near: usize, hash: u64) -> usize {
+    let is_before = |at: usize| rows.get(at).is_some_and(|row| row.hash() < hash);
+    let mut at = near.min(rows.len());
+    for _ in 0..WALK_MAX {
+        if is_before(at) {
+            at += 1;
+        } else if at > 0 && !is_before(at - 1) {
+            at -= 1;
+        } else {
+            return at;
         }
     }
+    rows.partition_point(|row| row.hash() < hash)
+}
 
-    fn tag(hash: u64) -> u64 {
-        hash >> 8 & 0xff_ffff
-    }
-
-    fn slot(&self, hash: u64) -> Option<&AtomicU64> {
-        let at = hash.to_le_bytes()[0];
-        self.0.get(usize::from(at) % RECENT_ROWS)
-    }
+/// Whether the row after the index `at` has this hash.
+fn is_followed_by(rows: &[Row], at: usize, hash: u64) -> bool {
+    rows.get(at + 1).is_some_and(|next| next.hash() == hash)
 }
 
 /// Ordered rows.
@@ -252,7 +126,7 @@ impl Rows {
         let size = rows.remove(at).size();
         match rows.first() {
             Some(first) if at == 0 => {
-                let hash = first.hash;
+                let hash = first.hash();
                 if let Some(slot) = self.firsts.get_mut(chunk) {
                     *slot = hash;
                 }
@@ -298,7 +172,7 @@ impl Rows {
         own.into_iter()
             .chain(earlier)
             .flat_map(|rows| rows.iter().rev())
-            .take_while(move |row| row.hash == hash)
+            .take_while(move |row| row.hash() == hash)
             .map(|row| (row.key(), row.parts().1))
     }
 
@@ -309,7 +183,7 @@ impl Rows {
         // would touch another cache line.
         let to = self.firsts.get(chunk + 1).copied().or_else(|| {
             let last = self.chunks.get(chunk)?.last()?;
-            Some(last.hash.saturating_add(1))
+            Some(last.hash().saturating_add(1))
         });
         (from, to.unwrap_or(u64::MAX))
     }
@@ -347,8 +221,8 @@ impl Rows {
                 self.recent.set(hash, (chunk, at));
                 let row = rows.get(at);
                 let lines = row
-                    .filter(|row| row.hash == hash)
-                    .map(|row| row.bytes.chunks(CACHE_LINE));
+                    .filter(|row| row.hash() == hash)
+                    .map(|row| row.bytes().chunks(CACHE_LINE));
                 lines
                     .into_iter()
                     .flatten()
@@ -359,35 +233,91 @@ impl Rows {
         }
     }
 
-    /// The row's chunk, and its index or insertion point in that chunk.
-    fn find(&self, row: RowKey<'_>) -> (usize, Result<usize, usize>) {
+    /// Finds a row, trying the cheapest ways first.
+    fn find(&self, row: RowKey<'_>) -> Place {
+        if self.chunks.is_empty() {
+            return (0, Err(0));
+        }
+        // A prefetch leads to the first row with the hash, which helps only if it is the only one.
         if let Some((chunk, at)) = self.recent.get(row.hash)
-            && let Some(found) = self.chunks.get(chunk).and_then(|rows| rows.get(at))
-            && found.order(row).is_eq()
+            && let Some(rows) = self.chunks.get(chunk)
+            && !is_followed_by(rows, at, row.hash)
+            && let Some(place) = self.verify((chunk, at), row)
         {
-            return (chunk, Ok(at));
+            return place;
         }
-        let (chunk, at) = self.search(row);
-        if let Ok(at) = at {
-            self.recent.set(row.hash, (chunk, at));
+        let name = checksum(row.hash, row.key);
+        if let Some(place) = self
+            .recent
+            .get(name)
+            .and_then(|hint| self.verify(hint, row))
+        {
+            return place;
         }
-        (chunk, at)
+        let sketch = sketch(row.key);
+        let place = match self.search(row.hash, |probe| probe.likely_order(row, sketch)) {
+            (chunk, Err(at)) => self.verify((chunk, at), row),
+            found => Some(found),
+        };
+        let place = place.unwrap_or_else(|| self.search(row.hash, |probe| probe.order(row)));
+        let (chunk, Ok(at) | Err(at)) = place;
+        self.recent.set(name, (chunk, at));
+        place
     }
 
-    fn search(&self, row: RowKey<'_>) -> (usize, Result<usize, usize>) {
-        let mut after = self.firsts.partition_point(|first| *first < row.hash);
-        // Several chunks may start with this hash, so their keys are compared.
-        if self.firsts.get(after) == Some(&row.hash) {
-            let same = self.chunks.get(after..).unwrap_or_default();
-            after += same
-                .partition_point(|rows| rows.first().is_some_and(|first| first.order(row).is_le()));
+    /// The place of a row, if it is at a position, belongs there, or was moved on from there by one
+    /// insert.
+    #[inline]
+    fn verify(&self, (chunk, at): (usize, usize), row: RowKey<'_>) -> Option<Place> {
+        let rows = self.chunks.get(chunk)?;
+        let is_next_greater = match rows.get(at).map(|next| next.order(row)) {
+            Some(Ordering::Equal) => return Some((chunk, Ok(at))),
+            Some(Ordering::Less) => {
+                let is_moved = rows.get(at + 1)?.order(row).is_eq();
+                return is_moved.then_some((chunk, Ok(at + 1)));
+            }
+            Some(Ordering::Greater) => true,
+            None => {
+                let next = self.chunks.get(chunk + 1).and_then(|rows| rows.first());
+                next.is_none_or(|next| next.order(row).is_gt())
+            }
+        };
+        let is_previous_less = match at.checked_sub(1) {
+            Some(previous) => rows.get(previous)?.order(row).is_lt(),
+            None => chunk == 0,
+        };
+        (is_previous_less && is_next_greater).then_some((chunk, Err(at)))
+    }
+
+    /// Searches for a row with this hash. `order` compares a stored row with the wanted one.
+    fn search(&self, hash: u64, order: impl Fn(&Row) -> Ordering) -> Place {
+        let mut after = self.firsts.partition_point(|first| *first < hash);
+        // Several chunks may start with this hash, so their first rows are compared.
+        if let Some(firsts) = self.firsts.get(after..)
+            && firsts.first() == Some(&hash)
+        {
+            let count = firsts.partition_point(|first| *first == hash);
+            let same = self.chunks.get(after..after + count).unwrap_or_default();
+            after +=
+                same.partition_point(|rows| rows.first().is_some_and(|first| order(first).is_le()));
         }
         let chunk = after.saturating_sub(1);
-        let at = match self.chunks.get(chunk) {
-            Some(rows) => place(rows, self.bounds(chunk), row),
-            None => Err(0),
+        let rows = self.chunks.get(chunk).map_or(&[][..], Vec::as_slice);
+        let from = place_of_hash(
+            rows,
+            interpolate(rows.len(), self.bounds(chunk), hash),
+            hash,
+        );
+        // Keys with the same tag have the same hash, so a binary search tells their rows apart.
+        let to = match is_followed_by(rows, from, hash) {
+            true => rows.len(),
+            false => rows.len().min(from + 1),
         };
-        (chunk, at)
+        let found = rows
+            .get(from..to)
+            .unwrap_or_default()
+            .binary_search_by(order);
+        (chunk, found.map(|at| from + at).map_err(|at| from + at))
     }
 
     fn put_at(
@@ -415,27 +345,40 @@ impl Rows {
             }
             Err(at) => at,
         };
-        rows.insert(at, Row::new(row, object));
-        self.len += 1;
-        if at == 0
-            && let Some(first) = self.firsts.get_mut(chunk)
-        {
-            *first = row.hash;
-        }
-        if rows.len() > CHUNK_ROWS {
-            // An append starts a new chunk, so that sorted inserts fill chunks. Other inserts split
-            // in half.
-            let cut = if at + 1 == rows.len() {
-                at
-            } else {
-                CHUNK_ROWS / 2
-            };
-            let tail = rows.split_off(cut);
-            let first = tail.first().map_or(row.hash, |first| first.hash);
-            self.chunks.insert(chunk + 1, tail);
-            self.firsts.insert(chunk + 1, first);
-        }
+        self.insert((chunk, at), Row::new(row, object));
         None
+    }
+
+    fn insert(&mut self, (mut chunk, mut at): (usize, usize), row: Row) {
+        let is_append = at == CHUNK_ROWS && chunk + 1 == self.chunks.len();
+        if let Some(rows) = self.chunks.get_mut(chunk)
+            && rows.len() == CHUNK_ROWS
+        {
+            // An append starts a new chunk, so that sorted inserts fill chunks. Other inserts split
+            // in half, even at a chunk's end, or descending keys would each get a chunk.
+            let cut = if is_append { at } else { CHUNK_ROWS / 2 };
+            let mut tail = Vec::with_capacity(CHUNK_ROWS - cut + GROWTH_ROWS);
+            tail.extend(rows.drain(cut..));
+            rows.shrink_to(cut + GROWTH_ROWS);
+            self.firsts
+                .insert(chunk + 1, tail.first().unwrap_or(&row).hash());
+            self.chunks.insert(chunk + 1, tail);
+            if at > cut || is_append {
+                (chunk, at) = (chunk + 1, at - cut);
+            }
+        }
+        let (Some(rows), Some(first)) = (self.chunks.get_mut(chunk), self.firsts.get_mut(chunk))
+        else {
+            return;
+        };
+        if at == 0 {
+            *first = row.hash();
+        }
+        if rows.len() == rows.capacity() {
+            rows.reserve_exact(rows.len().min(GROWTH_ROWS));
+        }
+        rows.insert(at, row);
+        self.len += 1;
     }
 }
 
@@ -473,6 +416,15 @@ mod tests {
         prop_oneof![0_u64..5, any::<u64>()]
     }
 
+    #[test]
+    fn descending_inserts_after_a_full_chunk_share_chunks() {
+        let mut rows = Rows::default();
+        for hash in (0..CHUNK_ROWS as u64).chain((1000..2000).rev()) {
+            rows.put(RowKey { hash, key: b"" }, None);
+        }
+        assert!(rows.chunks.len() <= rows.len() / (CHUNK_ROWS / 2) + 1);
+    }
+
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
@@ -486,6 +438,46 @@ mod tests {
             let first = all.partition_point(|other| *other < hash);
             for near in 0..=CHUNK_ROWS {
                 prop_assert_eq!(place_of_hash(&rows, near, hash), first);
+            }
+        }
+
+        /// Keys with text before their tag have sketches that sort differently from the keys. Each
+        /// row is looked up before it is changed, so that the change starts from a cached position.
+        #[test]
+        fn rows_of_large_tags_are_found_whether_or_not_their_sketches_are_in_order(
+            steps in prop::collection::vec((0_u64..3, 0_u8..3, 0_u16..300, 0_u8..5), 1..1500),
+            prefixes in 1_u8..4,
+        ) {
+            let (mut rows, mut model) = (Rows::default(), BTreeMap::new());
+            for (hash, prefix, number, what) in steps {
+                let key = format!("{}{{t}}{number}", prefix % prefixes).into_bytes();
+                let row = RowKey { hash, key: &key };
+                let expected = model.get(&(hash, key.clone())).map(|one: &[u8; 1]| Some(&one[..]));
+                prop_assert_eq!(rows.get(row), expected);
+                if what == 0 {
+                    rows.remove(row);
+                    model.remove(&(hash, key));
+                } else {
+                    rows.put(row, Some(&[what]));
+                    model.insert((hash, key), [what]);
+                }
+            }
+            let keys = rows.range(Bound::Unbounded).map(|(row, _)| (row.hash, row.key.to_vec()));
+            prop_assert!(keys.eq(model.into_keys()));
+            let firsts = rows.chunks.iter().map(|rows| rows[0].hash());
+            prop_assert_eq!(&rows.firsts, &Vec::from_iter(firsts));
+        }
+
+        #[test]
+        fn chunks_have_little_unused_capacity(
+            hashes in prop::collection::vec(any::<u64>(), 1..1000),
+        ) {
+            let mut rows = Rows::default();
+            for hash in hashes {
+                rows.put(RowKey { hash, key: b"" }, None);
+            }
+            for chunk in &rows.chunks {
+                prop_assert!(chunk.capacity() - chunk.len() <= GROWTH_ROWS);
             }
         }
 

@@ -114,7 +114,13 @@ impl Snapshot {
         key: &[u8],
         io: Io,
     ) -> Result<Option<BlockHandle>> {
-        Ok(self.blocks_of(table, index, (key, key), io)?.pop())
+        let index = IndexBlock::new(self.blocks.get(table, (index, BlockType::Index), io)?);
+        let mut entries = index.iter();
+        let first = entries
+            .seek(key, SeqNo::MAX)
+            .then(|| entries.next())
+            .flatten();
+        Ok(first.map(|entry| entry.materialize(index.as_slice()).into_inner()))
     }
 
     /// The blocks in an index that may contain keys from `start` to `end`.
