@@ -1,4 +1,4 @@
-//! Reads rows for a backup, and stages the rows of a restore or an import.
+//! Reads rows for a backup.
 //!
 //! A span of rows that must be read atomically can be larger than one page. The reader therefore
 //! *watches* the span: each page then also contains the already-read rows that have changed since
@@ -8,12 +8,11 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow, RangeInclusive};
 
 use bincode::{Decode, Encode};
-use vnode_protocol::descriptor::MergePolicy;
-use vnode_ring::ObjectRef;
-use vnode_store::{Batch, Change, Liveness, RowKey, Scan, StoreError};
+use vnode_store::{Batch, Change, Scan, StoreError};
 
-use crate::internal::{counts, is_internal, is_live};
-use crate::{Replica, ReplicaError, cursor, memo, tasks};
+use crate::internal::is_internal;
+use crate::rows::RowStore;
+use crate::{cursor, memo, tasks};
 
 /// The size of one page of rows, in bytes. The vnode serves nothing else while it reads a page.
 const PAGE_BYTES: usize = 64 * 1024;
@@ -92,21 +91,17 @@ impl Watches {
         }
         self.0.push(watch);
     }
-}
 
-/// Whether a row is useless in another cluster, and so is left out of backups.
-fn is_transient(key: &[u8], object: &[u8]) -> bool {
-    is_internal(key, object) && (memo::is_memo(key) || tasks::is_hold(key))
-}
-
-impl Replica {
-    /// Reads a page of rows for a backup. Returns `None` if the reader relies on change tracking
-    /// and its tracker has been dropped.
-    pub fn read_rows(&mut self, read: &Read) -> Result<Option<RowPage>, StoreError> {
+    /// Reads a page of rows for a backup.
+    pub(crate) fn read_rows(
+        &mut self,
+        store: &mut RowStore,
+        read: &Read,
+    ) -> Result<Option<RowPage>, StoreError> {
         let Some((reader, number)) = read.watch else {
-            return self.scan_rows(read).map(Some);
+            return scan_rows(store, read).map(Some);
         };
-        let watch = match (self.watches.take(reader), number) {
+        let watch = match (self.take(reader), number) {
             (_, 0) => Some(Watch {
                 reader,
                 next_page: 0,
@@ -123,9 +118,9 @@ impl Replica {
         // Stop tracking the rows at or after `read.from`. The scan has yet to read them, so it will
         // see their current state.
         drop(watch.changed.split_off(&read.from));
-        let changed = self.take_changed_rows(&mut watch.changed)?;
+        let changed = take_changed_rows(store, &mut watch.changed)?;
         let mut page = match watch.changed.is_empty() {
-            true => self.scan_rows(read)?,
+            true => scan_rows(store, read)?,
             false => RowPage {
                 next: Some(read.from.clone()),
                 ..RowPage::default()
@@ -134,99 +129,57 @@ impl Replica {
         page.changed = changed.as_bytes().to_vec();
         watch.next_page += 1;
         watch.noted_bytes = watch.changed.iter().map(Vec::len).sum();
-        self.watches.put(watch);
+        self.put(watch);
         Ok(Some(page))
     }
 
     /// Stops tracking changed rows for a backup reader.
-    pub fn unwatch(&mut self, reader: u64) {
-        self.watches.take(reader);
+    pub(crate) fn unwatch(&mut self, reader: u64) {
+        self.take(reader);
     }
+}
 
-    fn take_changed_rows(&mut self, changed: &mut BTreeSet<Vec<u8>>) -> Result<Batch, StoreError> {
-        let mut rows = Batch::new();
-        while rows.as_bytes().len() < CHANGED_BYTES
-            && let Some(at) = changed.pop_first()
-        {
-            let row = cursor::row(&at);
-            match self.store.get(row)? {
-                Some(object) if is_transient(row.key, object) => {}
-                Some(object) => rows.pass_on(row, object),
-                // A strong replica deletes rows without a tombstone, so report a missing row as
-                // deleted.
-                None if self.log.is_some() => rows.remove(row, false)?,
-                None => {}
-            }
+/// Whether a row is useless in another cluster, and so is left out of backups.
+fn is_transient(key: &[u8], object: &[u8]) -> bool {
+    is_internal(key, object) && (memo::is_memo(key) || tasks::is_hold(key))
+}
+
+fn take_changed_rows(
+    store: &mut RowStore,
+    changed: &mut BTreeSet<Vec<u8>>,
+) -> Result<Batch, StoreError> {
+    let mut rows = Batch::new();
+    while rows.as_bytes().len() < CHANGED_BYTES
+        && let Some(at) = changed.pop_first()
+    {
+        let row = cursor::row(&at);
+        store.copy_changed(row, |object| !is_transient(row.key, object), &mut rows)?;
+    }
+    Ok(rows)
+}
+
+fn scan_rows(store: &mut RowStore, read: &Read) -> Result<RowPage, StoreError> {
+    let scan = Scan {
+        from: Bound::Included(cursor::row(&read.from)),
+        to_hash: read.to_hash,
+        max_rows: usize::MAX,
+        max_bytes: usize::MAX,
+    };
+    let (mut rows, mut bytes, mut next) = (Batch::new(), 0, None);
+    store.scan(&scan, &mut |row, object| {
+        if bytes >= PAGE_BYTES {
+            next = Some(cursor::encode(row.hash, row.key));
+            return ControlFlow::Break(());
         }
-        Ok(rows)
-    }
-
-    fn scan_rows(&mut self, read: &Read) -> Result<RowPage, StoreError> {
-        let scan = Scan {
-            from: Bound::Included(cursor::row(&read.from)),
-            to_hash: read.to_hash,
-            max_rows: usize::MAX,
-            max_bytes: usize::MAX,
-        };
-        let (mut rows, mut bytes, mut next) = (Batch::new(), 0, None);
-        self.store.scan(&scan, &mut |row, object| {
-            if bytes >= PAGE_BYTES {
-                next = Some(cursor::encode(row.hash, row.key));
-                return ControlFlow::Break(());
-            }
-            bytes += row.key.len() + object.len();
-            if !is_transient(row.key, object) {
-                rows.pass_on(row, object);
-            }
-            ControlFlow::Continue(())
-        })?;
-        Ok(RowPage {
-            rows: rows.as_bytes().to_vec(),
-            changed: Vec::new(),
-            next,
-        })
-    }
-
-    /// Stages a row that is restored from a backup, keeping its causal history. The call is
-    /// idempotent: a strong replica overwrites the stored row, and a causal replica merges with it.
-    pub fn stage_restored(
-        &mut self,
-        row: RowKey<'_>,
-        object: Option<&[u8]>,
-        policy: MergePolicy,
-    ) -> Result<(), ReplicaError> {
-        let old = self.store.get(row)?.map(<[u8]>::to_vec);
-        let before = old.as_ref().is_some_and(|old| is_live(row.key, old));
-        let Some(object) = object else {
-            if self.log.is_some() && old.is_some() {
-                self.staged.remove(row, before)?;
-            }
-            return Ok(());
-        };
-        self.store.check_room(row, object.len())?;
-        if self.log.is_some() {
-            let after = counts(row.key, &ObjectRef::parse(object)?);
-            return Ok(self.staged.put(row, object, Liveness { before, after })?);
+        bytes += row.key.len() + object.len();
+        if !is_transient(row.key, object) {
+            rows.pass_on(row, object);
         }
-        let staged = self.staged.len();
-        self.merge(row, object, policy)?;
-        if let Some(old) = old.filter(|_| self.staged.len() == staged) {
-            // The merge changed nothing, but stage the row anyway so that it is replicated. An
-            // earlier attempt may not have reached the other replicas.
-            let after = before;
-            self.staged.put(row, &old, Liveness { before, after })?;
-        }
-        Ok(())
-    }
-
-    /// Stages an imported row as a new write with the values of `object`.
-    pub fn stage_imported(
-        &mut self,
-        row: RowKey<'_>,
-        object: &[u8],
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        self.store.check_room(row, object.len())?;
-        self.stage_values(row, Some(object), now_ms)
-    }
+        ControlFlow::Continue(())
+    })?;
+    Ok(RowPage {
+        rows: rows.as_bytes().to_vec(),
+        changed: Vec::new(),
+        next,
+    })
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use vnode_store::Batch;
+use vnode_store::{Batch, StoreError};
 
-use crate::{Replica, ReplicaError, cursor};
+use crate::cursor;
+use crate::rows::RowStore;
 
 /// Limits on the number of tracked rows and on the total size of their cursors. Tracking stops if
 /// either is exceeded.
@@ -31,7 +32,7 @@ pub(crate) enum ChangeTracker {
 }
 
 impl ChangeTracker {
-    fn watch() -> ChangeTracker {
+    pub(crate) fn watch() -> ChangeTracker {
         ChangeTracker::Rows {
             waiting: BTreeSet::new(),
             taken: Vec::new(),
@@ -98,56 +99,28 @@ impl ChangeTracker {
         Ok(Some(waiting.is_empty()))
     }
 
-    fn confirm(&mut self) {
+    pub(crate) fn confirm(&mut self) {
         if let ChangeTracker::Rows { taken, .. } = self {
             taken.clear();
         }
     }
-}
 
-impl Replica {
-    /// Starts tracking which rows change.
-    pub fn watch_changes(&mut self) {
-        self.changes = ChangeTracker::watch();
-    }
-
-    /// Stops tracking which rows change.
-    pub fn ignore_changes(&mut self) {
-        self.changes = ChangeTracker::Unknown;
-    }
-
-    /// Returns about `max_bytes` of changed rows, and whether those are all the changed rows.
-    /// Returns `None` if changes are not being tracked. The same rows are returned again until they
-    /// are [confirmed](Self::confirm_changed).
-    ///
-    /// # Errors
-    /// When the store cannot be read. No change is lost then.
-    pub fn take_changed(
+    /// Takes about `max_bytes` of changed rows, and returns whether those are all of them.
+    pub(crate) fn take_rows(
         &mut self,
+        store: &mut RowStore,
         max_bytes: usize,
-    ) -> Result<Option<(Batch, bool)>, ReplicaError> {
+    ) -> Result<Option<(Batch, bool)>, StoreError> {
         let mut rows = Batch::new();
-        let all = self.changes.take(|at| {
+        let all = self.take(|at| {
             if rows.as_bytes().len() >= max_bytes {
-                return Ok::<_, ReplicaError>(false);
+                return Ok(false);
             }
-            let row = cursor::row(at);
-            match self.store.get(row)? {
-                Some(object) => rows.pass_on(row, object),
-                // A strong replica deletes rows without a tombstone, so report a missing row as
-                // deleted.
-                None if self.log.is_some() => rows.remove(row, false)?,
-                None => {}
-            }
-            Ok(true)
+            store
+                .copy_changed(cursor::row(at), |_| true, &mut rows)
+                .map(|()| true)
         })?;
         Ok(all.map(|all| (rows, all)))
-    }
-
-    /// Confirms that the rows from the last `take_changed` call have been stored. A row that has
-    /// changed since will be returned again.
-    pub fn confirm_changed(&mut self) {
-        self.changes.confirm();
     }
 }
 

@@ -18,6 +18,14 @@ pub fn encode(hash: u64, key: &[u8]) -> Vec<u8> {
     [&hash.to_be_bytes(), key].concat()
 }
 
+/// Moves a cursor to a row, reusing its buffer.
+#[inline]
+pub(crate) fn set(cursor: &mut Vec<u8>, row: RowKey<'_>) {
+    cursor.clear();
+    cursor.extend_from_slice(&row.hash.to_be_bytes());
+    cursor.extend_from_slice(row.key);
+}
+
 /// The row that a cursor names, or `None` if the cursor is shorter than a hash.
 #[inline]
 pub fn decode(cursor: &[u8]) -> Option<RowKey<'_>> {

@@ -13,10 +13,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use vnode_ring::{Life, ObjectRef, PartitionId};
-use vnode_store::{Batch, Changes, Liveness, Page, RowKey, Scan, StoreError};
+use vnode_store::{Batch, Change, Liveness, Page, RowKey, Scan, StoreError};
 
+use crate::cursor;
 use crate::internal::{counted, counts};
-use crate::{Replica, cursor};
+use crate::rows::RowStore;
 
 /// The row and byte limits for one step of the scan for expired rows.
 const STEP_ROWS: usize = 1024;
@@ -50,6 +51,14 @@ impl ExpirySchedule {
     }
 }
 
+/// The result of one step of the scan for expired rows.
+pub(crate) struct Step {
+    /// The rows that are due, with their objects.
+    due: Batch,
+    reached: Vec<u8>,
+    page: Page,
+}
+
 /// One replica's expiry state.
 #[derive(Default)]
 pub(crate) struct Expiry {
@@ -64,13 +73,137 @@ pub(crate) struct Expiry {
 }
 
 impl Expiry {
-    /// Schedules an expiry scan for the earliest row deadline in `batch`, which is about to be
-    /// applied.
-    pub(crate) fn note_batch(&mut self, partition: PartitionId, batch: &Batch) {
-        let objects = batch.changes().filter_map(|change| change.object);
-        for object in objects.filter_map(|object| ObjectRef::parse(object).ok()) {
+    pub(crate) fn schedule_in(&mut self, schedule: Arc<ExpirySchedule>) {
+        self.schedule = schedule;
+    }
+
+    /// Schedules an expiry scan for the earliest deadline of a row that is about to be written.
+    #[inline]
+    pub(crate) fn note_change(&mut self, partition: PartitionId, change: &Change<'_>) {
+        if let Some(Ok(object)) = change.object.map(ObjectRef::parse) {
             self.note(partition, object.deadlines().min());
         }
+    }
+
+    /// Records that a command read a committed row and found it expired.
+    pub(crate) fn saw_expired(
+        &mut self,
+        store: &mut RowStore,
+        row: RowKey<'_>,
+    ) -> Result<(), StoreError> {
+        if store.is_strong()
+            && let Some(Ok(object)) = store.get(row)?.map(ObjectRef::parse)
+        {
+            let at = cursor::encode(row.hash, row.key);
+            self.seen.insert(at, object.digest());
+        }
+        Ok(())
+    }
+
+    /// Whether commands have found expired rows that are not removed yet.
+    #[inline]
+    pub(crate) fn has_seen(&self) -> bool {
+        !self.seen.is_empty()
+    }
+
+    /// The removals of the rows that commands found expired. A row is skipped if it has changed
+    /// since, or has a staged change.
+    pub(crate) fn take_removals(&mut self, store: &mut RowStore) -> Result<Batch, StoreError> {
+        let mut seen = mem::take(&mut self.seen);
+        for change in store.staged().changes() {
+            seen.remove(&cursor::encode(change.row.hash, change.row.key));
+        }
+        let mut removals = Batch::new();
+        for (at, digest) in seen {
+            let row = cursor::row(&at);
+            if let Some(Ok(object)) = store.get(row)?.map(ObjectRef::parse)
+                && object.digest() == digest
+            {
+                removals.remove(row, counts(row.key, &object))?;
+            }
+        }
+        Ok(removals)
+    }
+
+    /// Finds the next rows that have expired by `now_ms`.
+    pub(crate) fn scan(&mut self, store: &mut RowStore, now_ms: u64) -> Result<Step, StoreError> {
+        let (is_strong, partition) = (store.is_strong(), store.partition());
+        let from = mem::take(&mut self.reached);
+        if from.is_empty() {
+            self.earliest_ms = None;
+        }
+        // A strong vnode may still have rows of other ranges, left from when the service was
+        // causal. Scan only its own range.
+        let (first, to_hash) = match is_strong {
+            true => store.own_hashes(),
+            false => (0, u64::MAX),
+        };
+        let scan = Scan {
+            from: cursor::resume(&from, first),
+            to_hash,
+            max_rows: STEP_ROWS,
+            max_bytes: STEP_BYTES,
+        };
+        let (mut due, mut reached) = (Batch::new(), Vec::new());
+        let page = store.scan(&scan, &mut |row, bytes| {
+            cursor::set(&mut reached, row);
+            if let Ok(object) = ObjectRef::parse(bytes) {
+                let later = object.deadlines().filter(|deadline| *deadline > now_ms);
+                self.note(partition, later.min());
+                let is_due = match is_strong {
+                    true => object.life(now_ms, true) == Life::Expired,
+                    false => object.deadlines().any(|deadline| deadline <= now_ms),
+                };
+                if is_due {
+                    due.pass_on(row, bytes);
+                }
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(Step { due, reached, page })
+    }
+
+    /// Prepares the commit that frees the rows of a step. A strong replica treats them like rows
+    /// that a command found expired. A causal replica stages them without expired values.
+    pub(crate) fn stage(
+        &mut self,
+        store: &mut RowStore,
+        step: &Step,
+        now_ms: u64,
+    ) -> Result<(), StoreError> {
+        store.roll_back();
+        for Change { row, object, .. } in step.due.changes() {
+            if store.is_strong() {
+                self.saw_expired(store, row)?;
+            } else if let Some(Ok(object)) = object.map(ObjectRef::parse) {
+                let mut object = object.to_object();
+                object.empty_expired(now_ms);
+                let live = Liveness {
+                    before: true,
+                    after: !object.is_deleted(),
+                };
+                store
+                    .staged_mut()
+                    .put_with(row, counted(row.key, live), |out| object.encode(out))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves the scan past a step whose rows have been freed.
+    pub(crate) fn advance(
+        &mut self,
+        partition: PartitionId,
+        Step { reached, page, .. }: Step,
+    ) -> Page {
+        match (page, self.earliest_ms) {
+            (Page::More, _) => self.reached = reached,
+            // Schedule the next sweep again. An earlier step already scheduled it, but that
+            // schedule entry may have been consumed to resume the current sweep.
+            (Page::Last, Some(due_ms)) => self.schedule.add(partition, due_ms),
+            (Page::Last, None) => {}
+        }
+        page
     }
 
     fn note(&mut self, partition: PartitionId, deadline_ms: Option<u64>) {
@@ -82,130 +215,9 @@ impl Expiry {
         }
     }
 
-    fn count(&self, rows: usize) {
+    /// Counts rows that have been freed.
+    pub(crate) fn count(&self, rows: usize) {
         let expired = &self.schedule.expired;
         expired.fetch_add(rows as u64, Ordering::Relaxed);
-    }
-}
-
-impl Replica {
-    /// Sets the schedule to which this replica adds the expiry deadlines of future writes.
-    pub fn schedule_expiry_in(&mut self, schedule: Arc<ExpirySchedule>) {
-        self.expiry.schedule = schedule;
-    }
-
-    /// Records that a command read a committed row and found it expired.
-    pub fn saw_expired(&mut self, row: RowKey<'_>) -> Result<(), StoreError> {
-        if self.log.is_some()
-            && let Some(Ok(object)) = self.store.get(row)?.map(ObjectRef::parse)
-        {
-            let at = cursor::encode(row.hash, row.key);
-            self.expiry.seen.insert(at, object.digest());
-        }
-        Ok(())
-    }
-
-    /// Removes the rows that commands [found expired](Self::saw_expired), in a separate commit
-    /// before the staged changes. A row is skipped if it has changed since, or has a staged change.
-    pub fn remove_expired(&mut self) -> Result<(), StoreError> {
-        if self.expiry.seen.is_empty() {
-            return Ok(());
-        }
-        let mut seen = mem::take(&mut self.expiry.seen);
-        for change in self.staged.changes() {
-            seen.remove(&cursor::encode(change.row.hash, change.row.key));
-        }
-        let mut removals = Batch::new();
-        for (at, digest) in seen {
-            let row = cursor::row(&at);
-            if let Some(Ok(object)) = self.store.get(row)?.map(ObjectRef::parse)
-                && object.digest() == digest
-            {
-                removals.remove(row, counts(row.key, &object))?;
-            }
-        }
-        if removals.is_empty() {
-            return Ok(());
-        }
-        let (rows, staged) = (removals.len(), mem::replace(&mut self.staged, removals));
-        self.commit_to_log()?;
-        self.staged = staged;
-        self.expiry.count(rows);
-        Ok(())
-    }
-
-    /// Runs one step of the scan that frees the rows expired by `now_ms`. The final step returns
-    /// [`Page::Last`] and schedules the next scan. After an error, the caller must schedule the
-    /// next scan.
-    pub fn sweep_expired(&mut self, now_ms: u64) -> Result<Page, StoreError> {
-        let from = mem::take(&mut self.expiry.reached);
-        if from.is_empty() {
-            self.expiry.earliest_ms = None;
-        }
-        // A strong vnode may still have rows of other ranges, left from when the service was
-        // causal. Scan only its own range.
-        let (first, to_hash) = match self.log {
-            Some(_) => self.ring_size.hash_range(self.partition),
-            None => (0, u64::MAX),
-        };
-        let scan = Scan {
-            from: cursor::resume(&from, first),
-            to_hash,
-            max_rows: STEP_ROWS,
-            max_bytes: STEP_BYTES,
-        };
-        let (mut due, mut reached) = (Batch::new(), Vec::new());
-        let page = self.store.scan(&scan, &mut |row, bytes| {
-            reached = cursor::encode(row.hash, row.key);
-            if let Ok(object) = ObjectRef::parse(bytes) {
-                let later = object.deadlines().filter(|deadline| *deadline > now_ms);
-                self.expiry.note(self.partition, later.min());
-                let is_due = match self.log {
-                    Some(_) => object.life(now_ms, true) == Life::Expired,
-                    None => object.deadlines().any(|deadline| deadline <= now_ms),
-                };
-                if is_due {
-                    due.pass_on(row, bytes);
-                }
-            }
-            ControlFlow::Continue(())
-        })?;
-        self.roll_back();
-        match self.log {
-            Some(_) => {
-                due.changes()
-                    .try_for_each(|one| self.saw_expired(one.row))?;
-                self.remove_expired()?;
-            }
-            None => self.empty_expired(due.changes(), now_ms)?,
-        }
-        match (page, self.expiry.earliest_ms) {
-            (Page::More, _) => self.expiry.reached = reached,
-            // Schedule the next sweep again. An earlier step already scheduled it, but that
-            // schedule entry may have been consumed to resume the current sweep.
-            (Page::Last, Some(due_ms)) => self.expiry.schedule.add(self.partition, due_ms),
-            (Page::Last, None) => {}
-        }
-        Ok(page)
-    }
-
-    fn empty_expired(&mut self, rows: Changes<'_>, now_ms: u64) -> Result<(), StoreError> {
-        for change in rows {
-            if let Some(Ok(object)) = change.object.map(ObjectRef::parse) {
-                let mut object = object.to_object();
-                object.empty_expired(now_ms);
-                let live = Liveness {
-                    before: true,
-                    after: !object.is_deleted(),
-                };
-                let live = counted(change.row.key, live);
-                self.staged
-                    .put_with(change.row, live, |out| object.encode(out))?;
-            }
-        }
-        let rows = self.staged.len();
-        self.commit_locally()?;
-        self.expiry.count(rows);
-        Ok(())
     }
 }

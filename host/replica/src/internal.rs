@@ -1,14 +1,22 @@
 //! Internal rows, which the host stores among a service's rows. Guests neither see nor count them.
 
-use vnode_ring::{Dot, Hlc, ObjectRef, VersionRef, encode_successor, is_private};
-use vnode_store::{Batch, Change, Liveness, RowKey, StoreError};
-
-use crate::{Replica, ReplicaError};
+use vnode_ring::{ObjectRef, PartitionId, RingSize, VersionRef, is_private};
+use vnode_store::{Change, Liveness, RowKey};
 
 /// The key prefix of the host's internal rows. A guest may use the same prefix, so internal rows
 /// are also marked with the schema number `SCHEMA`.
 pub(crate) const PREFIX: &[u8] = b"\xffhost:";
-const SCHEMA: u32 = u32::MAX;
+pub(crate) const SCHEMA: u32 = u32::MAX;
+
+/// The row that stores a strong replica's log position. Its hash is outside the replica's range, so
+/// the row is not replicated.
+pub(crate) fn position_row(size: RingSize, partition: PartitionId) -> RowKey<'static> {
+    let (first, _) = size.hash_range(partition);
+    RowKey {
+        hash: first ^ (1 << 63),
+        key: b"\xffhost:position",
+    }
+}
 
 /// The non-tombstone versions of an internal row; empty if the row is not internal. Only task rows
 /// in a causal service can have more than one.
@@ -67,69 +75,13 @@ pub(crate) fn is_uncounted_value(key: &[u8], object: &[u8]) -> bool {
         || is_private(key) && ObjectRef::parse(object).is_ok_and(|object| object.is_live())
 }
 
+/// Whether a change leaves a private row without a value.
 #[inline]
-pub(crate) fn deletes_private(batch: &Batch) -> bool {
-    let mut private = batch.changes().filter(|change| is_private(change.row.key));
-    private.any(|Change { row, object, .. }| {
-        object.is_none_or(|one| !is_uncounted_value(row.key, one))
-    })
+pub(crate) fn deletes_private(&Change { row, object, .. }: &Change<'_>) -> bool {
+    is_private(row.key) && object.is_none_or(|one| !is_uncounted_value(row.key, one))
 }
 
-const UNCOUNTED: Liveness = Liveness {
+pub(crate) const UNCOUNTED: Liveness = Liveness {
     before: false,
     after: false,
 };
-
-impl Replica {
-    /// The value of an internal row.
-    pub(crate) fn get_internal(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
-        let object = self.store.get(row)?;
-        Ok(object.and_then(|object| version(row.key, object)?.value))
-    }
-
-    pub(crate) fn stage_internal(
-        &mut self,
-        row: RowKey<'_>,
-        (dot, hlc): (Dot, Hlc),
-        value: &[u8],
-    ) -> Result<(), StoreError> {
-        let version = VersionRef {
-            dot,
-            hlc,
-            schema: SCHEMA,
-            value: Some(value),
-        };
-        self.staged
-            .put_with(row, UNCOUNTED, |out| encode_successor(None, version, out))
-    }
-
-    /// Stages a new version of an internal row. The write is replicated in both causal and strong
-    /// mode. A `value` of `None` deletes the row.
-    ///
-    /// The version's timestamp is exactly `now_ms`, even if the previous version has a later one.
-    /// Timestamps do not order the versions of internal rows. The task index uses them to recognise
-    /// rows that were written while a clock was ahead.
-    pub(crate) fn update_internal(
-        &mut self,
-        row: RowKey<'_>,
-        value: Option<&[u8]>,
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        let version = VersionRef {
-            dot: self.next_dot()?,
-            hlc: Hlc::next(Hlc::default(), now_ms),
-            schema: SCHEMA,
-            value,
-        };
-        let old = self.store.get(row)?.map(ObjectRef::parse).transpose()?;
-        let (is_new, mut object) = (!old.is_some_and(|old| old.is_live()), Vec::new());
-        if is_new && value.is_none() {
-            return Ok(());
-        }
-        encode_successor(old.as_ref(), version, &mut object);
-        if is_new {
-            self.store.check_room(row, object.len())?;
-        }
-        Ok(self.staged.put(row, &object, UNCOUNTED)?)
-    }
-}

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use vnode_ring::{Life, ObjectRef, PartitionId, RingSize};
 use vnode_store::{Batch, Page, RowKey, Scan, Store, StoreError};
 
-use crate::{Replica, cursor, internal};
+use crate::{cursor, internal};
 
 /// The row and byte limits for one step of the scan that counts keys.
 const STEP_ROWS: usize = 1024;
@@ -150,7 +150,7 @@ impl Tally {
         };
         let page = store.scan(&scan, &mut |row, object| {
             self.insert(row.key, object);
-            self.reached = cursor::encode(row.hash, row.key);
+            cursor::set(&mut self.reached, row);
             ControlFlow::Continue(())
         })?;
         self.is_complete = page == Page::Last;
@@ -200,18 +200,21 @@ impl KeyCounters {
         }
         Ok(())
     }
-}
 
-impl Replica {
-    /// The counter of a range, created on first use. Each call advances its scan by one step.
-    pub fn count_keys(&mut self, range: PartitionId) -> Result<Arc<KeyCounter>, StoreError> {
-        let counter = Arc::clone(self.key_counters.0.entry(range).or_default());
+    /// Advances the counter of a range by one step. `known_keys` is reported until it is complete.
+    pub(crate) fn count(
+        &mut self,
+        store: &mut dyn Store,
+        (ring_size, range): (RingSize, PartitionId),
+        known_keys: Option<u64>,
+    ) -> Result<Arc<KeyCounter>, StoreError> {
+        let counter = Arc::clone(self.0.entry(range).or_default());
         // Scan with a copy of the counts, so that readers of the counter are not blocked during
         // disk reads.
         let mut tally = counter.0.lock().clone();
         if !tally.is_complete {
-            tally.known_keys = self.live_rows(range);
-            tally.step(self.store.as_mut(), self.ring_size.hash_range(range))?;
+            tally.known_keys = known_keys;
+            tally.step(store, ring_size.hash_range(range))?;
         }
         tally.renew();
         *counter.0.lock() = tally;

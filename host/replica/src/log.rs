@@ -1,165 +1,159 @@
-//! A replica in strong mode. It stores a single range, and every commit has a position in the
-//! replication log.
+//! [`StrongLog`]: a replica in strong mode stores a single range, and every commit has a position
+//! in the replication log.
 
-use std::mem;
+use std::time::Instant;
 
 use vnode_ring::strong::{self, Position};
 use vnode_ring::{Actor, Dot, Hlc};
-use vnode_store::{Batch, Change, RowKey, StoreError};
+use vnode_store::{Commit, StoreError};
 
-use crate::{Replica, internal};
+use crate::memo::{Memo, Sweep};
+use crate::rows::{Observer, RowStore};
 
-/// The key of the row that stores the log position. The row's hash is outside the replica's range,
-/// so the row is not replicated.
-const POSITION_KEY: &[u8] = b"\xffhost:position";
+/// The longest value of the position row: three integers of up to 9 bytes, and an option's tag.
+const POSITION_BYTES_MAX: usize = 28;
 
-/// The state of a replica in strong mode.
-pub(crate) struct Log {
+/// A replica's place in the replication log. It has no position while the service is causal.
+#[derive(Default)]
+pub(crate) struct StrongLog {
     /// The cluster's id, because a position is valid only in the cluster that wrote it.
     cluster: u64,
-    pub(crate) position: Option<Position>,
+    position: Option<Position>,
     /// The term in which commands may commit, while the node is the primary.
     term: Option<u64>,
     /// Commits that have not been taken for replication yet.
     written: Vec<strong::Batch>,
+    sweep: Sweep,
 }
 
-impl Replica {
-    pub(crate) fn position_row(&self) -> RowKey<'static> {
-        let (first, _) = self.ring_size.hash_range(self.partition);
-        RowKey {
-            hash: first ^ (1 << 63),
-            key: POSITION_KEY,
-        }
-    }
-
-    /// The log position in the store. The outer `None` means that the replica has never been in
-    /// strong mode.
-    pub fn stored_position(
-        &mut self,
-        cluster: u64,
-    ) -> Result<Option<Option<Position>>, StoreError> {
-        let stored = self.get_internal(self.position_row())?;
-        let position = |bytes| {
-            strong::decode::<(u64, Option<Position>)>(bytes)
-                .filter(|(of, _)| *of == cluster)?
-                .1
-        };
-        Ok(stored.map(position))
-    }
-
-    /// Stages a log position, which is committed atomically with the staged rows.
-    pub fn stage_position(
-        &mut self,
-        cluster: u64,
-        position: Option<Position>,
-    ) -> Result<(), StoreError> {
-        let stamp = (
-            Dot {
-                actor: Actor(1),
-                seq: 1,
-            },
-            Hlc::default(),
-        );
-        self.stage_internal(
-            self.position_row(),
-            stamp,
-            &strong::encode(&(cluster, position)),
-        )
-    }
-
+impl StrongLog {
     /// Switches to strong mode, and returns the stored position.
-    pub fn open_log(&mut self, cluster: u64) -> Result<Option<Position>, StoreError> {
-        let position = self.stored_position(cluster)?.flatten();
-        self.log = Some(Log {
-            cluster,
-            position,
-            term: None,
-            written: Vec::new(),
-        });
-        self.trees.clear();
-        self.set_replicas(1);
+    pub(crate) fn open(
+        &mut self,
+        store: &mut RowStore,
+        cluster: u64,
+    ) -> Result<Option<Position>, StoreError> {
+        let position = stored_position(store, cluster)?.flatten();
+        (self.cluster, self.position, self.term) = (cluster, position, None);
+        self.written.clear();
+        store.set_strong(true);
         Ok(position)
     }
 
-    /// Switches to causal mode, as on a node that joins a cluster where its service is causal.
-    pub fn close_log(&mut self) -> Result<(), StoreError> {
-        self.log = None;
-        self.roll_back();
-        self.staged.remove(self.position_row(), false)?;
-        self.commit().map(drop)
+    /// Switches to causal mode, and stages the removal of the stored position.
+    pub(crate) fn close(&mut self, store: &mut RowStore) -> Result<(), StoreError> {
+        self.position = None;
+        self.written.clear();
+        store.set_strong(false);
+        store.roll_back();
+        let row = store.position_row();
+        store.staged_mut().remove(row, false)
     }
 
-    /// Sets the term in which commands commit. With `None`, commands cannot commit.
-    pub fn set_term(&mut self, term: Option<u64>) {
-        if let Some(log) = &mut self.log {
-            log.term = term;
-        }
+    pub(crate) fn has_position(&self) -> bool {
+        self.position.is_some()
     }
 
-    /// Whether [`take_written`](Self::take_written) would return any log entries.
-    pub fn has_written(&self) -> bool {
-        self.log.as_ref().is_some_and(|log| !log.written.is_empty())
+    pub(crate) fn set_term(&mut self, term: Option<u64>) {
+        self.term = term;
     }
 
-    /// Takes the log entries that commands have committed since the last call.
-    pub fn take_written(&mut self) -> impl Iterator<Item = strong::Batch> {
-        self.log.iter_mut().flat_map(|log| log.written.drain(..))
+    pub(crate) fn has_written(&self) -> bool {
+        !self.written.is_empty()
+    }
+
+    pub(crate) fn take_written(&mut self) -> impl Iterator<Item = strong::Batch> {
+        // The drain starts at the first `next`, so an iterator that is never used takes nothing.
+        std::iter::once(&mut self.written).flat_map(|written| written.drain(..))
     }
 
     /// The position of the next log entry, or `None` if commands cannot commit at present.
-    pub(crate) fn next_position(&self) -> Option<Position> {
-        let log = self.log.as_ref()?;
-        Some(log.position?.next(log.term?))
+    fn next_position(&self) -> Option<Position> {
+        Some(self.position?.next(self.term?))
+    }
+
+    /// Stages a stored reply as part of the next log entry.
+    pub(crate) fn stage_memo(
+        &mut self,
+        store: &mut RowStore,
+        memo: &Memo,
+        reply: &[u8],
+        now: Instant,
+    ) -> Result<(), StoreError> {
+        let position = self.next_position().ok_or(StoreError::Closed)?;
+        self.sweep.count_memo(store, position, now)?;
+        let dot = Dot {
+            actor: Actor(position.term),
+            seq: position.number,
+        };
+        store.stage_internal(memo.row(), (dot, Hlc::default()), reply)
     }
 
     /// Commits the staged changes of a command as the next log entry.
-    pub(crate) fn commit_to_log(&mut self) -> Result<Option<vnode_store::Commit>, StoreError> {
+    pub(crate) fn append(
+        &mut self,
+        store: &mut RowStore,
+        observer: &mut impl Observer,
+    ) -> Result<Option<Commit>, StoreError> {
         let Some(position) = self.next_position() else {
-            self.roll_back();
+            store.roll_back();
             return Err(StoreError::Closed);
         };
-        self.replace_tombstones()?;
-        let rows = self.staged.as_bytes().into();
-        let commit = self.commit_at(Some(position))?;
-        if let Some(log) = &mut self.log {
-            log.written.push(strong::Batch { position, rows });
-        }
+        store.replace_tombstones()?;
+        let rows = store.staged().as_bytes().into();
+        let commit = self.commit_at(store, observer, Some(position))?;
+        self.written.push(strong::Batch { position, rows });
         Ok(commit)
     }
 
     /// Commits the staged changes together with a position.
     pub(crate) fn commit_at(
         &mut self,
+        store: &mut RowStore,
+        observer: &mut impl Observer,
         position: Option<Position>,
-    ) -> Result<Option<vnode_store::Commit>, StoreError> {
-        let cluster = self.log.as_ref().ok_or(StoreError::Closed)?.cluster;
-        self.stage_position(cluster, position)?;
-        let commit = self.commit_locally()?;
-        if let Some(log) = &mut self.log {
-            log.position = position;
+    ) -> Result<Option<Commit>, StoreError> {
+        if !store.is_strong() {
+            return Err(StoreError::Closed);
         }
+        stage_position(store, self.cluster, position)?;
+        let commit = store.commit(observer)?;
+        self.position = position;
         Ok(commit)
     }
+}
 
-    /// Replaces staged tombstones with plain row removals. A strong service needs no tombstones,
-    /// because a stale copy is overwritten instead of merged.
-    fn replace_tombstones(&mut self) -> Result<(), StoreError> {
-        let is_kept = |change: &Change<'_>| {
-            change.live.after
-                || change
-                    .object
-                    .is_some_and(|object| internal::is_uncounted_value(change.row.key, object))
-        };
-        if self.staged.changes().all(|change| is_kept(&change)) {
-            return Ok(());
-        }
-        let staged = mem::replace(&mut self.staged, Batch::new());
-        staged
-            .changes()
-            .try_for_each(|change| match change.object.filter(|_| is_kept(&change)) {
-                Some(object) => self.staged.put(change.row, object, change.live),
-                None => self.staged.remove(change.row, change.live.before),
-            })
-    }
+/// The log position in the store. The outer `None` means that the replica has never been in
+/// strong mode.
+pub(crate) fn stored_position(
+    store: &mut RowStore,
+    cluster: u64,
+) -> Result<Option<Option<Position>>, StoreError> {
+    let stored = store.get_internal(store.position_row())?;
+    let position = |bytes| {
+        strong::decode::<(u64, Option<Position>)>(bytes)
+            .filter(|(of, _)| *of == cluster)?
+            .1
+    };
+    Ok(stored.map(position))
+}
+
+/// Stages a log position, which is committed atomically with the staged rows.
+pub(crate) fn stage_position(
+    store: &mut RowStore,
+    cluster: u64,
+    position: Option<Position>,
+) -> Result<(), StoreError> {
+    let (mut buffer, config) = ([0; POSITION_BYTES_MAX], bincode::config::standard());
+    let length = bincode::encode_into_slice((cluster, position), &mut buffer, config).unwrap_or(0);
+    assert!(length > 0, "the buffer fits every position");
+    let dot = Dot {
+        actor: Actor(1),
+        seq: 1,
+    };
+    store.stage_internal(
+        store.position_row(),
+        (dot, Hlc::default()),
+        buffer.split_at(length).0,
+    )
 }

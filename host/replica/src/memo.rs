@@ -9,10 +9,10 @@ use std::ops::{Bound, ControlFlow};
 use std::time::{Duration, Instant};
 
 use vnode_ring::strong::Position;
-use vnode_ring::{Actor, Dot, Hlc};
 use vnode_store::{Batch, RowKey, Scan, StoreError};
 
-use crate::{Replica, cursor, internal};
+use crate::rows::RowStore;
+use crate::{cursor, internal};
 
 /// The minimum time for which the reply to a command with an idempotency token is stored.
 pub const MEMO_RETENTION: Duration = Duration::from_secs(15 * 60);
@@ -79,41 +79,26 @@ impl Sweep {
         };
         self.ageing = Some((position, now));
     }
-}
 
-impl Replica {
-    /// Reads a stored reply.
-    pub fn recall(&mut self, memo: &Memo) -> Result<Option<&[u8]>, StoreError> {
-        self.get_internal(memo.row())
-    }
-
-    /// Stages a stored reply that does not exist yet. `now` is the time of the monotonic clock.
-    pub fn stage_memo(
+    /// Counts a reply that is stored at `position`, and stages the sweep's next step if it is due.
+    pub(crate) fn count_memo(
         &mut self,
-        memo: &Memo,
-        reply: &[u8],
+        store: &mut RowStore,
+        position: Position,
         now: Instant,
     ) -> Result<(), StoreError> {
-        if self.is_dry_run() {
-            return Ok(());
+        self.observe(position, now);
+        let memos = (self.memos + 1) % SWEEP_EVERY;
+        if let (0, Some(expired)) = (memos, self.expired) {
+            self.stage_expiry(store, expired)?;
         }
-        let position = self.next_position().ok_or(StoreError::Closed)?;
-        self.sweep.observe(position, now);
-        let memos = (self.sweep.memos + 1) % SWEEP_EVERY;
-        if let (0, Some(expired)) = (memos, self.sweep.expired) {
-            self.stage_expiry(expired)?;
-        }
-        self.sweep.memos = memos;
-        let dot = Dot {
-            actor: Actor(position.term),
-            seq: position.number,
-        };
-        self.stage_internal(memo.row(), (dot, Hlc::default()), reply)
+        self.memos = memos;
+        Ok(())
     }
 
-    fn stage_expiry(&mut self, until: Position) -> Result<(), StoreError> {
-        let (first, to_hash) = self.ring_size.hash_range(self.partition);
-        let from: Bound<RowKey<'_>> = cursor::resume(&self.sweep.reached, first);
+    fn stage_expiry(&mut self, store: &mut RowStore, until: Position) -> Result<(), StoreError> {
+        let (first, to_hash) = store.own_hashes();
+        let from: Bound<RowKey<'_>> = cursor::resume(&self.reached, first);
         let scan = Scan {
             from,
             to_hash,
@@ -121,8 +106,8 @@ impl Replica {
             max_bytes: SWEEP_ROWS * 1024,
         };
         let (mut expired, mut reached) = (Batch::new(), Vec::new());
-        let page = self.store.scan(&scan, &mut |row, object| {
-            reached = cursor::encode(row.hash, row.key);
+        let page = store.scan(&scan, &mut |row, object| {
+            cursor::set(&mut reached, row);
             let written = internal::version(row.key, object).map(|version| Position {
                 term: version.dot.actor.0,
                 number: version.dot.seq,
@@ -132,14 +117,14 @@ impl Replica {
             }
             ControlFlow::Continue(())
         })?;
-        self.sweep.reached = if page == vnode_store::Page::Last {
+        self.reached = if page == vnode_store::Page::Last {
             Vec::new()
         } else {
             reached
         };
         expired
             .changes()
-            .try_for_each(|change| self.staged.remove(change.row, false))
+            .try_for_each(|change| store.staged_mut().remove(change.row, false))
     }
 }
 

@@ -1,19 +1,23 @@
 //! Makes a strong replica's rows equal to the primary's. Received log entries and pages overwrite
 //! the local rows; nothing is merged.
 
-use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-use vnode_ring::strong::{self, Installed, Page, Position, Rows, Span};
+use vnode_ring::strong::{self, Installed, Page, Position, Span};
 use vnode_ring::{Leaves, ObjectRef, Tree};
-use vnode_store::{Batch, Changes, Liveness, RowKey, Scan, StoreError};
+use vnode_store::{Batch, Change, Changes, Liveness, RowKey, Scan, StoreError};
 
-use crate::{Replica, ReplicaError, cursor, internal};
+use crate::log::StrongLog;
+use crate::rows::{Observer, RowStore};
+use crate::trees::Trees;
+use crate::{ReplicaError, cursor, internal};
 
 /// The size of one page of rows, in bytes.
 const PAGE_BYTES: usize = 512 * 1024;
 /// The maximum number of rows that one commit removes.
-const REMOVALS_MAX: usize = 4096;
+pub(crate) const REMOVALS_MAX: usize = 4096;
+/// The number of changes that a typical request carries at most.
+const FEW_CHANGES: usize = 8;
 /// The number of scan steps by which one request advances an incomplete hash tree.
 const TREE_STEPS: usize = 16;
 
@@ -25,255 +29,256 @@ fn hash_span(first: u64, last: u64) -> Span {
     }
 }
 
-impl Rows for Replica {
-    fn install(
-        &mut self,
-        batches: &[strong::Batch],
-        page: &Page,
-        position: Option<Position>,
-    ) -> Installed {
-        let installed = self.stage_overwrite(batches, page).and_then(|is_whole| {
-            self.commit_at(position.filter(|_| is_whole))?;
-            Ok(if is_whole {
-                Installed::Done
-            } else {
-                Installed::Partly
-            })
+/// Commits log entries and a page, together with the position that they lead to.
+pub(crate) fn install(
+    store: &mut RowStore,
+    log: &mut StrongLog,
+    observer: &mut impl Observer,
+    batches: &[strong::Batch],
+    page: &Page,
+    position: Option<Position>,
+) -> Installed {
+    let installed = stage(store, batches, page).and_then(|is_whole| {
+        log.commit_at(store, observer, position.filter(|_| is_whole))?;
+        Ok(if is_whole {
+            Installed::Done
+        } else {
+            Installed::Partly
+        })
+    });
+    installed.unwrap_or_else(|error| {
+        tracing::debug!(partition = %store.partition(), %error, "cannot install replicated rows");
+        Installed::Failed
+    })
+}
+
+/// Encodes the range's hash tree. A range without rows needs no tree and returns no bytes.
+pub(crate) fn summarize(store: &mut RowStore, trees: &mut Trees) -> Option<Vec<u8>> {
+    let mut summary = Vec::new();
+    if has_rows_in_range(store)? {
+        own_leaves(store, trees)?.encode(&mut summary);
+    }
+    Some(summary)
+}
+
+/// The spans in which the rows differ from those of the copy that sent `summary`.
+pub(crate) fn compare(
+    store: &mut RowStore,
+    trees: &mut Trees,
+    summary: &[u8],
+) -> Option<Vec<Span>> {
+    let Ok(theirs) = Leaves::decode(summary) else {
+        return Some(vec![whole_range(store)]);
+    };
+    let tree = Tree::new(store.ring_size(), store.partition());
+    let differing = own_leaves(store, trees)?.differing(&theirs);
+    let runs = differing.chunk_by(|leaf, next| leaf + 1 == *next);
+    let span = |run: &[u16]| {
+        Some(hash_span(
+            tree.leaf_range(*run.first()?)?.0,
+            tree.leaf_range(*run.last()?)?.1,
+        ))
+    };
+    runs.map(span).collect()
+}
+
+/// Reads a page of rows from the last of `spans`, and removes what it covers from them.
+pub(crate) fn read_page(store: &mut RowStore, spans: &mut Vec<Span>) -> Option<Page> {
+    let (mut rows, mut covered) = (Batch::new(), Vec::new());
+    while let Some(span) = spans.pop() {
+        let mut next = None;
+        let read = scan_span(store, &span, |row, object| {
+            if rows.as_bytes().len() >= PAGE_BYTES {
+                next = Some(cursor::encode(row.hash, row.key));
+                return ControlFlow::Break(());
+            }
+            rows.pass_on(row, object);
+            ControlFlow::Continue(())
         });
-        installed.unwrap_or_else(|error| {
-            tracing::debug!(partition = %self.partition, %error, "cannot install replicated rows");
-            Installed::Failed
-        })
-    }
-
-    /// Encodes the range's hash tree. A range without rows needs no tree and returns no bytes.
-    fn summarize(&mut self) -> Option<Vec<u8>> {
-        let mut summary = Vec::new();
-        if self.has_rows_in_range()? {
-            self.own_leaves()?.encode(&mut summary);
-        }
-        Some(summary)
-    }
-
-    fn compare(&mut self, summary: &[u8]) -> Option<Vec<Span>> {
-        let Ok(theirs) = Leaves::decode(summary) else {
-            return Some(vec![self.whole_range()]);
+        read.ok()?;
+        let Some(next) = next else {
+            covered.push(span);
+            continue;
         };
-        let tree = Tree::new(self.ring_size, self.partition);
-        let differing = self.own_leaves()?.differing(&theirs);
-        let runs = differing.chunk_by(|leaf, next| leaf + 1 == *next);
-        let span = |run: &[u16]| {
-            Some(hash_span(
-                tree.leaf_range(*run.first()?)?.0,
-                tree.leaf_range(*run.last()?)?.1,
-            ))
-        };
-        runs.map(span).collect()
+        covered.push(Span {
+            from: span.from,
+            until: Some(next.clone()),
+        });
+        spans.push(Span {
+            from: next,
+            until: span.until,
+        });
+        break;
+    }
+    Some(Page {
+        spans: covered,
+        rows: rows.as_bytes().to_vec(),
+    })
+}
+
+/// A span that covers this strong replica's entire hash range.
+pub(crate) fn whole_range(store: &RowStore) -> Span {
+    let (first, last) = store.own_hashes();
+    hash_span(first, last)
+}
+
+/// Stages the rows of `batches` and `page` that belong to this replica's range. If the page
+/// would remove too many rows for one commit, stages only some of the removals and returns
+/// false.
+pub(crate) fn stage(
+    store: &mut RowStore,
+    batches: &[strong::Batch],
+    page: &Page,
+) -> Result<bool, ReplicaError> {
+    store.roll_back();
+    let changed = last_changes(batches, page)?;
+
+    let mut extra = Batch::new();
+    for span in &page.spans {
+        scan_span(store, span, |row, object| {
+            if changed.binary_search_by_key(&row, |one| one.row).is_err() {
+                drop(extra.remove(row, internal::is_live(row.key, object)));
+            }
+            match extra.len() < REMOVALS_MAX {
+                true => ControlFlow::Continue(()),
+                false => ControlFlow::Break(()),
+            }
+        })?;
+    }
+    if !extra.is_empty() {
+        *store.staged_mut() = extra;
+    }
+    if store.staged().len() >= REMOVALS_MAX {
+        return Ok(false);
     }
 
-    fn read_page(&mut self, spans: &mut Vec<Span>) -> Option<Page> {
-        let (mut rows, mut covered) = (Batch::new(), Vec::new());
-        while let Some(span) = spans.pop() {
-            let mut next = None;
-            let read = self.scan_span(&span, |row, object| {
-                if rows.as_bytes().len() >= PAGE_BYTES {
-                    next = Some(cursor::encode(row.hash, row.key));
-                    return ControlFlow::Break(());
-                }
-                rows.pass_on(row, object);
-                ControlFlow::Continue(())
-            });
-            read.ok()?;
-            let Some(next) = next else {
-                covered.push(span);
-                continue;
-            };
-            covered.push(Span {
-                from: span.from,
-                until: Some(next.clone()),
-            });
-            spans.push(Span {
-                from: next,
-                until: span.until,
-            });
-            break;
+    for Change { row, object, .. } in changed {
+        if store.ring_size().range_of(row.hash) == store.partition() {
+            stage_replacement(store, row, object)?;
         }
-        Some(Page {
-            spans: covered,
-            rows: rows.as_bytes().to_vec(),
-        })
+    }
+    Ok(true)
+}
+
+/// The last change of each row, in row order. A commit may change each row only once.
+fn last_changes<'a>(
+    batches: &'a [strong::Batch],
+    page: &'a Page,
+) -> Result<Vec<Change<'a>>, StoreError> {
+    let mut all = Vec::with_capacity(FEW_CHANGES);
+    for rows in batches
+        .iter()
+        .map(|batch| &*batch.rows)
+        .chain([page.rows.as_slice()])
+    {
+        let mut changes = Changes::new(rows);
+        all.extend(changes.by_ref());
+        if !changes.is_whole() {
+            return Err(StoreError::Closed);
+        }
+    }
+    // The sort is stable, so the latest change of a row comes first and is the one that is kept.
+    all.reverse();
+    all.sort_by_key(|change| change.row);
+    all.dedup_by_key(|change| change.row);
+    Ok(all)
+}
+
+fn stage_replacement(
+    store: &mut RowStore,
+    row: RowKey<'_>,
+    object: Option<&[u8]>,
+) -> Result<(), StoreError> {
+    let old = store.get(row)?;
+    if old == object {
+        return Ok(());
+    }
+    let before = old.is_some_and(|old| internal::is_live(row.key, old));
+    match object {
+        Some(object) => {
+            let after = internal::is_live(row.key, object);
+            store
+                .staged_mut()
+                .put(row, object, Liveness { before, after })
+        }
+        None => store.staged_mut().remove(row, before),
     }
 }
 
-impl Replica {
-    /// A span that covers this strong replica's entire hash range.
-    pub fn whole_range(&self) -> Span {
-        let (first, last) = self.ring_size.hash_range(self.partition);
-        hash_span(first, last)
+/// Stages values that were migrated to a new schema, unless their rows have changed since.
+pub(crate) fn stage_migrated(store: &mut RowStore, rows: &[u8]) -> Result<(), ReplicaError> {
+    store.roll_back();
+    for change in Changes::new(rows) {
+        let digest = change
+            .object
+            .map(ObjectRef::parse)
+            .transpose()?
+            .map(|new| new.digest());
+        if digest == Some(store.digest(change.row)?) {
+            stage_replacement(store, change.row, change.object)?;
+        }
     }
+    Ok(())
+}
 
-    /// Stages the rows of `batches` and `page` that belong to this replica's range. If the page
-    /// would remove too many rows for one commit, stages only some of the removals and returns
-    /// false.
-    pub fn stage_overwrite(
-        &mut self,
-        batches: &[strong::Batch],
-        page: &Page,
-    ) -> Result<bool, ReplicaError> {
-        self.roll_back();
-        // A commit may change each row only once, so keep only the last change of each row.
-        let mut changed = BTreeMap::new();
-        for rows in batches
-            .iter()
-            .map(|batch| &*batch.rows)
-            .chain([page.rows.as_slice()])
-        {
-            let mut changes = Changes::new(rows);
-            changed.extend(changes.by_ref().map(|change| (change.row, change.object)));
-            if !changes.is_whole() {
-                return Err(StoreError::Closed.into());
+/// The removals of the first rows that lie outside this replica's range.
+pub(crate) fn surplus_removals(store: &mut RowStore) -> Result<Batch, StoreError> {
+    let own = whole_range(store);
+    let before = Span {
+        from: cursor::encode(0, b""),
+        until: Some(own.from),
+    };
+    let after = own.until.map(|from| Span { from, until: None });
+    let (mut surplus, position) = (Batch::new(), store.position_row());
+    for span in [before].iter().chain(&after) {
+        store.scan(&scan_of(span, u64::MAX), &mut |row, object| {
+            if surplus.len() >= REMOVALS_MAX || !contains(span, row) {
+                return ControlFlow::Break(());
             }
-        }
-
-        let mut extra = Batch::new();
-        for span in &page.spans {
-            self.scan_span(span, |row, object| {
-                if !changed.contains_key(&row) {
-                    drop(extra.remove(row, internal::is_live(row.key, object)));
-                }
-                match extra.len() < REMOVALS_MAX {
-                    true => ControlFlow::Continue(()),
-                    false => ControlFlow::Break(()),
-                }
-            })?;
-        }
-        if !extra.is_empty() {
-            self.staged = extra;
-        }
-        if self.staged.len() >= REMOVALS_MAX {
-            return Ok(false);
-        }
-
-        for (row, object) in changed {
-            if self.ring_size.range_of(row.hash) == self.partition {
-                self.stage_replacement(row, object)?;
+            if row != position {
+                drop(surplus.remove(row, internal::is_live(row.key, object)));
             }
-        }
-        Ok(true)
+            ControlFlow::Continue(())
+        })?;
     }
+    Ok(surplus)
+}
 
-    fn stage_replacement(
-        &mut self,
-        row: RowKey<'_>,
-        object: Option<&[u8]>,
-    ) -> Result<(), StoreError> {
-        let old = self.store.get(row)?;
-        if old == object {
-            return Ok(());
-        }
-        let before = old.is_some_and(|old| internal::is_live(row.key, old));
-        match object {
-            Some(object) => {
-                let after = internal::is_live(row.key, object);
-                self.staged.put(row, object, Liveness { before, after })
-            }
-            None => self.staged.remove(row, before),
-        }
+fn has_rows_in_range(store: &mut RowStore) -> Option<bool> {
+    let mut found = false;
+    let scanned = scan_span(store, &whole_range(store), |_, _| {
+        found = true;
+        ControlFlow::Break(())
+    });
+    scanned.ok().map(|()| found)
+}
+
+fn own_leaves<'a>(store: &mut RowStore, trees: &'a mut Trees) -> Option<&'a Leaves> {
+    for _ in 1..TREE_STEPS {
+        trees.leaves(store.partition(), store.backend_mut()).ok()?;
     }
+    trees.leaves(store.partition(), store.backend_mut()).ok()?
+}
 
-    /// Stores values that were migrated to a new schema, skipping rows that have changed since they
-    /// were read. Migration changes no digest or log position, so each copy migrates independently.
-    pub fn rewrite(&mut self, rows: &[u8]) -> Result<(), ReplicaError> {
-        self.roll_back();
-        for change in Changes::new(rows) {
-            let digest = change
-                .object
-                .map(ObjectRef::parse)
-                .transpose()?
-                .map(|new| new.digest());
-            if digest == Some(self.digest(change.row)?) {
-                self.stage_replacement(change.row, change.object)?;
-            }
-        }
-        Ok(self.commit_locally().map(drop)?)
-    }
-
-    /// Removes one batch of rows from a copy that this node no longer needs. Returns whether the
-    /// copy is now empty.
-    pub fn discard_copy(&mut self) -> Result<bool, StoreError> {
-        if self.log.as_ref().is_some_and(|log| log.position.is_some()) {
-            self.roll_back();
-            self.commit_at(None)?;
-        }
-        Ok(self.store.stats().bytes == 0
-            || self.drop_rows(REMOVALS_MAX)? == vnode_store::Page::Last)
-    }
-
-    /// Removes one batch of rows that lie outside this replica's range. Such rows are left over
-    /// from when the service was causal.
-    pub fn discard_surplus(&mut self) -> Result<(), StoreError> {
-        let own = self.whole_range();
-        let before = Span {
-            from: cursor::encode(0, b""),
-            until: Some(own.from),
-        };
-        let after = own.until.map(|from| Span { from, until: None });
-        let (mut surplus, position) = (Batch::new(), self.position_row());
-        for span in [before].iter().chain(&after) {
-            self.scan(&scan_of(span, u64::MAX), &mut |row, object| {
-                if surplus.len() >= REMOVALS_MAX || !contains(span, row) {
-                    return ControlFlow::Break(());
-                }
-                if row != position {
-                    drop(surplus.remove(row, internal::is_live(row.key, object)));
-                }
-                ControlFlow::Continue(())
-            })?;
-        }
-        self.staged = surplus;
-        self.commit_locally()?;
-        self.check_surplus();
-        Ok(())
-    }
-
-    fn has_rows_in_range(&mut self) -> Option<bool> {
-        let mut found = false;
-        let scanned = self.scan_span(&self.whole_range(), |_, _| {
-            found = true;
-            ControlFlow::Break(())
+/// Visits the rows that are both in a span and in this replica's range.
+fn scan_span(
+    store: &mut RowStore,
+    span: &Span,
+    mut visit: impl FnMut(RowKey<'_>, &[u8]) -> ControlFlow<()>,
+) -> Result<(), StoreError> {
+    let (first, last) = store.own_hashes();
+    let mut scan = scan_of(span, last);
+    if cursor::row(&span.from).hash < first {
+        scan.from = Bound::Included(RowKey {
+            hash: first,
+            key: b"",
         });
-        scanned.ok().map(|()| found)
     }
-
-    fn own_leaves(&mut self) -> Option<&Leaves> {
-        for _ in 1..TREE_STEPS {
-            self.leaves(self.partition).ok()?;
-        }
-        self.leaves(self.partition).ok()?
-    }
-
-    /// Visits the rows that are both in a span and in this replica's range.
-    fn scan_span(
-        &mut self,
-        span: &Span,
-        mut visit: impl FnMut(RowKey<'_>, &[u8]) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        let (first, last) = self.ring_size.hash_range(self.partition);
-        let mut scan = scan_of(span, last);
-        if cursor::row(&span.from).hash < first {
-            scan.from = Bound::Included(RowKey {
-                hash: first,
-                key: b"",
-            });
-        }
-        let scanned = self
-            .store
-            .scan(&scan, &mut |row, object| match contains(span, row) {
-                true => visit(row, object),
-                false => ControlFlow::Break(()),
-            });
-        scanned.map(drop)
-    }
+    let scanned = store.scan(&scan, &mut |row, object| match contains(span, row) {
+        true => visit(row, object),
+        false => ControlFlow::Break(()),
+    });
+    scanned.map(drop)
 }
 
 fn scan_of(span: &Span, to_hash: u64) -> Scan<'_> {

@@ -1,9 +1,6 @@
 //! Counts the range reads and deletes of a service's guest.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-
-use crate::Replica;
 
 /// A guest's operation on a range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,24 +37,13 @@ impl RangeCounters {
             RangeOperation::Delete => &self.deletes,
         }
     }
-}
 
-impl Replica {
-    /// Makes this replica count its future range operations in `counters`. Dry-run replicas are not
-    /// given counters.
-    pub fn count_ranges_in(&mut self, counters: Arc<RangeCounters>) {
-        self.range_counters = Some(counters);
-    }
-
-    /// Counts one call that examined `examined` rows and returned or deleted `rows` of them.
-    pub fn count_range(&self, operation: RangeOperation, rows: usize, examined: usize) {
-        if let Some(counters) = &self.range_counters {
-            let totals = counters.of(operation);
-            totals.calls.fetch_add(1, Ordering::Relaxed);
-            totals.rows.fetch_add(rows as u64, Ordering::Relaxed);
-            totals
-                .examined
-                .fetch_add(examined as u64, Ordering::Relaxed);
-        }
+    pub(crate) fn count(&self, operation: RangeOperation, rows: usize, examined: usize) {
+        let totals = self.of(operation);
+        totals.calls.fetch_add(1, Ordering::Relaxed);
+        totals.rows.fetch_add(rows as u64, Ordering::Relaxed);
+        totals
+            .examined
+            .fetch_add(examined as u64, Ordering::Relaxed);
     }
 }

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
-use vnode_ring::{Leaves, ObjectRef, PartitionId, Tree};
+use vnode_ring::{ObjectRef, PartitionId, Tree};
 use vnode_store::{Batch, Page, RowKey, Scan};
 
-use crate::trees::scan_tree_rows;
-use crate::{Replica, ReplicaError, cursor};
+use crate::rows::RowStore;
+use crate::trees::{Trees, scan_tree_rows};
+use crate::{ReplicaError, cursor};
 
 /// The maximum number of rows that one search for tombstones examines.
 const TOMBSTONE_ROWS: usize = 4096;
@@ -32,115 +33,100 @@ pub enum Compared<'a> {
     Other(&'a [u8]),
 }
 
-impl Replica {
-    /// The digest of a row, or 0 if there is no such row.
-    #[inline]
-    pub fn digest(&mut self, row: RowKey<'_>) -> Result<u64, ReplicaError> {
-        match self.store.get(row)? {
-            None => Ok(0),
-            Some(object) => Ok(ObjectRef::parse(object)?.digest()),
+/// Compares a row with another replica's digest of it.
+#[inline]
+pub(crate) fn compare<'a>(
+    store: &'a mut RowStore,
+    row: RowKey<'_>,
+    digest: u64,
+) -> Result<Compared<'a>, ReplicaError> {
+    Ok(match store.get(row)? {
+        None if digest == 0 => Compared::Same,
+        None => Compared::Nothing,
+        Some(object) if ObjectRef::parse(object)?.digest() == digest => Compared::Same,
+        Some(object) => Compared::Other(object),
+    })
+}
+
+/// Reads one page of the partition's rows in ring order, across all its ranges.
+pub(crate) fn page(
+    store: &mut RowStore,
+    trees: &mut Trees,
+    from: &[u8],
+    max_bytes: usize,
+) -> Result<(Batch, Vec<u8>), ReplicaError> {
+    let after = (!from.is_empty()).then(|| cursor::row(from));
+    let scan = Scan {
+        from: after.map_or(Bound::Unbounded, Bound::Excluded),
+        to_hash: u64::MAX,
+        max_rows: usize::MAX,
+        max_bytes,
+    };
+    let mut rows = Batch::new();
+    let mut next = Vec::new();
+    let page = store.scan(&scan, &mut |row, object| {
+        rows.pass_on(row, object);
+        cursor::set(&mut next, row);
+        ControlFlow::Continue(())
+    })?;
+    if page == Page::Last {
+        next.clear();
+    }
+    trees.add_page(after, &rows, page);
+    Ok((rows, next))
+}
+
+/// Lists one page of the tombstones in `range`.
+pub(crate) fn tombstones(
+    store: &mut RowStore,
+    range: PartitionId,
+    from: &[u8],
+    before_ms: u64,
+) -> Result<(Digests, Vec<u8>), ReplicaError> {
+    let (first, to_hash) = store.ring_size().hash_range(range);
+    let scan = Scan {
+        from: cursor::resume(from, first),
+        to_hash,
+        max_rows: TOMBSTONE_ROWS,
+        max_bytes: usize::MAX,
+    };
+    let (mut found, mut next) = (Digests::new(), Vec::new());
+    let page = store.scan(&scan, &mut |row, object| {
+        cursor::set(&mut next, row);
+        // An unreadable object does not count as a tombstone.
+        if let Ok(object) = ObjectRef::parse(object)
+            && object.dead_since_ms().is_some_and(|ms| ms < before_ms)
+        {
+            found.insert(next.clone(), object.digest());
         }
+        ControlFlow::Continue(())
+    })?;
+    if page == Page::Last {
+        next.clear();
     }
+    Ok((found, next))
+}
 
-    /// Compares a row with another replica's digest of it.
-    #[inline]
-    pub fn compare(&mut self, row: RowKey<'_>, digest: u64) -> Result<Compared<'_>, ReplicaError> {
-        Ok(match self.store.get(row)? {
-            None if digest == 0 => Compared::Same,
-            None => Compared::Nothing,
-            Some(object) if ObjectRef::parse(object)?.digest() == digest => Compared::Same,
-            Some(object) => Compared::Other(object),
-        })
-    }
-
-    /// Reads one page of the partition's rows in ring order, across all its ranges. The rows are
-    /// also added to any hash trees that are still being built, so that those trees need not scan
-    /// them again.
-    pub fn page(
-        &mut self,
-        from: &[u8],
-        max_bytes: usize,
-    ) -> Result<(Batch, Vec<u8>), ReplicaError> {
-        let after = (!from.is_empty()).then(|| cursor::row(from));
-        let scan = Scan {
-            from: after.map_or(Bound::Unbounded, Bound::Excluded),
-            to_hash: u64::MAX,
-            max_rows: usize::MAX,
-            max_bytes,
-        };
-        let mut rows = Batch::new();
-        let mut next = Vec::new();
-        let page = self.store.scan(&scan, &mut |row, object| {
-            rows.pass_on(row, object);
-            next = cursor::encode(row.hash, row.key);
-            ControlFlow::Continue(())
-        })?;
-        if page == Page::Last {
-            next.clear();
-        }
-        self.trees.add_page(after, &rows, page);
-        Ok((rows, next))
-    }
-
-    /// Lists one page of the tombstones in `range`. A tombstone is included only if its key's last
-    /// value was deleted or expired before `before_ms`.
-    pub fn tombstones(
-        &mut self,
-        range: PartitionId,
-        from: &[u8],
-        before_ms: u64,
-    ) -> Result<(Digests, Vec<u8>), ReplicaError> {
-        let (first, to_hash) = self.ring_size.hash_range(range);
-        let scan = Scan {
-            from: cursor::resume(from, first),
-            to_hash,
-            max_rows: TOMBSTONE_ROWS,
-            max_bytes: usize::MAX,
-        };
-        let (mut found, mut next) = (Digests::new(), Vec::new());
-        let page = self.store.scan(&scan, &mut |row, object| {
-            next = cursor::encode(row.hash, row.key);
-            // An unreadable object does not count as a tombstone.
-            if let Ok(object) = ObjectRef::parse(object)
-                && object.dead_since_ms().is_some_and(|ms| ms < before_ms)
-            {
-                found.insert(next.clone(), object.digest());
-            }
-            ControlFlow::Continue(())
-        })?;
-        if page == Page::Last {
-            next.clear();
-        }
-        Ok((found, next))
-    }
-
-    /// The leaves of a range's hash tree, or `None` while the tree is incomplete. Each call builds
-    /// more of the tree.
-    pub fn leaves(&mut self, range: PartitionId) -> Result<Option<&Leaves>, ReplicaError> {
-        self.trees.leaves(range, self.store.as_mut())
-    }
-
-    /// Lists one page of digests for the rows that belong to `leaf` in the hash tree of `range`.
-    pub fn leaf(
-        &mut self,
-        range: PartitionId,
-        leaf: u16,
-        from: &[u8],
-        max_bytes: usize,
-    ) -> Result<(Digests, Vec<u8>), ReplicaError> {
-        let Some((first, to_hash)) = Tree::new(self.ring_size, range).leaf_range(leaf) else {
-            return Ok((Digests::new(), Vec::new()));
-        };
-        let scan = Scan {
-            from: cursor::resume(from, first),
-            to_hash,
-            max_rows: LEAF_ROWS,
-            max_bytes,
-        };
-        let (rows, page) = scan_tree_rows(self.store.as_mut(), &scan)?;
-        let last = rows.last().filter(|_| page == Page::More);
-        let next = last.map_or(Vec::new(), |(at, _)| at.clone());
-        let digests = rows.into_iter().map(|(at, row)| (at, row.digest));
-        Ok((digests.collect(), next))
-    }
+/// Lists one page of digests for the rows that belong to `leaf` in the hash tree of `range`.
+pub(crate) fn leaf(
+    store: &mut RowStore,
+    range: PartitionId,
+    leaf: u16,
+    from: &[u8],
+    max_bytes: usize,
+) -> Result<(Digests, Vec<u8>), ReplicaError> {
+    let Some((first, to_hash)) = Tree::new(store.ring_size(), range).leaf_range(leaf) else {
+        return Ok((Digests::new(), Vec::new()));
+    };
+    let scan = Scan {
+        from: cursor::resume(from, first),
+        to_hash,
+        max_rows: LEAF_ROWS,
+        max_bytes,
+    };
+    let (rows, page) = scan_tree_rows(store.backend_mut(), &scan)?;
+    let last = rows.last().filter(|_| page == Page::More);
+    let next = last.map_or(Vec::new(), |(at, _)| at.clone());
+    let digests = rows.into_iter().map(|(at, row)| (at, row.digest));
+    Ok((digests.collect(), next))
 }

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use bincode::{Decode, Encode};
 use vnode_ring::is_private;
-use vnode_store::{Batch, Change, RowKey};
+use vnode_store::{Batch, Change, Dot, RowKey};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Replica, is_internal_key};
+use crate::is_internal_key;
 
 /// The maximum number of watch versions in a replica. At this limit the replica forgets all of
 /// them.
@@ -53,13 +53,10 @@ impl Stamps {
     pub(crate) fn clear(&mut self) {
         self.numbers.clear();
     }
-}
 
-impl Replica {
-    /// The watch version of a row. If `whole_tag` is true, the version covers all rows with the
-    /// same hash.
-    pub fn stamp(&mut self, row: RowKey<'_>, whole_tag: bool) -> Stamp {
-        let (dot, Stamps { numbers, issued }) = (self.first_dot(), &mut self.stamps);
+    /// The watch version of a row or its tag. `dot` identifies this opening of the replica.
+    pub(crate) fn stamp(&mut self, dot: Dot, row: RowKey<'_>, whole_tag: bool) -> Stamp {
+        let Stamps { numbers, issued } = self;
         let whole_tag = whole_tag && !is_internal_key(row.key);
         let subject = (row.hash, (!whole_tag).then(|| xxh3_64(row.key)));
         if numbers.len() >= STAMPS_MAX && !numbers.contains_key(&subject) {

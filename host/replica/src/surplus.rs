@@ -3,54 +3,85 @@
 
 use std::ops::{Bound, ControlFlow};
 
-use vnode_store::{RowKey, Scan};
+use vnode_ring::{PartitionId, RingSize};
+use vnode_store::{RowKey, Scan, Store};
 
-use crate::{Replica, position};
+use crate::{internal, position};
 
-impl Replica {
-    /// Whether the store may hold rows of ranges that this partition does not store.
-    pub fn has_surplus(&self) -> bool {
-        self.surplus
+/// The ranges that a partition should store, and whether it may hold rows of others.
+pub(crate) struct Holdings {
+    ring_size: RingSize,
+    partition: PartitionId,
+    /// The number of replicas of each key.
+    n: u16,
+    /// Bit `i` is set if the partition is an idle alias for the range `i` places before it.
+    idle: u8,
+    surplus: bool,
+}
+
+impl Holdings {
+    pub(crate) fn new(
+        ring_size: RingSize,
+        partition: PartitionId,
+        n: u16,
+        store: &mut dyn Store,
+    ) -> Holdings {
+        let mut holdings = Holdings {
+            ring_size,
+            partition,
+            n,
+            idle: 0,
+            surplus: false,
+        };
+        holdings.check_surplus(store);
+        holdings
     }
 
-    /// Sets the number of replicas of each key.
-    pub fn set_replicas(&mut self, n: u16) {
-        if self.n != n {
-            self.n = n;
-            self.check_surplus();
-        }
+    pub(crate) fn n(&self) -> u16 {
+        self.n
     }
 
-    /// A bit mask of the ranges for which this partition is an idle alias. Bit `i` stands for the
-    /// range that is `i` places before this partition on the ring.
-    pub fn idle_positions(&self) -> u8 {
+    pub(crate) fn idle(&self) -> u8 {
         self.idle
     }
 
-    /// Sets the bit mask of the ranges for which this partition is an idle alias; see
-    /// `idle_positions`.
-    pub fn set_idle_positions(&mut self, idle: u8) {
-        if self.idle != idle {
-            self.idle = idle;
-            self.check_surplus();
+    pub(crate) fn has_surplus(&self) -> bool {
+        self.surplus
+    }
+
+    pub(crate) fn set(&mut self, n: u16, idle: u8, store: &mut dyn Store) {
+        if (self.n, self.idle) != (n, idle) {
+            (self.n, self.idle) = (n, idle);
+            self.check_surplus(store);
         }
+    }
+
+    /// Copies what `other` knows about its rows, for a dry run on those rows.
+    pub(crate) fn follow(&mut self, other: &Holdings) {
+        (self.surplus, self.idle) = (other.surplus, other.idle);
+    }
+
+    /// Records that a row with this hash may be stored.
+    #[inline]
+    pub(crate) fn note_row(&mut self, hash: u64) {
+        self.surplus |= self.is_surplus(hash);
     }
 
     /// Updates [`has_surplus`](Self::has_surplus) without a full scan. The partition's ranges form
     /// one arc of the ring, so it is enough to check the store's first row, the first row after
     /// that arc, and the first row of each range for which the partition is an idle alias.
-    pub fn check_surplus(&mut self) {
+    pub(crate) fn check_surplus(&mut self, store: &mut dyn Store) {
         let (size, partition, idle) = (self.ring_size, self.partition, self.idle);
         let (_, arc_end) = size.hash_range(partition);
         let idle = (1..8).filter(|position| idle >> position & 1 == 1);
         let idle = idle.map(|position| size.before(partition, position));
         let idle = idle.map(|range| size.hash_range(range).0);
-        self.surplus = self.store.stats().bytes > 0
+        self.surplus = store.stats().bytes > 0
             && [0, arc_end.wrapping_add(1)]
                 .into_iter()
                 .chain(idle)
                 .any(|from| {
-                    self.first_hash(from)
+                    self.first_hash(store, from)
                         .is_some_and(|hash| self.is_surplus(hash))
                 });
     }
@@ -62,7 +93,7 @@ impl Replica {
     }
 
     #[inline]
-    pub(crate) fn is_surplus(&self, hash: u64) -> bool {
+    fn is_surplus(&self, hash: u64) -> bool {
         let range = self.ring_size.range_of(hash);
         !self.stores(position(self.ring_size, self.partition, range))
     }
@@ -74,15 +105,15 @@ impl Replica {
 
     /// The hash of the first row at or after `hash`, skipping the log position row. Returns `None`
     /// if there is no such row or the scan fails.
-    fn first_hash(&mut self, hash: u64) -> Option<u64> {
+    fn first_hash(&self, store: &mut dyn Store, hash: u64) -> Option<u64> {
         let scan = Scan {
             from: Bound::Included(RowKey { hash, key: b"" }),
             to_hash: u64::MAX,
             max_rows: 2,
             max_bytes: usize::MAX,
         };
-        let (mut found, position) = (None, self.position_row());
-        let scanned = self.store.scan(&scan, &mut |row, _| {
+        let (mut found, position) = (None, internal::position_row(self.ring_size, self.partition));
+        let scanned = store.scan(&scan, &mut |row, _| {
             if row == position {
                 return ControlFlow::Continue(());
             }

@@ -11,7 +11,7 @@ use vnode_ring::ObjectRef;
 use vnode_store::{Batch, Page, Scan, Store, StoreError};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::{Replica, cursor};
+use crate::cursor;
 
 /// A tag with at most this many rows is cheap to scan again.
 const SMALL_ROWS: usize = 16;
@@ -65,13 +65,15 @@ impl TagDigests {
         }
         Ok(())
     }
-}
 
-impl Replica {
-    /// The digest of the rows with this hash, ignoring the writes of `actor`. It is 0 if no other
-    /// actor has written to those rows.
-    pub fn tag_digest(&mut self, hash: u64, actor: u64) -> Result<u64, StoreError> {
-        if let Some(cached) = self.tags.0.get(&(hash, actor)) {
+    /// The digest of the rows with this hash, ignoring the writes of `actor`.
+    pub(crate) fn digest(
+        &mut self,
+        store: &mut dyn Store,
+        hash: u64,
+        actor: u64,
+    ) -> Result<u64, StoreError> {
+        if let Some(cached) = self.0.get(&(hash, actor)) {
             return Ok(cached.digest);
         }
         let (mut digest, mut rows, mut reached) = (0, 0, Vec::new());
@@ -83,10 +85,10 @@ impl Replica {
                 max_rows: STEP_ROWS,
                 max_bytes: usize::MAX,
             };
-            let page = self.store.scan(&scan, &mut |row, object| {
+            let page = store.scan(&scan, &mut |row, object| {
                 digest ^= row_digest(row.key, object, actor);
                 rows += 1;
-                reached = cursor::encode(row.hash, row.key);
+                cursor::set(&mut reached, row);
                 ControlFlow::Continue(())
             })?;
             if page == Page::Last {
@@ -94,7 +96,7 @@ impl Replica {
             }
         }
         let is_large = rows > SMALL_ROWS;
-        self.tags.insert((hash, actor), Cached { digest, is_large });
+        self.insert((hash, actor), Cached { digest, is_large });
         Ok(digest)
     }
 }

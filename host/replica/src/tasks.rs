@@ -26,23 +26,25 @@ use std::ops::{Bound, ControlFlow};
 use bincode::{Decode, Encode};
 use vnode_ring::ObjectRef;
 use vnode_ring::strong::{decode, encode};
-use vnode_store::{RowKey, Scan};
+use vnode_store::{Batch, RowKey, Scan};
 
 pub use self::agenda::{Agenda, Schedule};
 pub use self::cause::Cause;
 use self::cause::Descendants;
 pub use self::census::{Call, Census};
 pub use self::hold::HoldStep;
-pub(crate) use self::hold::is_hold;
+pub(crate) use self::hold::{is_hold, stage_hold};
 pub use self::inbox::{Receipt, Ticket};
-pub(crate) use self::index::Index;
+pub(crate) use self::inbox::{earlier_receipt, stage_receipt};
 pub use self::index::Listing;
+pub(crate) use self::index::TaskQueues;
 pub use self::queues::Backlog;
 use self::task::Row;
 pub use self::task::{
     Action, Deferred, HttpRequest, Invocation, Kind, Publication, Task, TaskId, digest,
 };
-use crate::{Replica, ReplicaError, internal};
+use crate::rows::RowStore;
+use crate::{ReplicaError, internal};
 
 /// The key of the row that stores the sequence number of a tag's last sent message.
 const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
@@ -115,28 +117,91 @@ impl Found {
     }
 }
 
-impl Replica {
-    /// Whether a task's row still has this version.
-    pub fn has_task(&mut self, version: TaskVersion) -> Result<bool, ReplicaError> {
-        Ok(self.task_at(version)?.is_some())
+/// Whether a row holds a task.
+#[inline]
+pub(crate) fn is_task(row: RowKey<'_>) -> bool {
+    TaskId::of_row(row).is_some()
+}
+
+/// Whether a batch changes a task or stores the receipt of a message.
+pub(crate) fn are_changed_by(batch: &Batch) -> bool {
+    let mut rows = batch.changes().map(|change| change.row);
+    rows.any(|row| is_task(row) || inbox::is_receipt(row.key))
+}
+
+/// Whether the store has any task or private row.
+pub(crate) fn holds_uncounted(store: &mut RowStore) -> Result<bool, ReplicaError> {
+    let scan = Scan {
+        from: Bound::Unbounded,
+        to_hash: u64::MAX,
+        max_rows: usize::MAX,
+        max_bytes: usize::MAX,
+    };
+    let mut found = false;
+    store.scan(&scan, &mut |row, _| {
+        found = is_task(row) || vnode_ring::is_private(row.key);
+        if found {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    })?;
+    Ok(found)
+}
+
+/// Whether a task's row still has this version.
+pub(crate) fn has_task(store: &mut RowStore, version: TaskVersion) -> Result<bool, ReplicaError> {
+    Ok(task_at(store, version)?.is_some())
+}
+
+/// A task and the size of its row.
+pub(crate) fn stored_task(
+    store: &mut RowStore,
+    id: TaskId,
+) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
+    Ok(find_task(store, id)?.map(|found| (found.stored, found.bytes)))
+}
+
+/// The identity of a task; `None` if the task does not exist.
+pub(crate) fn task_identity(store: &mut RowStore, id: TaskId) -> Result<Option<u64>, ReplicaError> {
+    Ok(find_task(store, id)?.map(|found| found.identity))
+}
+
+fn find_task(store: &mut RowStore, id: TaskId) -> Result<Option<Found>, ReplicaError> {
+    let (hash, key) = (id.hash, &id.key());
+    let Some(object) = store.get(RowKey { hash, key })? else {
+        return Ok(None);
+    };
+    let digest = ObjectRef::parse(object)?.digest();
+    let version = TaskVersion { id, digest };
+    Ok(
+        read(key, object).map(|(Row { task, identity }, written_ms)| Found {
+            stored: StoredTask { version, task },
+            identity: identity.or(id.identity()).unwrap_or(digest ^ hash),
+            written_ms,
+            bytes: object.len(),
+        }),
+    )
+}
+
+fn task_at(store: &mut RowStore, version: TaskVersion) -> Result<Option<Found>, ReplicaError> {
+    let found = find_task(store, version.id)?;
+    Ok(found.filter(|found| found.stored.version == version))
+}
+
+/// Stages changes to the rows of tasks.
+pub(crate) struct TaskWriter<'a> {
+    store: &'a mut RowStore,
+    agenda: &'a Agenda,
+}
+
+impl<'a> TaskWriter<'a> {
+    pub(crate) fn new(store: &'a mut RowStore, agenda: &'a Agenda) -> Self {
+        TaskWriter { store, agenda }
     }
 
-    /// Stages the timers, messages and HTTP requests that a command created. `of` is a pair: the
-    /// hash of the command's tag, and the task that triggered the command, if any. That task is
-    /// marked as succeeded, unless the command replaced or cancelled it.
-    pub fn stage_deferred(
-        &mut self,
-        of: (u64, Option<TaskVersion>),
-        deferred: &[Deferred],
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        self.stage_caused(of, None, deferred, now_ms)
-    }
-
-    /// Like [`stage_deferred`](Self::stage_deferred), but also takes the identity of the message
-    /// that triggered the command, if any.
-    #[doc(hidden)]
-    pub fn stage_caused(
+    /// Stages the tasks that a command created, and the success of the task that it ran for.
+    pub(crate) fn stage_caused(
         &mut self,
         (hash, ran_for): (u64, Option<TaskVersion>),
         mut cause: Option<Cause>,
@@ -145,7 +210,7 @@ impl Replica {
     ) -> Result<(), ReplicaError> {
         let (mut changes, mut last_seq) = (Changes::new(), None);
         if let Some(version) = ran_for
-            && let Some(found) = self.task_at(version)?
+            && let Some(found) = task_at(self.store, version)?
         {
             cause = Some(Cause(found.identity));
             changes.insert(version.id, found.succeeded(now_ms));
@@ -169,7 +234,7 @@ impl Replica {
                     };
                     // Receivers drop a strong service's message if its nonce repeats, and a derived
                     // identity can repeat. Such a message stores both.
-                    let is_deduplicated = id.kind == Kind::Message && self.log.is_some();
+                    let is_deduplicated = id.kind == Kind::Message && self.store.is_strong();
                     let (nonce, identity) = match descendants.next(id) {
                         Some(derived) if !is_deduplicated => (derived, None),
                         derived => (self.next_nonce()?, derived),
@@ -185,29 +250,17 @@ impl Replica {
     }
 
     /// Stages the outcome of a task, unless its row has changed since `version`.
-    pub fn stage_settlement(
-        &mut self,
-        version: TaskVersion,
-        settlement: Settlement,
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        self.stage_settlement_with_delay(version, settlement, (now_ms, 0))
-    }
-
-    /// Like [`stage_settlement`](Self::stage_settlement), with a minimum retry delay for a failed
-    /// task.
-    #[doc(hidden)]
-    pub fn stage_settlement_with_delay(
+    pub(crate) fn stage_settlement(
         &mut self,
         version: TaskVersion,
         settlement: Settlement,
         (now_ms, delay_min_ms): (u64, u64),
     ) -> Result<(), ReplicaError> {
-        let Some(found) = self.task_at(version)? else {
+        let Some(found) = task_at(self.store, version)? else {
             return Ok(());
         };
         let is_delivery = version.id.kind == Kind::Message && settlement == Settlement::Succeeded;
-        if is_delivery && self.keeps_delivered(version.id.hash)? {
+        if is_delivery && hold::keeps_delivered(self.store, version.id.hash)? {
             return Ok(());
         }
         let (mut id, mut last_seq) = (version.id, None);
@@ -236,81 +289,8 @@ impl Replica {
         self.stage_tasks(id.hash, changes, last_seq, now_ms)
     }
 
-    /// Buffers the pub/sub messages that a committed command has published.
-    pub fn note_published(&mut self, deferred: &[Deferred]) {
-        for one in deferred {
-            if let Deferred::Publish(publication) = one {
-                self.published.push(publication.clone());
-            }
-        }
-    }
-
-    /// Takes the pub/sub messages buffered by [`note_published`](Self::note_published).
-    pub fn take_published(&mut self) -> Vec<Publication> {
-        std::mem::take(&mut self.published)
-    }
-
-    /// Whether the last commit changed a task or stored the receipt of a message.
-    pub fn has_committed_tasks(&self) -> bool {
-        let mut rows = self.committed().changes().map(|change| change.row);
-        rows.any(|row| TaskId::of_row(row).is_some() || inbox::is_receipt(row.key))
-    }
-
-    /// Whether the store has any task or private row. Scans until it finds the first.
-    pub fn holds_uncounted(&mut self) -> Result<bool, ReplicaError> {
-        let scan = Scan {
-            from: Bound::Unbounded,
-            to_hash: u64::MAX,
-            max_rows: usize::MAX,
-            max_bytes: usize::MAX,
-        };
-        let mut found = false;
-        self.store.scan(&scan, &mut |row, _| {
-            found = TaskId::of_row(row).is_some() || vnode_ring::is_private(row.key);
-            if found {
-                ControlFlow::Break(())
-            } else {
-                ControlFlow::Continue(())
-            }
-        })?;
-        Ok(found)
-    }
-
-    /// A task and the size of its row.
-    pub fn stored_task(&mut self, id: TaskId) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
-        Ok(self.find_task(id)?.map(|found| (found.stored, found.bytes)))
-    }
-
-    /// The identity of a task; `None` if the task does not exist.
-    #[doc(hidden)]
-    pub fn task_identity(&mut self, id: TaskId) -> Result<Option<u64>, ReplicaError> {
-        Ok(self.find_task(id)?.map(|found| found.identity))
-    }
-
-    fn find_task(&mut self, id: TaskId) -> Result<Option<Found>, ReplicaError> {
-        let (hash, key) = (id.hash, &id.key());
-        let Some(object) = self.store.get(RowKey { hash, key })? else {
-            return Ok(None);
-        };
-        let digest = ObjectRef::parse(object)?.digest();
-        let version = TaskVersion { id, digest };
-        Ok(
-            read(key, object).map(|(Row { task, identity }, written_ms)| Found {
-                stored: StoredTask { version, task },
-                identity: identity.or(id.identity()).unwrap_or(digest ^ hash),
-                written_ms,
-                bytes: object.len(),
-            }),
-        )
-    }
-
-    fn task_at(&mut self, version: TaskVersion) -> Result<Option<Found>, ReplicaError> {
-        let found = self.find_task(version.id)?;
-        Ok(found.filter(|found| found.stored.version == version))
-    }
-
     fn new_task(&self, action: Action, now_ms: u64) -> Task {
-        Task::new(action, now_ms, self.log.is_some())
+        Task::new(action, now_ms, self.store.is_strong())
     }
 
     /// Allocates the next sequence number for a message from this tag. `last` caches the previous
@@ -329,7 +309,7 @@ impl Replica {
 
     /// Returns a unique number for a task. It is derived from a new dot, and dots are never reused.
     fn next_nonce(&mut self) -> Result<u64, ReplicaError> {
-        let dot = self.next_dot()?;
+        let dot = self.store.next_dot()?;
         Ok(digest(&dot.actor.0.to_le_bytes(), &dot.seq.to_le_bytes()))
     }
 
@@ -340,7 +320,7 @@ impl Replica {
         last_seq: Option<u64>,
         now_ms: u64,
     ) -> Result<(), ReplicaError> {
-        let stores_identities = self.tasks.agenda.stores_identities();
+        let stores_identities = self.agenda.stores_identities();
         let tasks = changes.into_iter().map(|(id, row)| {
             let value = row.map(
                 |row| match stores_identities && row.identity != id.identity() {
@@ -352,7 +332,8 @@ impl Replica {
         });
         let last_seq = last_seq.map(|seq| (LAST_SEQ_KEY.to_vec(), Some(encode(&seq))));
         tasks.chain(last_seq).try_for_each(|(key, value)| {
-            self.update_internal(RowKey { hash, key: &key }, value.as_deref(), now_ms)
+            self.store
+                .update_internal(RowKey { hash, key: &key }, value.as_deref(), now_ms)
         })
     }
 }

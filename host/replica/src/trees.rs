@@ -171,7 +171,7 @@ impl RangeTree {
 
     fn advance(&mut self, row: RowKey<'_>) {
         self.tree.advance(row.hash, Some(row.key));
-        self.reached = cursor::encode(row.hash, row.key);
+        cursor::set(&mut self.reached, row);
     }
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use vnode_store::Batch;
 
-use crate::Replica;
 use crate::tasks::Agenda;
 
 /// The maximum number of watched tags. At this limit, all of them are reported as changed, and
@@ -28,19 +27,13 @@ impl Watched {
             }
         }
     }
-}
 
-impl Replica {
-    /// Registers a one-shot watch on the tag with this hash. Its next change is reported to the
-    /// [`Agenda`].
-    pub fn watch(&mut self, hash: u64) {
-        if self.is_dry_run() {
-            return;
+    /// Registers a one-shot watch on the tag with this hash.
+    pub(crate) fn add(&mut self, hash: u64, agenda: &Agenda) {
+        if self.0.len() >= WATCHED_MAX {
+            let all = std::mem::take(&mut self.0).into_iter();
+            all.for_each(|hash| agenda.note_changed(hash));
         }
-        if self.watched.0.len() >= WATCHED_MAX {
-            let all = std::mem::take(&mut self.watched.0).into_iter();
-            all.for_each(|hash| self.tasks.agenda.note_changed(hash));
-        }
-        self.watched.0.insert(hash);
+        self.0.insert(hash);
     }
 }

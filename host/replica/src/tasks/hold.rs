@@ -12,7 +12,8 @@ use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 
 use super::values;
-use crate::{Replica, ReplicaError};
+use crate::ReplicaError;
+use crate::rows::RowStore;
 
 const KEY: &[u8] = b"\xffhost:hold";
 /// How long a backup's pause of message delivery lasts unless it is renewed.
@@ -51,73 +52,70 @@ impl Hold {
     }
 }
 
-impl Replica {
-    /// Stages the start, renewal or end of a backup's pause of message delivery. Returns false if
-    /// the pause to renew no longer exists, or if the range has too many pauses to start another.
-    pub fn stage_hold(
-        &mut self,
-        range: PartitionId,
-        (id, step): (u64, HoldStep),
-        now_ms: u64,
-    ) -> Result<bool, ReplicaError> {
-        let mut holds = self.holds(range)?;
-        let exists = holds.iter().any(|hold| hold.id == id);
-        holds.retain(|hold| hold.id != id && hold.is_current(now_ms));
-        match step {
-            HoldStep::Begin if holds.len() >= HOLDS_MAX => return Ok(false),
-            HoldStep::Renew if !exists => return Ok(false),
-            HoldStep::Begin | HoldStep::Renew => holds.push(Hold {
-                id,
-                renewed_ms: now_ms,
-                keeps_delivered: step == HoldStep::Renew,
-            }),
-            HoldStep::End => {}
-        }
-        self.stage_holds(range, &holds, now_ms).map(|()| true)
+/// Stages the start, renewal or end of a backup's pause of message delivery.
+pub(crate) fn stage_hold(
+    store: &mut RowStore,
+    range: PartitionId,
+    (id, step): (u64, HoldStep),
+    now_ms: u64,
+) -> Result<bool, ReplicaError> {
+    let mut holds = holds(store, range)?;
+    let exists = holds.iter().any(|hold| hold.id == id);
+    holds.retain(|hold| hold.id != id && hold.is_current(now_ms));
+    match step {
+        HoldStep::Begin if holds.len() >= HOLDS_MAX => return Ok(false),
+        HoldStep::Renew if !exists => return Ok(false),
+        HoldStep::Begin | HoldStep::Renew => holds.push(Hold {
+            id,
+            renewed_ms: now_ms,
+            keeps_delivered: step == HoldStep::Renew,
+        }),
+        HoldStep::End => {}
     }
+    stage_holds(store, range, &holds, now_ms).map(|()| true)
+}
 
-    /// Whether a backup has paused the delivery of this range's messages. If all pauses have
-    /// expired, also stages their removal.
-    pub(super) fn is_held(
-        &mut self,
-        range: PartitionId,
-        now_ms: u64,
-    ) -> Result<bool, ReplicaError> {
-        let holds = self.holds(range)?;
-        let is_held = holds.iter().any(|hold| hold.is_current(now_ms));
-        if !is_held && !holds.is_empty() {
-            self.stage_holds(range, &[], now_ms)?;
-        }
-        Ok(is_held)
+/// Whether a backup has paused the delivery of this range's messages. If all pauses have
+/// expired, also stages their removal.
+pub(super) fn is_held(
+    store: &mut RowStore,
+    range: PartitionId,
+    now_ms: u64,
+) -> Result<bool, ReplicaError> {
+    let holds = holds(store, range)?;
+    let is_held = holds.iter().any(|hold| hold.is_current(now_ms));
+    if !is_held && !holds.is_empty() {
+        stage_holds(store, range, &[], now_ms)?;
     }
+    Ok(is_held)
+}
 
-    /// Whether a backup in progress requires this tag's delivered messages to be kept instead of
-    /// deleted.
-    pub(super) fn keeps_delivered(&mut self, hash: u64) -> Result<bool, ReplicaError> {
-        let holds = self.holds(self.ring_size.range_of(hash))?;
-        Ok(holds.iter().any(|hold| hold.keeps_delivered))
-    }
+/// Whether a backup in progress requires this tag's delivered messages to be kept instead of
+/// deleted.
+pub(super) fn keeps_delivered(store: &mut RowStore, hash: u64) -> Result<bool, ReplicaError> {
+    let holds = holds(store, store.ring_size().range_of(hash))?;
+    Ok(holds.iter().any(|hold| hold.keeps_delivered))
+}
 
-    fn hold_row(&self, range: PartitionId) -> RowKey<'static> {
-        let (hash, _) = self.ring_size.hash_range(range);
-        RowKey { hash, key: KEY }
-    }
+fn hold_row(store: &RowStore, range: PartitionId) -> RowKey<'static> {
+    let (hash, _) = store.ring_size().hash_range(range);
+    RowKey { hash, key: KEY }
+}
 
-    fn holds(&mut self, range: PartitionId) -> Result<Vec<Hold>, ReplicaError> {
-        let object = self.store.get(self.hold_row(range))?;
-        let siblings = object
-            .into_iter()
-            .flat_map(|object| values::<Vec<Hold>>(KEY, object));
-        Ok(siblings.flatten().collect())
-    }
+fn holds(store: &mut RowStore, range: PartitionId) -> Result<Vec<Hold>, ReplicaError> {
+    let object = store.get(hold_row(store, range))?;
+    let siblings = object
+        .into_iter()
+        .flat_map(|object| values::<Vec<Hold>>(KEY, object));
+    Ok(siblings.flatten().collect())
+}
 
-    fn stage_holds(
-        &mut self,
-        range: PartitionId,
-        holds: &[Hold],
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        let value = (!holds.is_empty()).then(|| encode(&holds));
-        self.update_internal(self.hold_row(range), value.as_deref(), now_ms)
-    }
+fn stage_holds(
+    store: &mut RowStore,
+    range: PartitionId,
+    holds: &[Hold],
+    now_ms: u64,
+) -> Result<(), ReplicaError> {
+    let value = (!holds.is_empty()).then(|| encode(&holds));
+    store.update_internal(hold_row(store, range), value.as_deref(), now_ms)
 }

@@ -10,7 +10,8 @@ use bincode::{Decode, Encode};
 use vnode_ring::strong::{decode, encode};
 use vnode_store::RowKey;
 
-use crate::{Replica, ReplicaError};
+use crate::ReplicaError;
+use crate::rows::RowStore;
 
 const KEY_PREFIX: &[u8] = b"\xffhost:seen:";
 
@@ -61,32 +62,29 @@ impl Ticket {
     }
 }
 
-impl Replica {
-    /// Checks a message to the tag with this hash for duplicates. Returns the result to send
-    /// without running the message's command, or `None` if the command has to run.
-    pub fn earlier_receipt(
-        &mut self,
-        hash: u64,
-        ticket: &Ticket,
-    ) -> Result<Option<Receipt>, ReplicaError> {
-        let key = &ticket.key();
-        let last = self.get_internal(RowKey { hash, key })?.and_then(decode);
-        Ok(last.and_then(|(last, receipt)| ticket.after(&last, receipt)))
-    }
+/// Checks a message to the tag with this hash for duplicates.
+pub(crate) fn earlier_receipt(
+    store: &mut RowStore,
+    hash: u64,
+    ticket: &Ticket,
+) -> Result<Option<Receipt>, ReplicaError> {
+    let key = &ticket.key();
+    let last = store.get_internal(RowKey { hash, key })?.and_then(decode);
+    Ok(last.and_then(|(last, receipt)| ticket.after(&last, receipt)))
+}
 
-    /// Stages the result of a delivery attempt. A causal replica stores no receipts.
-    pub fn stage_receipt(
-        &mut self,
-        (hash, ticket): (u64, &Ticket),
-        receipt: &Receipt,
-        now_ms: u64,
-    ) -> Result<(), ReplicaError> {
-        if self.log.is_none() {
-            return Ok(());
-        }
-        let (key, value) = (&ticket.key(), encode(&(ticket, receipt)));
-        self.update_internal(RowKey { hash, key }, Some(&value), now_ms)
+/// Stages the result of a delivery attempt.
+pub(crate) fn stage_receipt(
+    store: &mut RowStore,
+    (hash, ticket): (u64, &Ticket),
+    receipt: &Receipt,
+    now_ms: u64,
+) -> Result<(), ReplicaError> {
+    if !store.is_strong() {
+        return Ok(());
     }
+    let (key, value) = (&ticket.key(), encode(&(ticket, receipt)));
+    store.update_internal(RowKey { hash, key }, Some(&value), now_ms)
 }
 
 #[cfg(test)]

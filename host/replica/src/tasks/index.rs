@@ -13,8 +13,9 @@ use vnode_store::{Batch, Page, Scan};
 
 use super::queues::{Due, Queues, TaskState};
 use super::task::Row;
-use super::{Agenda, Call, Census, Kind, StoredTask, TaskId, read};
-use crate::{Replica, ReplicaError, cursor};
+use super::{Agenda, Call, Census, Kind, StoredTask, TaskId, find_task, hold, read};
+use crate::rows::RowStore;
+use crate::{ReplicaError, cursor};
 
 /// The row and byte limits for one step of the scan that builds the task index.
 const STEP_ROWS: usize = 2048;
@@ -35,9 +36,10 @@ pub struct Listing {
     pub more_at_ms: Option<u64>,
 }
 
+/// The task queues of a replica's ranges.
 #[derive(Default)]
-pub(crate) struct Index {
-    pub(crate) agenda: Arc<Agenda>,
+pub(crate) struct TaskQueues {
+    agenda: Arc<Agenda>,
     ranges: BTreeMap<PartitionId, RangeIndex>,
 }
 
@@ -64,7 +66,7 @@ fn state_of(key: &[u8], object: Option<&[u8]>) -> TaskState {
     }
 }
 
-impl Index {
+impl TaskQueues {
     /// Updates the index for a write batch that has been applied.
     pub(crate) fn note_batch(&mut self, ring_size: RingSize, batch: &Batch) {
         for change in batch.changes() {
@@ -98,20 +100,27 @@ impl Index {
     }
 
     /// Swaps the indexes of two replicas whose rows are being swapped.
-    pub(crate) fn swap(&mut self, other: &mut Index) {
+    pub(crate) fn swap(&mut self, other: &mut TaskQueues) {
         std::mem::swap(&mut self.ranges, &mut other.ranges);
     }
-}
 
-impl Replica {
-    /// Sets the timer schedule that this replica notifies of the tasks it writes from now on.
-    pub fn report_tasks_to(&mut self, agenda: Arc<Agenda>) {
-        self.tasks.agenda = agenda;
+    pub(crate) fn agenda(&self) -> &Agenda {
+        &self.agenda
+    }
+
+    pub(crate) fn report_to(&mut self, agenda: Arc<Agenda>) {
+        self.agenda = agenda;
     }
 
     /// The number of indexed tasks in a tag's queue, including dead letters.
-    pub fn queue_len(&self, hash: u64, kind: Kind, queue: u64) -> usize {
-        let index = self.tasks.ranges.get(&self.ring_size.range_of(hash));
+    pub(crate) fn queue_len(
+        &self,
+        ring_size: RingSize,
+        hash: u64,
+        kind: Kind,
+        queue: u64,
+    ) -> usize {
+        let index = self.ranges.get(&ring_size.range_of(hash));
         let id = TaskId {
             hash,
             kind,
@@ -123,22 +132,22 @@ impl Replica {
     }
 
     /// Whether the messages of the tag with this hash may have piled up during a backup.
-    pub fn is_behind(&self, hash: u64) -> bool {
-        let index = self.tasks.ranges.get(&self.ring_size.range_of(hash));
+    pub(crate) fn is_behind(&self, ring_size: RingSize, hash: u64) -> bool {
+        let index = self.ranges.get(&ring_size.range_of(hash));
         index.is_some_and(|index| index.is_behind)
     }
 
-    /// Returns the next tasks that may run at `now_ms`. A returned task is not returned again for
-    /// `lease_ms`, unless its row changes.
-    pub fn take_tasks(
+    /// Returns the next tasks that may run at `now_ms`.
+    pub(crate) fn take(
         &mut self,
+        store: &mut RowStore,
         (range, kind): (PartitionId, Kind),
         now_ms: u64,
         lease_ms: u64,
     ) -> Result<Listing, ReplicaError> {
         if kind == Kind::Message {
-            let is_held = self.is_held(range, now_ms)?;
-            let index = self.tasks.ranges.entry(range).or_default();
+            let is_held = hold::is_held(store, range, now_ms)?;
+            let index = self.ranges.entry(range).or_default();
             index.is_behind = is_held || index.is_behind && index.queues.next(kind).is_some();
             if is_held {
                 return Ok(Listing {
@@ -147,7 +156,7 @@ impl Replica {
                 });
             }
         }
-        let Some(queues) = self.complete_index(range)? else {
+        let Some(queues) = self.complete_index(store, range)? else {
             return Ok(Listing {
                 tasks: Vec::new(),
                 more_at_ms: Some(0),
@@ -155,7 +164,7 @@ impl Replica {
         };
         if queues.correct(now_ms) {
             for kind in Kind::ALL {
-                self.tasks.agenda.of(kind).add(range, 0);
+                self.agenda.of(kind).add(range, 0);
             }
         }
         let leased = Due {
@@ -163,31 +172,37 @@ impl Replica {
             since_ms: now_ms,
         };
         let lease = |queues: &mut Queues, id| queues.reschedule(id, leased);
-        self.list(range, now_ms, |queues| queues.next(kind), lease)
+        self.list(store, range, now_ms, |queues| queues.next(kind), lease)
     }
 
-    /// Advances the scan that indexes a range's tasks by one step. Returns the task counts, or
-    /// `None` if the index is still incomplete.
-    #[doc(hidden)]
-    pub fn census(&mut self, range: PartitionId) -> Result<Option<Census>, ReplicaError> {
-        Ok(self.complete_index(range)?.map(|queues| queues.census()))
+    /// Advances the scan that indexes a range's tasks by one step.
+    pub(crate) fn census(
+        &mut self,
+        store: &mut RowStore,
+        range: PartitionId,
+    ) -> Result<Option<Census>, ReplicaError> {
+        Ok(self
+            .complete_index(store, range)?
+            .map(|queues| queues.census()))
     }
 
     /// The next dead letters, in the order of their ids.
-    pub fn dead_letters(
+    pub(crate) fn dead_letters(
         &mut self,
+        store: &mut RowStore,
         range: PartitionId,
         after: Option<TaskId>,
     ) -> Result<Listing, ReplicaError> {
         let after = std::cell::Cell::new(after);
         let next = |queues: &Queues| Some((0, queues.dead_after(after.get()).next()?));
-        self.list(range, 0, next, |_, id| after.set(Some(id)))
+        self.list(store, range, 0, next, |_, id| after.set(Some(id)))
     }
 
     /// Reads the tasks that `next` yields, and stops at the first one that is not due yet. `pass`
     /// is called for each task, and must advance `next` to the following task.
     fn list(
         &mut self,
+        store: &mut RowStore,
         range: PartitionId,
         now_ms: u64,
         next: impl Fn(&Queues) -> Option<(u64, TaskId)>,
@@ -195,7 +210,7 @@ impl Replica {
     ) -> Result<Listing, ReplicaError> {
         let (mut tasks, mut bytes) = (Vec::new(), 0);
         let more_at_ms = loop {
-            let Some(queues) = self.complete_index(range)? else {
+            let Some(queues) = self.complete_index(store, range)? else {
                 break Some(0);
             };
             let is_full = tasks.len() >= LISTED_MAX || bytes > LISTED_BYTES_MAX;
@@ -204,7 +219,7 @@ impl Replica {
                 later => break later.map(|(due_ms, _)| due_ms),
             };
             pass(queues, id);
-            let Some(found) = self.find_task(id)? else {
+            let Some(found) = find_task(store, id)? else {
                 continue;
             };
             let (due_ms, since_ms) = (found.stored.task.due_ms, found.written_ms);
@@ -213,7 +228,7 @@ impl Replica {
                 // The stored due time is still in the future. The index had moved it earlier while
                 // the local clock was behind, so restore the stored time.
                 Some(due) => {
-                    let index = self.tasks.ranges.entry(range).or_default();
+                    let index = self.ranges.entry(range).or_default();
                     index.queues.reschedule(id, due);
                 }
                 None => {
@@ -227,26 +242,30 @@ impl Replica {
 
     /// Advances the scan that indexes a range's tasks by one step. Returns the index, or `None` if
     /// it is still incomplete.
-    fn complete_index(&mut self, range: PartitionId) -> Result<Option<&mut Queues>, ReplicaError> {
-        let index = self.tasks.ranges.entry(range).or_default();
+    fn complete_index(
+        &mut self,
+        store: &mut RowStore,
+        range: PartitionId,
+    ) -> Result<Option<&mut Queues>, ReplicaError> {
+        let index = self.ranges.entry(range).or_default();
         if !index.is_complete {
             let ((first, to_hash), from) =
-                (self.ring_size.hash_range(range), index.reached.clone());
+                (store.ring_size().hash_range(range), index.reached.clone());
             let scan = Scan {
                 from: cursor::resume(&from, first),
                 to_hash,
                 max_rows: STEP_ROWS,
                 max_bytes: STEP_BYTES,
             };
-            let page = self.store.scan(&scan, &mut |row, object| {
-                index.reached = cursor::encode(row.hash, row.key);
+            let page = store.scan(&scan, &mut |row, object| {
+                cursor::set(&mut index.reached, row);
                 if let Some(id) = TaskId::of_row(row) {
                     index.queues.set(id, state_of(row.key, Some(object)));
                 }
                 ControlFlow::Continue(())
             })?;
             index.is_complete = page == Page::Last;
-            let agenda = &self.tasks.agenda;
+            let agenda = &self.agenda;
             agenda.set_backlog(range, index.queues.backlog());
             agenda.set_tally(range, index.queues.tally.clone());
         }

@@ -45,6 +45,18 @@ fn a_follower_that_installs_the_log_has_the_same_rows_and_position() {
 }
 
 #[test]
+fn the_largest_log_position_is_stored_whole() {
+    let mut replica = replica();
+    let position = Some(Position {
+        term: u64::MAX,
+        number: u64::MAX,
+    });
+    replica.stage_position(u64::MAX, position).unwrap();
+    replica.commit().unwrap();
+    assert_eq!(replica.stored_position(u64::MAX).unwrap(), Some(position));
+}
+
+#[test]
 fn strong_replica_cannot_commit_without_a_term() -> Result<(), ReplicaError> {
     let mut replica = primary();
     replica.set_term(None);

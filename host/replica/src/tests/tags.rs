@@ -62,7 +62,7 @@ proptest! {
             digest(&mut replica);
         }
         let cached = digest(&mut replica);
-        replica.tags.clear();
+        replica.parts().1.tags_mut().clear();
         prop_assert_eq!(digest(&mut replica), cached);
     }
 }

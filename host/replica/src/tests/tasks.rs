@@ -167,7 +167,7 @@ fn original_and_restored(timer: Deferred) -> [Replica; 2] {
     // An extra write, so that the restored replica's later writes get different dots.
     write(&mut restored, row(2), Some("x"));
     for replica in [&original, &restored] {
-        replica.tasks.agenda.allow_identities(true);
+        replica.indexes().tasks().agenda().allow_identities(true);
     }
     [original, restored]
 }
@@ -215,7 +215,7 @@ fn repeating_timer_ids_are_unique_per_run_and_stay_the_same_if_runs_are_skipped(
 fn timer_identity_is_appended_to_the_stored_task_only_if_the_feature_is_enabled() {
     for allowed in [false, true] {
         let mut replica = primary();
-        replica.tasks.agenda.allow_identities(allowed);
+        replica.indexes().tasks().agenda().allow_identities(allowed);
         defer(&mut replica, &[timer(NOW_MS, Some(100))]);
         fire(&mut replica, &[], NOW_MS);
         let change = replica.committed().changes().next().unwrap();
@@ -259,7 +259,7 @@ fn repeating_timer_keeps_its_schedule_after_retries_and_skips_missed_runs() {
 #[test]
 fn replacement_timer_survives_when_another_replica_concurrently_completes_the_old_one() {
     let (mut here, mut there) = (replica(), replica());
-    there.writer.change_actor(there.store.as_mut()).unwrap();
+    there.parts().0.change_actor().unwrap();
     let copy = |from: &Replica, to: &mut Replica| {
         for change in from.committed().changes() {
             merge(to, change.row, change.object.unwrap(), LastWrite);

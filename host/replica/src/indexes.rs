@@ -1,0 +1,162 @@
+//! [`Indexes`]: all in-memory state that is derived from a replica's rows.
+//!
+//! Most indexes are empty until their first use, and cost a commit nothing until then.
+
+use std::mem;
+
+use vnode_ring::{PartitionId, RingSize};
+use vnode_store::{Batch, Store, StoreError};
+
+use crate::backup::Watches;
+use crate::changes::ChangeTracker;
+use crate::expiry::Expiry;
+use crate::internal::deletes_private;
+use crate::key_counts::KeyCounters;
+use crate::rows::Observer;
+use crate::stamps::Stamps;
+use crate::tags::TagDigests;
+use crate::tasks::{TaskQueues, is_task};
+use crate::trees::Trees;
+use crate::watch::Watched;
+
+/// The indexes of one replica, which every commit keeps up to date.
+pub(crate) struct Indexes {
+    ring_size: RingSize,
+    partition: PartitionId,
+    trees: Trees,
+    tags: TagDigests,
+    key_counters: KeyCounters,
+    changes: ChangeTracker,
+    stamps: Stamps,
+    backups: Watches,
+    expiry: Expiry,
+    tasks: TaskQueues,
+    watched: Watched,
+    /// The number of commits that have deleted private rows.
+    private_deletions: u64,
+    /// Whether the batch that is being committed changes a task.
+    changes_tasks: bool,
+}
+
+impl Observer for Indexes {
+    fn before_commit(&mut self, batch: &Batch, store: &mut dyn Store) -> Result<(), StoreError> {
+        self.trees.update(batch, store)?;
+        self.tags.update(batch, store)?;
+        self.key_counters.update(self.ring_size, batch, store)?;
+        self.changes.record_batch(batch);
+        self.stamps.note_batch(batch);
+        self.backups.note_batch(batch);
+        // The remaining indexes are always in use, so they share one pass over the batch.
+        let (mut has_deletion, mut has_task) = (false, false);
+        for change in batch.changes() {
+            has_deletion |= deletes_private(&change);
+            has_task |= is_task(change.row);
+            self.expiry.note_change(self.partition, &change);
+        }
+        self.private_deletions += u64::from(has_deletion);
+        self.changes_tasks = has_task;
+        Ok(())
+    }
+
+    fn after_commit(&mut self, batch: &Batch) {
+        if self.changes_tasks {
+            self.tasks.note_batch(self.ring_size, batch);
+        }
+        self.watched.note_batch(batch, self.tasks.agenda());
+    }
+
+    fn commit_failed(&mut self) {
+        self.clear_digests();
+    }
+}
+
+impl Indexes {
+    pub(crate) fn new(ring_size: RingSize, partition: PartitionId) -> Indexes {
+        Indexes {
+            ring_size,
+            partition,
+            trees: Trees::new(ring_size),
+            tags: TagDigests::default(),
+            key_counters: KeyCounters::default(),
+            changes: ChangeTracker::default(),
+            stamps: Stamps::default(),
+            backups: Watches::default(),
+            expiry: Expiry::default(),
+            tasks: TaskQueues::default(),
+            watched: Watched::default(),
+            private_deletions: 0,
+            changes_tasks: false,
+        }
+    }
+
+    /// Forgets what is known about the rows, before they are dropped without a commit.
+    pub(crate) fn clear(&mut self) {
+        self.clear_digests();
+        self.tasks.clear();
+        self.stamps.clear();
+        self.backups.clear();
+    }
+
+    /// Drops the hash trees, the digests of tags and the key counters, which are rebuilt on demand.
+    fn clear_digests(&mut self) {
+        self.trees.clear();
+        self.tags.clear();
+        self.key_counters.clear();
+    }
+
+    /// Swaps the indexes that commands read, for two replicas whose rows are being swapped.
+    pub(crate) fn swap(&mut self, other: &mut Indexes) {
+        mem::swap(&mut self.trees, &mut other.trees);
+        mem::swap(&mut self.tags, &mut other.tags);
+        self.tasks.swap(&mut other.tasks);
+    }
+
+    /// Reports the next change of the tag with this hash to the agenda.
+    pub(crate) fn watch(&mut self, hash: u64) {
+        self.watched.add(hash, self.tasks.agenda());
+    }
+
+    pub(crate) fn private_deletions(&self) -> u64 {
+        self.private_deletions
+    }
+
+    pub(crate) fn trees(&self) -> &Trees {
+        &self.trees
+    }
+
+    pub(crate) fn tasks(&self) -> &TaskQueues {
+        &self.tasks
+    }
+
+    pub(crate) fn trees_mut(&mut self) -> &mut Trees {
+        &mut self.trees
+    }
+
+    pub(crate) fn tasks_mut(&mut self) -> &mut TaskQueues {
+        &mut self.tasks
+    }
+
+    pub(crate) fn tags_mut(&mut self) -> &mut TagDigests {
+        &mut self.tags
+    }
+
+    pub(crate) fn key_counters_mut(&mut self) -> &mut KeyCounters {
+        &mut self.key_counters
+    }
+
+    pub(crate) fn changes_mut(&mut self) -> &mut ChangeTracker {
+        &mut self.changes
+    }
+
+    pub(crate) fn stamps_mut(&mut self) -> &mut Stamps {
+        &mut self.stamps
+    }
+
+    pub(crate) fn backups_mut(&mut self) -> &mut Watches {
+        &mut self.backups
+    }
+
+    pub(crate) fn expiry_mut(&mut self) -> &mut Expiry {
+        &mut self.expiry
+    }
+}
