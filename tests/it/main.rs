@@ -34,6 +34,7 @@ mod harness;
 mod hostile;
 mod http;
 mod http_commands;
+mod http_connections;
 mod info;
 mod introspection;
 mod json_errors;

@@ -1,7 +1,8 @@
 //! The HTTP listener: admin API, guest commands, metrics and health checks.
 //!
-//! It runs on the control threads and reads snapshots, so it responds even if every guest is stuck
-//! in an infinite loop. Only commands wait for guests, and they have a deadline.
+//! A connection that sends commands is served on an executor (`placement`). Every other route runs
+//! on the control threads and reads snapshots, so it responds even if every guest is stuck in an
+//! infinite loop. Only commands wait for guests, and they have a deadline.
 //!
 //! Request bodies and query strings use the types of `vnode_api`. The doc comment and
 //! `utoipa::path` attribute of a handler define both its route and its entry in `/v1/openapi.json`.
@@ -17,6 +18,7 @@ mod dashboard;
 mod dead_letters;
 mod deploys;
 mod differences;
+mod dispatch;
 mod effects;
 mod events;
 mod guard;
@@ -24,6 +26,7 @@ pub(crate) mod loading;
 mod monitoring;
 mod observe;
 mod openapi;
+mod placement;
 mod plan;
 mod problem;
 mod ring;
@@ -44,10 +47,12 @@ pub mod join {
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::{DefaultBodyLimit, State};
+use axum::body::{Bytes, HttpBody};
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{Method, StatusCode};
-use axum::middleware::{from_fn_with_state, map_response};
+use axum::middleware::{Next, from_fn_with_state, map_response};
+use axum::response::{IntoResponse, Response};
+use axum::{BoxError, Router};
 use tokio::sync::oneshot;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouterExt};
 use utoipa_axum::routes;
@@ -70,13 +75,19 @@ pub async fn serve(
         tls: shared.client_tls().cloned(),
         peer_address: shared.config.advertised(shared.addresses.peer),
     };
-    serve::serve(listener, router(shared), &limits, transport, end).await;
+    let api = Arc::new(dispatch::Api::new(shared));
+    serve::serve(listener, api, &limits, transport, end).await;
 }
 
 /// Every route, with its middleware.
 pub fn router(shared: Arc<Shared>) -> Router {
+    // Small commands bypass the router (`dispatch`), so a check for all routes belongs in `guarded`
+    // or `access::check`, and not in a layer of its own.
+    let guards = |State(node): Node, request: Request, next: Next| async move {
+        guarded(&node, request, |request| next.run(request)).await
+    };
     Router::from(routes(shared.config.limits.component_bytes_max))
-        .route_layer(from_fn_with_state(Arc::clone(&shared), access::check))
+        .route_layer(from_fn_with_state(Arc::clone(&shared), access::layer))
         .fallback(|| async {
             Problem::new(StatusCode::NOT_FOUND, "there is no such route")
                 .hint("GET /v1/openapi.json lists the routes")
@@ -88,9 +99,24 @@ pub fn router(shared: Arc<Shared>) -> Router {
         })
         .layer(map_response(problem::reword))
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
-        .layer(from_fn_with_state(Arc::clone(&shared), serve::body_timeout))
-        .layer(from_fn_with_state(Arc::clone(&shared), guard::same_site))
+        .layer(from_fn_with_state(Arc::clone(&shared), guards))
         .with_state(shared)
+}
+
+/// Runs `next` behind the checks that every request passes, whether or not it has a route.
+async fn guarded<B, F>(
+    node: &Shared,
+    request: Request<B>,
+    next: impl FnOnce(Request) -> F,
+) -> Response
+where
+    B: HttpBody<Data = Bytes, Error: Into<BoxError>> + Send + Unpin + 'static,
+    F: Future<Output = Response>,
+{
+    if let Err(problem) = guard::same_site(node, &request) {
+        return problem.into_response();
+    }
+    body::with_timeout(node.config.limits.request_read_timeout, request, next).await
 }
 
 /// Builds the router from the handlers and their OpenAPI descriptions. The `routes!` macro accepts

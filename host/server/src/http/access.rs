@@ -1,4 +1,4 @@
-//! Authentication and authorization middleware for every route.
+//! Authentication and authorization for every route.
 //!
 //! `routes` lists the role that each route needs. If a request names resources in its body or query
 //! string, the handler takes an [`Identity`] and authorizes access to them itself.
@@ -64,25 +64,35 @@ impl Identity {
     }
 }
 
-/// Checks that the sender has the role that the route requires, and writes an audit record for
-/// administrative actions.
-pub(super) async fn check(
+/// The router's layer for [`check`].
+pub(super) async fn layer(
     State(node): Node,
     route: MatchedPath,
     request: Request,
     next: Next,
 ) -> Response {
-    let Some(needs) = needs(request.method(), route.as_str()) else {
-        return next.run(request).await;
+    check(&node, route.as_str(), request, |request| next.run(request)).await
+}
+
+/// Runs `next` if the sender has the role that the route requires, and writes an audit record for
+/// administrative actions.
+pub(super) async fn check<F: Future<Output = Response>>(
+    node: &Arc<Shared>,
+    route: &str,
+    request: Request,
+    next: impl FnOnce(Request) -> F,
+) -> Response {
+    let Some(needs) = needs(request.method(), route) else {
+        return next(request).await;
     };
     let (mut parts, body) = request.into_parts();
-    if is_recovery(&node, route.as_str(), &parts) {
+    if is_recovery(node, route, &parts) {
         let entry = Entry::of(&parts, Some("(recovery)"));
-        return entry.complete(next.run(Request::from_parts(parts, body)).await);
+        return entry.complete(next(Request::from_parts(parts, body)).await);
     }
-    let identity = match identify(&node, &parts).await {
+    let identity = match identify(node, &parts).await {
         Ok(identity) => identity,
-        Err(problem) => return challenge(&node, problem),
+        Err(problem) => return challenge(node, problem),
     };
     let allowed = authorize(&identity, needs, &mut parts).await;
     let user = identity.caller().map(|caller| &**caller.name());
@@ -90,7 +100,7 @@ pub(super) async fn check(
     let entry = is_audited.then(|| Entry::of(&parts, user));
     parts.extensions.insert(identity.clone());
     let response = match allowed {
-        Ok(()) => until_revoked(next.run(Request::from_parts(parts, body)).await, identity),
+        Ok(()) => until_revoked(next(Request::from_parts(parts, body)).await, identity),
         Err(problem) => problem.into_response(),
     };
     match entry {

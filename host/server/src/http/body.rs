@@ -1,12 +1,16 @@
 //! Parses request bodies as JSON regardless of `Content-Type`, because `curl -d` labels every body
 //! as a form.
 
+mod timeout;
+
+use axum::body::Body;
 use axum::extract::{FromRequest, Request};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use serde::de::DeserializeOwned;
 use tokio_stream::StreamExt;
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 
+pub(super) use self::timeout::with_timeout;
 use super::problem::Problem;
 
 /// Size limit for the bodies of admin requests. It is low because parsing can take many times a
@@ -17,7 +21,7 @@ const ERROR_CHARS_MAX: usize = 500;
 /// Windows tools put this byte order mark in front of UTF-8 text.
 const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// Extractor for a JSON request body. An empty body is treated as `{}`.
+/// Extractor for a request body that [`json`] parses.
 pub(super) struct JsonBody<T, const BYTES_MAX: usize = ADMIN_BYTES_MAX>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
@@ -26,30 +30,40 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
     type Rejection = Problem;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        let body = read(request, BYTES_MAX).await?;
-        let json = match body.strip_prefix(BOM).unwrap_or(&body) {
-            [] => b"{}",
-            json => json,
-        };
-        serde_json::from_slice(json).map(JsonBody).map_err(|error| {
-            let status = match error.is_data() {
-                true => StatusCode::UNPROCESSABLE_ENTITY,
-                false => StatusCode::BAD_REQUEST,
-            };
-            let error = error.to_string();
-            let detail = format!("invalid request body: {error:.ERROR_CHARS_MAX$}");
-            Problem::new(status, detail)
-        })
+        let (parts, body) = request.into_parts();
+        json(&parts.headers, body, BYTES_MAX).await.map(JsonBody)
     }
+}
+
+/// Reads and parses a JSON body. An empty body is treated as `{}`.
+pub(super) async fn json<T: DeserializeOwned>(
+    headers: &HeaderMap,
+    body: Body,
+    bytes_max: usize,
+) -> Result<T, Problem> {
+    let body = read(headers, body, bytes_max).await?;
+    let json = match body.strip_prefix(BOM).unwrap_or(&body) {
+        [] => b"{}",
+        json => json,
+    };
+    serde_json::from_slice(json).map_err(|error| {
+        let status = match error.is_data() {
+            true => StatusCode::UNPROCESSABLE_ENTITY,
+            false => StatusCode::BAD_REQUEST,
+        };
+        let error = error.to_string();
+        let detail = format!("invalid request body: {error:.ERROR_CHARS_MAX$}");
+        Problem::new(status, detail)
+    })
 }
 
 /// Reads a body into one buffer. An oversized body is drained up to a limit and discarded, because
 /// most clients read the response only after they have sent everything.
-async fn read(request: Request, bytes_max: usize) -> Result<Vec<u8>, Problem> {
-    let announced = request.headers().get(header::CONTENT_LENGTH);
+async fn read(headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Vec<u8>, Problem> {
+    let announced = headers.get(header::CONTENT_LENGTH);
     let announced = announced.and_then(|length| length.to_str().ok()?.parse().ok());
     let announced: usize = announced.unwrap_or(0);
-    let mut parts = request.into_body().into_data_stream();
+    let mut parts = body.into_data_stream();
     let mut body = (announced <= bytes_max).then(Vec::new);
     let mut received = 0;
     while received <= 2 * REQUEST_BYTES_MAX

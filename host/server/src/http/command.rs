@@ -3,14 +3,15 @@
 mod arguments;
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Json;
 use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::extract::{Path, Request, State};
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json};
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
@@ -19,7 +20,7 @@ use vnode::service::Ended;
 use vnode::trace::Step;
 use vnode_access::Caller;
 use vnode_api::command::{CommandError, CommandReply, CommandRequest, StreamLine, TraceStep};
-use vnode_protocol::descriptor::CommandKind;
+use vnode_protocol::descriptor::{CommandKind, CommandSpec};
 use vnode_protocol::resp::catalog::{GuestCommand, Target};
 use vnode_protocol::resp::codec::REQUEST_BYTES_MAX;
 use vnode_protocol::resp::value::Value;
@@ -32,11 +33,15 @@ use vnode_runtime::router::reply::{Items, Reply};
 use vnode_runtime::router::{call, coverage};
 
 use super::access::Identity;
-use super::body::JsonBody;
+use super::placement::{Executors, Placement};
 use super::problem::Problem;
-use super::{Node, services};
+use super::{Node, body, services};
 use crate::shared::Shared;
 
+/// The route of [`run_command`].
+pub(super) const ROUTE: &str = "/v1/services/{service}/commands/{command}";
+/// The size of the largest request body or reply that an executor converts from or to JSON.
+pub(super) const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// The hint for a request that exceeds a size limit.
 const SIZE_LIMIT_HINT: &str = "send a smaller request; `host config show` lists the size limits";
 /// Number of chunks of a streamed response that are buffered for a slow client.
@@ -77,44 +82,112 @@ const STREAM_PARTS: usize = 4;
 pub(super) async fn run_command(
     State(node): Node,
     Path((service, command)): Path<(String, String)>,
-    Extension(identity): Extension<Identity>,
-    headers: HeaderMap,
-    body: Result<JsonBody<CommandRequest, REQUEST_BYTES_MAX>, Problem>,
+    request: Request,
 ) -> Result<Response, Problem> {
-    let JsonBody(mut call) =
-        body.map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
-    let target = target(&node, &service, &command)?;
+    run(&node, (&service, &command), request, None).await
+}
+
+/// A request's connection, and the executors that it may move to.
+type Threads<'a> = (&'a Placement, &'a Executors);
+
+/// Answers a command that has passed `access::check`. Without `threads`, it stays on its runtime.
+pub(super) async fn run(
+    node: &Arc<Shared>,
+    (service, command): (&str, &str),
+    request: Request,
+    threads: Option<Threads<'_>>,
+) -> Result<Response, Problem> {
+    let (mut parts, body) = request.into_parts();
+    let identity = parts.extensions.remove::<Identity>().ok_or_else(|| {
+        Problem::new(
+            StatusCode::INTERNAL_SERVER_ERROR,
+            "the request was not authenticated",
+        )
+    })?;
+    let mut call: CommandRequest = body::json(&parts.headers, body, REQUEST_BYTES_MAX)
+        .await
+        .map_err(|problem| problem.hint(r#"send {"args": ["key", "value"]}"#))?;
+    let target = target(node, service, command)?;
     let limits = &node.runtime().limits.requests;
-    let words = arguments::into_command_args(&command, std::mem::take(&mut call.args), limits)?;
+    let words = arguments::into_command_args(command, std::mem::take(&mut call.args), limits)?;
     if let Some(caller) = identity.caller() {
         permissions::check_command(node.runtime(), caller, target, &words)?;
     }
     let words = words.sent_by(identity.caller().map(Caller::name));
-    let token = headers
+    let token = parts
+        .headers
         .get("idempotency-key")
         .map(|token| Token::new(unquoted(token.as_bytes())));
     let token = token.transpose().map_err(|failure| {
         Problem::new(StatusCode::BAD_REQUEST, failure.to_string())
             .hint("send a UUID as the Idempotency-Key")
     })?;
+    let executor = match threads {
+        Some((placement, executors)) if suits_executor(node, target, &call) => {
+            placement.on_executor(executors).await
+        }
+        Some((placement, _)) => {
+            placement.on_control().await;
+            None
+        }
+        None => None,
+    };
     if call.stream {
         if call.trace || token.is_some() || options(&call) != RequestOptions::default() {
             let detail = "a stream accepts no quorum, time limit, trace or Idempotency-Key";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
                 .hint("with \"stream\" send \"args\" alone"));
         }
-        return stream(node, target, words);
+        return stream(Arc::clone(node), target, words);
     }
     let timer = SlowTimer::start(node.runtime(), target, &words);
     let answered = tokio::select! {
         biased;
         // A blocking command may wait forever, so abort it when the login is revoked.
         () = identity.revoked() => Err(revoked()),
-        answer = answer(&node, target, words, (&call, token)) => answer,
+        answer = answer(node, executor, target, words, (&call, token)) => answer,
     };
 
     timer.stop(node.runtime(), "http", "");
     let (reply, replicas) = answered?;
+    if let Some((placement, _)) = threads.filter(|_| size_of_reply(&reply) > SMALL_BYTES_MAX) {
+        placement.on_control().await;
+    }
+    respond(reply, replicas)
+}
+
+/// Whether a command should run from an executor. It should not in these cases:
+///
+/// - A coverage command gathers results of any size.
+/// - `timeout_ms` must expire on time, also while a guest holds the executor.
+/// - A draining node refuses the command, and its executors are about to end.
+fn suits_executor(node: &Shared, target: GuestCommand, call: &CommandRequest) -> bool {
+    let runtime = node.runtime();
+    call.timeout_ms.is_none()
+        && !runtime.router.is_draining()
+        && !runtime
+            .registry
+            .command_table()
+            .spec(target)
+            .is_some_and(is_coverage)
+}
+
+fn is_coverage(spec: &CommandSpec) -> bool {
+    matches!(
+        spec.kind,
+        CommandKind::Coverage | CommandKind::CoverageWrite
+    )
+}
+
+fn size_of_reply(reply: &Reply) -> usize {
+    match reply {
+        Reply::Whole(bytes) => bytes.len(),
+        Reply::Array(pieces) => pieces.iter().map(|piece| piece.bytes.len()).sum(),
+    }
+}
+
+/// Converts a command's reply to JSON, or to a problem if it is an error.
+fn respond(reply: Reply, replicas: Option<Vec<TraceStep>>) -> Result<Response, Problem> {
     let reply = match reply {
         Reply::Whole(reply) => reply,
         Reply::Array(pieces) => return Ok(long_array(pieces, replicas)),
@@ -181,15 +254,17 @@ fn long_array(pieces: Vec<Items>, replicas: Option<Vec<TraceStep>>) -> Response 
 }
 
 /// Runs the command and returns its reply. If the request sets `trace`, also returns what each
-/// replica did.
+/// replica did. `executor` is the one that the calling task runs on.
 async fn answer(
     node: &Shared,
+    executor: Option<usize>,
     target: GuestCommand,
     words: CommandArgs,
     (call, token): (&CommandRequest, Option<Token>),
 ) -> Result<(Reply, Option<Vec<TraceStep>>), Problem> {
-    let running = call::execute_once(
+    let running = pin!(call::execute_on(
         node.runtime(),
+        executor,
         WithOptions {
             target,
             words,
@@ -197,7 +272,7 @@ async fn answer(
             traced: call.trace,
         },
         token,
-    );
+    ));
     let (reply, steps) = match call.timeout_ms {
         None => running.await,
         Some(ms) => tokio::time::timeout(Duration::from_millis(ms.into()), running)
@@ -224,7 +299,7 @@ async fn answer(
 
 fn target(node: &Shared, service: &str, command: &str) -> Result<GuestCommand, Problem> {
     services::find(node, service)?;
-    let named = format!("{service}.{command}");
+    let named = [service, command].join(".");
     let Some(Target::Guest(target)) = node
         .runtime()
         .registry
@@ -294,13 +369,7 @@ fn stream(
 ) -> Result<Response, Problem> {
     let command_table = node.runtime().registry.command_table();
     let spec = command_table.spec(target);
-    let covers = spec.is_some_and(|spec| {
-        matches!(
-            spec.kind,
-            CommandKind::Coverage | CommandKind::CoverageWrite
-        )
-    });
-    if !covers || !spec.is_some_and(|spec| spec.takes(words.len())) {
+    if !spec.is_some_and(|spec| is_coverage(spec) && spec.takes(words.len())) {
         return Err(Problem::new(
             StatusCode::BAD_REQUEST,
             "only a coverage command with the right number of arguments can be streamed",

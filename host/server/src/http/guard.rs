@@ -9,21 +9,19 @@
 
 use std::net::IpAddr;
 
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
-use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
 use vnode_config::AllowList;
 
-use super::Node;
 use super::problem::Problem;
 use super::transport::OverTls;
+use crate::shared::Shared;
 
 const UNDER_ANY_HOST: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 /// Refuses requests that a page from another site may have sent.
-pub(super) async fn same_site(State(node): Node, request: Request, next: Next) -> Response {
+pub(super) fn same_site<B>(node: &Shared, request: &Request<B>) -> Result<(), Problem> {
     let is_own = |name: &str| {
         let own = [
             node.name.as_str().rsplit('@').next(),
@@ -36,15 +34,12 @@ pub(super) async fn same_site(State(node): Node, request: Request, next: Next) -
                 .client_tls()
                 .is_some_and(|tls| tls.certificate.is_for(name))
     };
-    match check(&request, &node.config.http_allow, is_own) {
-        Ok(()) => next.run(request).await,
-        Err(detail) => Problem::new(StatusCode::FORBIDDEN, detail)
-            .hint(
-                "use the node's address, localhost or its --advertise name, or list the host or \
-                 origin in --http-allow",
-            )
-            .into_response(),
-    }
+    check(request, &node.config.http_allow, is_own).map_err(|detail| {
+        Problem::new(StatusCode::FORBIDDEN, detail).hint(
+            "use the node's address, localhost or its --advertise name, or list the host or \
+             origin in --http-allow",
+        )
+    })
 }
 
 /// Returns the `HOST` part of `HOST:PORT`.
@@ -53,8 +48,8 @@ fn host_of(address: &str) -> &str {
 }
 
 /// Checks that the request's `Host` names this node, and that its `Origin` is not another site.
-fn check(
-    request: &Request,
+fn check<B>(
+    request: &Request<B>,
     allowed: &AllowList,
     is_own: impl Fn(&str) -> bool,
 ) -> Result<(), &'static str> {

@@ -6,20 +6,21 @@
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
-use axum::extract::{Request, State};
+use axum::Json;
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router};
-use hyper::service::Service;
-use hyper_util::service::TowerToHyperService;
+use hyper::body::Incoming;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use vnode_api::node::{HealthProblem, Status, Verdict};
 use vnode_config::Config;
 use vnode_ring::NodeName;
 
+use super::dispatch::Api;
+use super::placement::Placement;
 use super::problem::Problem;
-use super::transport::Transport;
+use super::transport::{Handler, Transport};
 use super::{monitoring, serve};
 use crate::certificates::ListenerTls;
 use crate::peer_address::PEER_HEADER;
@@ -37,7 +38,7 @@ pub(crate) struct Server {
     started: SystemTime,
     /// Why the node is not ready yet.
     reason: watch::Receiver<String>,
-    api: OnceLock<TowerToHyperService<Router>>,
+    api: OnceLock<Api>,
 }
 
 impl Server {
@@ -64,16 +65,15 @@ impl Server {
         tls: Option<ListenerTls>,
         stop: oneshot::Receiver<()>,
     ) {
-        let router = Router::new().fallback(handle).with_state(Arc::clone(&self));
+        let (handler, limits) = (Arc::clone(&self), &self.config.limits);
         let peer_address = self.peer_address.clone();
         let transport = Transport { tls, peer_address };
-        serve::serve(listener, router, &self.config.limits, transport, stop).await;
+        serve::serve(listener, handler, limits, transport, stop).await;
     }
 
     /// Switches to the full API.
     pub(crate) fn open(&self, node: Arc<Shared>) {
-        self.api
-            .get_or_init(|| TowerToHyperService::new(super::router(node)));
+        self.api.get_or_init(|| Api::new(node));
     }
 
     fn status(&self, reason: String) -> Status {
@@ -96,19 +96,21 @@ impl Server {
     }
 }
 
-async fn handle(State(server): State<Arc<Server>>, request: Request) -> Response {
-    if let Some(api) = server.api.get() {
-        return api.call(request).await.into_response();
-    }
-    let reason = server.reason.borrow().clone();
-    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
-    match request.uri().path() {
-        "/healthz" => "ok\n".into_response(),
-        "/readyz" => (unavailable, "[-]cluster failed\nnot ready\n").into_response(),
-        "/v1/status" => Json(server.status(reason)).into_response(),
-        _ => {
-            let problem = Problem::new(unavailable, reason).code("LOADING").hint(HINT);
-            ([(PEER_HEADER, server.peer_address.clone())], problem).into_response()
+impl Handler for Server {
+    async fn handle(&self, request: Request<Incoming>, placement: &Placement) -> Response {
+        if let Some(api) = self.api.get() {
+            return api.handle(request, placement).await;
+        }
+        let reason = self.reason.borrow().clone();
+        let unavailable = StatusCode::SERVICE_UNAVAILABLE;
+        match request.uri().path() {
+            "/healthz" => "ok\n".into_response(),
+            "/readyz" => (unavailable, "[-]cluster failed\nnot ready\n").into_response(),
+            "/v1/status" => Json(self.status(reason)).into_response(),
+            _ => {
+                let problem = Problem::new(unavailable, reason).code("LOADING").hint(HINT);
+                ([(PEER_HEADER, self.peer_address.clone())], problem).into_response()
+            }
         }
     }
 }

@@ -26,15 +26,14 @@ pub(super) fn into_command_args(
     if arguments.0.len() >= limits.args_max {
         return Err(too_big());
     }
-    let mut args = vec![name.as_bytes().to_vec()];
-    for argument in arguments.0 {
-        let arg = into_bytes(argument)?;
-        if arg.len() > limits.arg_bytes_max {
-            return Err(too_big());
-        }
-        args.push(arg);
-    }
-    Ok(CommandArgs::copy(args.iter().map(Vec::as_slice)))
+    let checked = |argument| match into_bytes(argument)? {
+        arg if arg.len() > limits.arg_bytes_max => Err(too_big()),
+        arg => Ok(arg),
+    };
+    let args = arguments.0.into_iter().map(checked);
+    let args = args.collect::<Result<Vec<_>, Problem>>()?;
+    let words = std::iter::once(name.as_bytes()).chain(args.iter().map(Vec::as_slice));
+    Ok(CommandArgs::copy(words))
 }
 
 fn into_bytes(argument: Argument) -> Result<Vec<u8>, Problem> {
