@@ -28,7 +28,25 @@ const MOVED: [(&str, &[&str]); 12] = [
 ];
 
 /// Maps log targets of release 0.1.1 whose modules have been renamed to their current names.
-const RENAMED: [(&str, &str); 1] = [("vnode_cluster::keeper", "vnode_cluster::reconnect")];
+const RENAMED: [(&str, &str); 5] = [
+    ("vnode_cluster::keeper", "vnode_cluster::reconnect"),
+    (
+        "vnode_runtime::client::connection",
+        "vnode_runtime::connection",
+    ),
+    (
+        "vnode_runtime::peer::inbound",
+        "vnode_runtime::executor::incoming_link",
+    ),
+    (
+        "vnode_runtime::peer::outbound",
+        "vnode_runtime::executor::outgoing_link",
+    ),
+    (
+        "vnode_runtime::replication::handover",
+        "vnode_runtime::executor::handover",
+    ),
+];
 
 /// Extends a log filter so that the module names of earlier releases still work. For each directive
 /// that names such a module, it adds directives for the current log targets. Naming a submodule of
@@ -36,8 +54,7 @@ const RENAMED: [(&str, &str); 1] = [("vnode_cluster::keeper", "vnode_cluster::re
 pub fn expand_log_targets(filter: &str) -> String {
     let mut directives = Vec::new();
     for directive in filter.split(',') {
-        let (target, rest) =
-            directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
+        let (target, rest) = split(directive);
         let mut path = target.split("::");
         if path.next() == Some("vnode_host") {
             let module = path.next();
@@ -50,11 +67,24 @@ pub fn expand_log_targets(filter: &str) -> String {
                     .map(|new| format!("{new}{rest}")),
             );
         }
-        let renamed = RENAMED.iter().filter(|(old, _)| target == *old);
+        // A target selects by prefix, and the longest prefix wins.
+        let decides = |old: &str| {
+            let mut targets = filter.split(',').map(|other| split(other).0);
+            old.starts_with(target)
+                && !targets.any(|other| old.starts_with(other) && other.len() > target.len())
+        };
+        let renamed = RENAMED
+            .iter()
+            .filter(|(old, new)| decides(old) && !new.starts_with(target));
         directives.extend(renamed.map(|(_, new)| format!("{new}{rest}")));
         directives.push(directive.to_owned());
     }
     directives.join(",")
+}
+
+/// Splits a directive into its target and the rest.
+fn split(directive: &str) -> (&str, &str) {
+    directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()))
 }
 
 #[cfg(test)]
@@ -74,6 +104,16 @@ mod tests {
         );
         assert!(!all.contains("vnode_cluster"), "{all}");
         assert_eq!(expand("info,vnode_cluster=off"), "info,vnode_cluster=off");
+    }
+
+    #[test]
+    fn a_moved_module_follows_the_most_specific_directive_for_its_old_name() {
+        assert_eq!(
+            expand("vnode_runtime::peer::inbound=off,vnode_runtime::peer=debug"),
+            "vnode_runtime::executor::incoming_link=off,vnode_runtime::peer::inbound=off,\
+             vnode_runtime::executor::outgoing_link=debug,vnode_runtime::peer=debug"
+        );
+        assert_eq!(expand("vnode_runtime=debug"), "vnode_runtime=debug");
     }
 
     #[test]

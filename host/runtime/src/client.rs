@@ -6,16 +6,19 @@
 //! for all earlier commands, and all later ones wait for it.
 
 mod cluster_client;
-pub mod connection;
+pub mod connection {
+    //! The output side of client connections.
+    pub use crate::connection::Connections;
+}
 mod dispatch;
-pub mod info;
+pub mod info {
+    //! What the server tells clients about the node.
+    pub use crate::node_info::*;
+}
 mod info_details;
-mod key_order;
 pub mod login;
 mod node_commands;
-pub(crate) mod outbox;
 pub mod permissions;
-pub(crate) mod slots;
 mod subscriptions;
 mod transaction;
 mod wait;
@@ -40,17 +43,15 @@ use vnode_protocol::resp::session::Session;
 use vnode_ring::PartitionId;
 
 use crate::Runtime;
-use crate::client::connection::Connection;
-use crate::client::info::NodeInfo;
-use crate::client::login::Login;
+use crate::connection::Connection;
+use crate::connection::login::Login;
+use crate::executor::Executor;
+use crate::node_info::NodeInfo;
 use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
 use crate::pubsub::Subscription;
 use crate::replication::wait::WriteSet;
-use crate::scheduler::executor::Executor;
 use crate::scheduler::inbox::Inbox;
 
-/// Maximum size of one socket read.
-pub(crate) const READ_BYTES: usize = 64 * 1024;
 /// The parse buffers of an idle connection shrink to this capacity, in requests or arguments.
 const RETAINED_CAPACITY_MAX: usize = 1024;
 /// How long input is still read and discarded after the node has stopped serving a connection.
@@ -80,7 +81,7 @@ pub(crate) fn accept(
     let (peer, own) =
         addresses.map_or_else(Default::default, |(peer, own)| (text(peer), text(own)));
     let now = executor.borrow();
-    let (id, now_ms) = (now.info.next_client(), now.runtime.clock.now_ms());
+    let (id, now_ms) = (now.info().next_client(), now.runtime().clock.now_ms());
     drop(now);
     let moving = Moving {
         stream,
@@ -107,9 +108,9 @@ pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
     let task = Task {
         executor: Rc::clone(executor),
         inbox: Arc::clone(inbox),
-        runtime: Arc::clone(&now.runtime),
-        info: Arc::clone(&now.info),
-        connection: now.connections.open(writer, moving.session),
+        runtime: Arc::clone(now.runtime()),
+        info: Arc::clone(now.info()),
+        connection: now.connections().open(writer, moving.session),
         subscription: RefCell::default(),
         transaction: RefCell::default(),
     };
@@ -217,7 +218,7 @@ async fn read(
 ) -> Result<usize> {
     poll_fn(|context| {
         let mut executor = executor.borrow_mut();
-        let mut room = ReadBuf::new(&mut executor.read_buffer);
+        let mut room = ReadBuf::new(executor.connections().read_buffer());
         ready!(Pin::new(&mut *reader).poll_read(context, &mut room))?;
         buffer.extend_from_slice(room.filled());
         Poll::Ready(Ok(room.filled().len()))
@@ -236,14 +237,14 @@ async fn linger(executor: &RefCell<Executor>, mut reader: Reader, mut unread: By
                 break;
             }
             if !std::mem::replace(&mut sends, true) {
-                executor.borrow_mut().connections.lingering += 1;
+                executor.borrow_mut().connections().lingering += 1;
             }
         }
     };
     // The socket closes after the timeout or at the end of input, whichever comes first.
     let _ = tokio::time::timeout(LINGER, discard).await;
     if sends {
-        executor.borrow_mut().connections.lingering -= 1;
+        executor.borrow_mut().connections().lingering -= 1;
     }
 }
 
@@ -253,7 +254,7 @@ impl Task {
         self.subscription.take();
         self.executor
             .borrow_mut()
-            .connections
+            .connections()
             .forget(&self.connection);
         self.inbox.wake();
         if let Some(inbox) = moves_to.and_then(|index| self.runtime.scheduler.inboxes().get(index))
@@ -500,7 +501,7 @@ impl Task {
         self.connection.state.borrow_mut().end_batch();
         self.executor
             .borrow_mut()
-            .connections
+            .connections()
             .touch(&self.connection);
         self.inbox.wake();
     }

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_replica::KeyCount;
 use vnode_ring::{Holder, PartitionId, View};
 
+pub use crate::peer::rpc::payloads::Query;
 use crate::peer::rpc::{self, Rpc};
 use crate::replication::replicas;
 use crate::{Runtime, join_all};
@@ -35,15 +35,6 @@ pub struct Keyspace {
     counters: local::Counters,
     /// The start time and result of the last key count. The mutex is held while a count runs.
     last: Mutex<Option<(Instant, Counts)>>,
-}
-
-/// A request for the key counts of some replicas of a service. Field order is wire format.
-#[derive(Serialize, Deserialize)]
-pub struct Query {
-    /// The storage name of the service.
-    service: String,
-    /// The partition and the range of each replica.
-    replicas: Vec<(PartitionId, PartitionId)>,
 }
 
 /// A count for each queried replica, in order. `None` where the node has no complete replica.

@@ -3,33 +3,47 @@
 //! A `SET` passes through the modules in this order:
 //!
 //! 1. [`client`] parses the request.
-//! 2. [`router`] finds the key's range and the node that coordinates it.
-//! 3. [`scheduler`] runs the vnode, which calls the guest and commits its write.
+//! 2. [`router`] finds the key's range, and decides which node runs the command.
+//! 3. `executor` takes the vnode from the [`scheduler`] and runs it. The vnode calls the guest and
+//!    commits its write.
 //! 4. [`replication`] sends the rows to the other replicas and holds the reply for a quorum.
 //! 5. [`peer`] carries them to the other nodes.
+//! 6. `connection` writes the reply, in the order of the client's requests.
 //!
-//! For a strong service, [`strong`] replaces steps 2 and 4. [`tasks`] and [`pubsub`] carry out the
+//! For a strong service, [`strong`] replaces step 4. [`tasks`] and [`pubsub`] carry out the
 //! deferred effects of commands: timers, messages and publications.
+//!
+//! A module imports only from the modules below it. `module_order.rs` states the order.
 
 pub mod backup;
 pub mod blocking;
 pub mod client;
 pub mod clock;
 mod compat;
+mod connection;
+mod event_loop;
+mod executor;
 pub mod expiry;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
+mod install;
 pub mod keyspace;
 mod limits;
+#[cfg(test)]
+mod module_order;
+mod node_info;
 pub mod observe;
+mod outbox;
 pub mod peer;
 pub mod pubsub;
 pub mod registry;
 pub mod replication;
 pub mod router;
 pub mod scheduler;
+mod signal;
 pub mod strong;
 pub mod tasks;
+mod transfer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,10 +56,10 @@ use vnode_store::{Acknowledge, Engine};
 
 pub use self::blocking::join_all;
 use self::clock::Clock;
+use self::executor::handover::Handover;
 pub use self::limits::Limits;
 use self::peer::health::PeerHealth;
 use self::registry::ServiceRegistry;
-use self::replication::handover::Handover;
 use self::replication::repair_metrics::RepairMetrics;
 use self::replication::state::ReplicaState;
 use self::router::Router;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use vnode_config::Config;
 use vnode_ring::rollout::gate::Thresholds;
 
-use crate::replication::transfer;
+use crate::transfer;
 
 /// Limits and timeouts that the data plane enforces. They come from the node's settings.
 #[derive(Clone, Debug)]

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use vnode_protocol::resp::glob;
 use vnode_replica::tasks::Publication;
@@ -23,15 +22,7 @@ use vnode_ring::NodeName;
 
 use self::queue::Queue;
 pub use self::subscription::{Received, Subscription, Topic};
-
-/// An event that one node broadcasts to all others. Variant order is wire format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Notice {
-    /// A channel and a message.
-    Published(Arc<[u8]>, Arc<[u8]>),
-    /// The tag with this hash has changed. Commands that are blocked on the tag must run again.
-    Changed(u64),
-}
+pub use crate::peer::rpc::payloads::Notice;
 
 /// The subscribers of each topic, by subscription id.
 type Subscribers = BTreeMap<Topic, BTreeMap<u64, Arc<Queue<Received>>>>;

@@ -7,14 +7,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use vnode::Vnode;
 use vnode::request::Consistency;
 use vnode::service::{Ended, Service};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_ring::{ClusterMap, RingSize};
+use vnode_ring::ClusterMap;
 
 use self::command_table::CommandTable;
 use crate::Runtime;
+pub use crate::install::install;
 use crate::scheduler::cell::SERVICE_SLOTS;
 
 /// The services that a node hosts at one moment, ordered by their index.
@@ -93,6 +93,11 @@ impl ServiceRegistry {
         u16::try_from(used).ok().filter(|_| used < SERVICE_SLOTS)
     }
 
+    /// The slot for the service with this index, unless it is filled.
+    pub(crate) fn free_slot(&self, index: usize) -> Option<&OnceLock<Arc<Service>>> {
+        self.slots.get(index).filter(|slot| slot.get().is_none())
+    }
+
     /// The commands that clients may call now.
     pub fn command_table(&self) -> Arc<CommandTable> {
         Arc::clone(&self.command_table.read())
@@ -131,42 +136,6 @@ pub fn follow(runtime: &Runtime, map: &ClusterMap) {
             }
         }
     }
-}
-
-/// Starts to serve a service, with one vnode for each partition of a ring of `size`. The service
-/// must have the [next index](ServiceRegistry::next_index). Returns false if the ring has been
-/// resized meanwhile.
-pub fn install(
-    runtime: &Runtime,
-    service: &Arc<Service>,
-    size: RingSize,
-    vnodes: Vec<Vnode>,
-) -> bool {
-    let (topology, index) = (runtime.scheduler.topology(), usize::from(service.index));
-    let view = runtime.view();
-    let slot = runtime.registry.slots.get(index);
-    let Some(slot) = slot.filter(|slot| slot.get().is_none() && view.ring().size() == size) else {
-        return false;
-    };
-    let cells = runtime.scheduler.cells();
-    for (partition, vnode) in size.partitions().zip(vnodes) {
-        let number = cells.number(index, partition);
-        cells.place(number, vnode);
-        if let Some(mut cell) = cells.lock(number).filter(|_| view.owns(partition)) {
-            cell.own();
-            cell.set_frozen(topology.is_frozen(partition));
-        }
-    }
-    cells.add_service(index);
-    // Register the replicas before the service becomes visible, so that no read mistakes the new,
-    // empty replicas for complete ones.
-    runtime.replica_state.add_service(Arc::clone(service));
-    slot.get_or_init(|| Arc::clone(service));
-    follow(runtime, view.map());
-    runtime.replica_state.follow(&view);
-    crate::strong::follow(runtime, &view);
-    refresh_commands(runtime, view.map());
-    true
 }
 
 /// Rebuilds the command table for the guest versions in `map`, and has the executors adopt it. The

@@ -1,12 +1,10 @@
 //! Keeps the replicas of each range in sync.
 //!
 //! `quorum` replicates commands on the executors. The other modules run as tasks: they compare and
-//! repair replicas, remove tombstones, record which replicas are complete, and hand ranges over
-//! during a restart.
+//! repair replicas, remove tombstones, and record which replicas are complete.
 
 mod activity;
 pub mod anti_entropy;
-pub mod handover;
 pub mod hints;
 pub mod lineage;
 pub(crate) mod quorum;
@@ -15,5 +13,10 @@ pub mod replicas;
 pub mod state;
 pub mod throttle;
 pub mod tombstone_gc;
-pub mod transfer;
+pub mod transfer {
+    //! The kinds and limits of transfers.
+    pub use crate::transfer::*;
+}
 pub(crate) mod wait;
+
+pub use crate::executor::handover;

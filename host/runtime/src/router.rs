@@ -1,27 +1,30 @@
 //! Routes a command to the vnodes that run it, and combines their replies into one.
 //!
-//! Routing is pure ([`route`]): the descriptor locates the keys, the hash gives the range, and the
-//! view gives the node. A command with one key is one request, which the executor that read it
-//! forwards (`forward`). Every other command runs as a task that sends several requests and
-//! aggregates their replies ([`call`], [`coverage`]).
+//! Routing is pure. In [`route`], the descriptor locates the keys and their hash gives the range.
+//! In `decision`, the view gives the node. A command with one key is one request, which the
+//! executor that read it forwards. Every other command runs as a task that sends several requests
+//! and aggregates their replies ([`call`], [`coverage`]).
 
 mod aggregation;
 pub mod call;
 pub mod coverage;
-pub(crate) mod forward;
+pub(crate) mod decision;
+pub(crate) mod deferred;
 pub mod once;
 pub mod options;
 pub mod remote_coverage;
-mod renumber;
+pub(crate) mod renumber;
 pub mod reply;
 pub mod retry;
 pub mod route;
+pub(crate) mod routes;
 mod scan_cursor;
+pub(crate) mod slots;
 pub(crate) mod submit;
 pub mod trace;
 pub(crate) mod transaction;
 mod waiting;
-mod witness;
+pub(crate) mod witness;
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Runs vnodes on the data threads, one [`executor`] for each core.
+//! What the data threads share: the cells of the vnodes, and an inbox for each [`executor`].
 //!
 //! A vnode belongs to no thread. It stays in its [`cell`] until an executor has commands for it.
 //! Other threads reach an executor through its [`inbox`], and long-running work goes to the
@@ -6,17 +6,15 @@
 
 pub mod blocking_pool;
 pub mod cell;
-mod delivery;
-mod event_loop;
-pub mod executor;
+pub mod executor {
+    //! One data thread.
+    pub use crate::executor::Executor;
+}
 pub mod idle;
 pub mod inbox;
 pub mod load;
 pub mod restart;
 pub mod row_loads;
-mod running;
-pub(crate) mod signal;
-mod staged;
 pub mod vnodes;
 
 use std::collections::BTreeSet;
@@ -24,12 +22,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::oneshot;
 use vnode::request::Request;
 use vnode_ring::{PartitionId, RingSize};
 
 use self::cell::{VnodeCell, VnodeTable};
-use self::executor::Executor;
 use self::inbox::{Inbox, Message};
 
 /// How often a task checks whether a vnode is back in its cell.
@@ -89,22 +85,6 @@ impl Scheduler {
     /// The inbox of each executor.
     pub fn inboxes(&self) -> &[Arc<Inbox>] {
         &self.inboxes
-    }
-
-    /// Runs `query` on every executor, between two of its passes, and returns the results.
-    pub(crate) async fn query_executors<T: Send + 'static>(
-        &self,
-        query: impl FnOnce(&mut Executor) -> T + Clone + Send + 'static,
-    ) -> Vec<T> {
-        let send = |inbox: &Arc<Inbox>| {
-            let ((answer, answered), query) = (oneshot::channel(), query.clone());
-            inbox.send(Message::Inspect(Box::new(move |executor| {
-                drop(answer.send(query(executor)));
-            })));
-            answered
-        };
-        let answers = crate::join_all(self.inboxes.iter().map(send).collect()).await;
-        answers.into_iter().flatten().collect()
     }
 
     /// One cell for each partition of each service.

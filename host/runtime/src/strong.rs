@@ -2,14 +2,18 @@
 //!
 //! - [`Controller`] turns each view into the layouts of the services.
 //! - [`control`] is the task that drives the timers of busy vnodes and commits their proposals.
-//! - `routing` routes commands to primaries, and carries the protocol's messages.
+//! - `primaries` finds the primaries and followers in a view.
+//! - `leaderless` holds the commands whose range has no reachable primary.
+//! - `followers` carries a primary's messages to its followers, and their answers.
 //! - `fullness` chooses the primaries while stores are full.
 //! - [`health`] summarizes the state of the ranges for operators.
 
 pub mod control;
+pub(crate) mod followers;
 mod fullness;
 pub mod health;
-pub(crate) mod routing;
+pub(crate) mod leaderless;
+pub(crate) mod primaries;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

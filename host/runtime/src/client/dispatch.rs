@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode::request::{ReplyTo, Request, Work};
+use vnode::request::{ReplyTo, Work};
 use vnode::trace::traced;
 use vnode_access::Credentials;
 use vnode_protocol::descriptor::CommandSpec;
@@ -15,16 +15,13 @@ use vnode_protocol::resp::builtin::{self, After, Next, NodeCommand};
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_protocol::resp::codec;
 use vnode_protocol::resp::session::ClientInfo;
-use vnode_ring::Role;
 
-use crate::client::connection::Pending;
 use crate::client::info_details::is_info;
-use crate::client::key_order::KeyUse;
 use crate::client::transaction::Taken;
-use crate::client::{
-    Parsed, ParsedRequests, Place, Task, Time, cluster_client, needs_client_list, node_commands,
-    slots,
-};
+use crate::client::{Parsed, ParsedRequests, Place, Task, Time, needs_client_list, node_commands};
+use crate::connection::key_order::KeyUse;
+use crate::connection::{self, Pending};
+use crate::executor::query_executors;
 use crate::observe::hot_keys;
 use crate::observe::slow_log::SlowTimer;
 use crate::registry::command_table::CommandTable;
@@ -33,6 +30,8 @@ use crate::router::once::Token;
 use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::Reply;
 use crate::router::route::{self, Route};
+use crate::router::slots;
+use crate::router::submit::Submission;
 use crate::scheduler::inbox::Message;
 
 /// The result of dispatching a request.
@@ -147,7 +146,7 @@ impl Task {
             return Dispatched::Waits(login, words(), !sends_reply());
         }
         let mut reply = Vec::new();
-        let command_table = self.executor.borrow().command_table();
+        let command_table = self.executor.borrow().routes().command_table();
         let next = self.run_checked((&command_table, view), (time.now_ms, clients), &mut reply);
         let silent = !sends_reply();
         match next {
@@ -182,8 +181,8 @@ impl Task {
             }
             Next::Guest(target) => {
                 let words = words();
-                let route = self.route(&command_table, target, &words);
-                if let Ok(Route::One { partition, .. }) = route
+                let plan = route::plan(&self.runtime, &command_table, (target, &words), None);
+                if let Ok((Route::One { partition, .. }, _)) = plan
                     && self.is_slot_aware()
                     && let Some(moved) =
                         self.redirection((&command_table, target), &words, partition)
@@ -191,12 +190,14 @@ impl Task {
                     self.answer(moved.into(), silent);
                     return Dispatched::Sent;
                 }
-                match route {
-                    Ok(Route::One { partition, hash }) if !command_table.may_wait(target) => {
+                match plan {
+                    Ok((Route::One { partition, hash }, consistency))
+                        if !command_table.may_wait(target) =>
+                    {
                         let place = Place {
                             partition,
                             hash,
-                            consistency: self.runtime.registry.consistency(&command_table, target),
+                            consistency,
                         };
                         if self.overtakes(&command_table, target, &place, &words) {
                             return Dispatched::Waits(Waits::Others(target, place), words, silent);
@@ -224,7 +225,7 @@ impl Task {
         }
         let reply = match waits {
             Waits::Others(target, place) => {
-                let command_table = self.executor.borrow().command_table();
+                let command_table = self.executor.borrow().routes().command_table();
                 // No command is in flight, so this one cannot overtake any and the result is
                 // ignored. The call only records this command, so that later commands cannot
                 // overtake it.
@@ -274,7 +275,7 @@ impl Task {
 
     /// Runs a command through `router::call` and answers it.
     async fn call(&self, command: WithOptions, token: Option<Token>, silent: bool) {
-        let command_table = self.executor.borrow().command_table();
+        let command_table = self.executor.borrow().routes().command_table();
         let writes = command_table
             .spec(command.target)
             .is_some_and(CommandSpec::writes);
@@ -292,7 +293,7 @@ impl Task {
             &command.words,
         ));
         let client = Client {
-            executor: Some(self.executor.borrow().index),
+            executor: Some(self.executor.borrow().index()),
             is_slot_aware: self.is_slot_aware(),
         };
         let call = call::execute_for(&self.runtime, command, token, (client, || self.has_left()));
@@ -321,7 +322,7 @@ impl Task {
     /// Adapts an error reply to the client's library.
     pub(super) fn reword(&self, reply: &mut Vec<u8>) {
         let session = &self.connection.state.borrow().session;
-        if let Some(reworded) = cluster_client::reword(&self.runtime, session, reply) {
+        if let Some(reworded) = connection::reword(&self.runtime, session, reply) {
             *reply = reworded;
         }
     }
@@ -336,18 +337,6 @@ impl Task {
         if !silent {
             self.connection.state.borrow_mut().answer(reply);
         }
-    }
-
-    fn route(
-        &self,
-        command_table: &CommandTable,
-        target: GuestCommand,
-        words: &CommandArgs,
-    ) -> Result<Route, Failure> {
-        if self.runtime.router.is_draining() {
-            return Err(Failure::Draining);
-        }
-        route::locate(&self.runtime, command_table, target, words)
     }
 
     /// Performs a built-in's follow-up action. Returns false if this connection must close.
@@ -381,7 +370,7 @@ impl Task {
         if !self.connection.state.borrow().session.authenticated {
             return Vec::new();
         }
-        let asked = self.runtime.scheduler.query_executors(|executor| {
+        let asked = query_executors(&self.runtime, |executor| {
             let mut here = Vec::new();
             executor
                 .connections()
@@ -417,7 +406,7 @@ impl Task {
             state.key_order.clear();
         }
         let executor = self.executor.borrow();
-        if state.key_order.changes_routes(executor.routes.version) {
+        if state.key_order.changes_routes(executor.routes().version()) {
             return true;
         }
         let service = self.runtime.service_at(target.service);
@@ -425,7 +414,7 @@ impl Task {
             return false;
         }
         let (range, consistency) = (place.partition, &place.consistency);
-        let is_moving = executor.is_moving(range, consistency.n.into());
+        let is_moving = executor.routes().is_moving(range, consistency.n.into());
         let key_use = KeyUse {
             is_exclusive: spec.writes() || is_moving,
             read_quorum: consistency.read_quorum(),
@@ -434,8 +423,7 @@ impl Task {
         if state.key_order.blocks(place.hash, key_use) {
             return true;
         }
-        let (replicator, view) = (&executor.replicator, &executor.view);
-        if is_moving || replicator.reads_first(view, spec, range, consistency) {
+        if is_moving || executor.reads_first(spec, range, consistency) {
             state.key_order.add(place.hash, key_use);
         }
         false
@@ -477,7 +465,7 @@ impl Task {
             .timings
             .sent(seq, &words, time.arrived);
         let mut executor = self.executor.borrow_mut();
-        let index = u16::try_from(executor.connections.index).unwrap_or(u16::MAX);
+        let index = u16::try_from(executor.index()).unwrap_or(u16::MAX);
         let id = executor.next_id();
         hot_keys::offer(&self.runtime, command_table, (target, &words), id);
         let may_overtake = self
@@ -486,28 +474,23 @@ impl Task {
             .borrow()
             .key_order
             .is_only_one(place.hash);
-        let request = Box::new(Request {
-            service: u16::try_from(target.service).unwrap_or(u16::MAX),
-            command: u16::try_from(target.command).unwrap_or(u16::MAX),
-            partition: place.partition,
+        let submission = Submission {
+            service: target.service,
+            command: target.command,
+            work: Work::Command,
+            id,
             range: place.partition,
             hash: place.hash,
             words,
-            now_ms: time.now_ms,
-            id,
-            alone: false,
-            role: Role::Primary,
-            work: Work::Command,
             consistency: place.consistency,
-            trace: None,
-            tries: 0,
-            arrived: time.arrived,
-            reply_to: ReplyTo::Connection {
-                executor: index,
-                connection: self.connection.id,
-                seq,
-            },
-        });
-        executor.submit_with(request, may_overtake);
+            is_traced: false,
+        };
+        let reply_to = ReplyTo::Connection {
+            executor: index,
+            connection: self.connection.id,
+            seq,
+        };
+        let request = submission.into_request((time.now_ms, time.arrived), reply_to);
+        executor.dispatcher().submit_with(request, may_overtake);
     }
 }

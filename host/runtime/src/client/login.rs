@@ -5,86 +5,44 @@ use std::sync::Arc;
 
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
-use vnode_access::{AccessControl, Caller, Credentials, LoginError};
+use vnode_access::{Caller, Credentials, LoginError};
 use vnode_protocol::resp::builtin::{self, Gate, Next};
 use vnode_protocol::resp::catalog::Target;
 use vnode_protocol::resp::codec::Words;
 use vnode_protocol::resp::facts::{Facts, PasswordCheck};
-use vnode_protocol::resp::session::{ClientInfo, Session};
+use vnode_protocol::resp::session::ClientInfo;
 use vnode_protocol::resp::write;
 use vnode_ring::access::Users;
 
 use crate::Runtime;
 use crate::client::{Task, permissions};
+use crate::connection::login::Login;
 use crate::registry::command_table::CommandTable;
 use crate::router::once::Token;
 use crate::router::options::{self, WithOptions};
 use crate::router::reply::Reply;
 use crate::scheduler::inbox::Message;
 
-/// The login of one connection.
-#[derive(Default)]
-pub(crate) struct Login {
-    /// The version of the user list that the other fields were checked against.
-    version: Option<u64>,
-    is_required: bool,
-    caller: Option<Caller>,
-}
-
-impl Login {
-    /// Rechecks the login against the current users. Returns false if the connection must close.
-    #[inline]
-    pub(crate) fn refresh(&mut self, access: &AccessControl, session: &mut Session) -> bool {
-        let version = Some(access.version());
-        self.version == version || self.follow(version, &access.users(), session)
+/// Whether a command may run. If not, appends an error reply to `out`.
+#[inline]
+pub(super) fn allows(
+    login: &Login,
+    (runtime, table): (&Runtime, &CommandTable),
+    (target, words): (Target, Words<'_>),
+    out: &mut Vec<u8>,
+) -> bool {
+    let is_open = || matches!(target, Target::Builtin(one) if one.before_auth == Gate::Open);
+    if !login.is_required() || is_open() {
+        return true;
     }
-
-    #[cold]
-    fn follow(&mut self, version: Option<u64>, users: &Users, session: &mut Session) -> bool {
-        let was_open = self.version.is_some() && !self.is_required;
-        let holds = match &self.caller {
-            Some(caller) => caller.is_current(users),
-            None => users.is_empty() || !was_open,
-        };
-        (self.version, self.is_required) = (version, !users.is_empty());
-        self.caller.take_if(|_| !holds);
-        session.authenticated = !self.is_required || self.caller.is_some();
-        holds
-    }
-
-    /// Whether commands need a login.
-    #[inline]
-    pub(crate) fn is_required(&self) -> bool {
-        self.is_required
-    }
-
-    /// The user's name.
-    #[inline]
-    pub(crate) fn name(&self) -> Option<&Arc<str>> {
-        self.caller.as_ref().map(Caller::name)
-    }
-
-    /// Whether a command may run. If not, appends an error reply to `out`.
-    #[inline]
-    pub(crate) fn allows(
-        &self,
-        (runtime, table): (&Runtime, &CommandTable),
-        (target, words): (Target, Words<'_>),
-        out: &mut Vec<u8>,
-    ) -> bool {
-        let is_open = || matches!(target, Target::Builtin(one) if one.before_auth == Gate::Open);
-        if !self.is_required || is_open() {
-            return true;
-        }
-        let Some(caller) = &self.caller else {
-            write::error(out, "NOAUTH", "Authentication required.");
-            return false;
-        };
-        let allowed = permissions::check(runtime, table, caller, target, words);
-        allowed
-            .map_err(|why| write::error(out, "NOPERM", &why.to_string()))
-            .is_ok()
-    }
+    let Some(caller) = login.caller() else {
+        write::error(out, "NOAUTH", "Authentication required.");
+        return false;
+    };
+    let allowed = permissions::check(runtime, table, caller, target, words);
+    allowed
+        .map_err(|why| write::error(out, "NOPERM", &why.to_string()))
+        .is_ok()
 }
 
 /// Applies the user accounts from a new cluster map, and closes the connections whose login was
@@ -111,17 +69,17 @@ impl Task {
         let state = &mut *self.connection.state.borrow_mut();
         let (login, session) = (&mut state.login, &mut state.session);
         // A built-in command sees credentials only after `log_in` has verified them.
-        let is_verified: &PasswordCheck<'_> = &|_, _| login.caller.is_some();
-        let password = login.is_required.then_some(is_verified);
+        let is_verified: &PasswordCheck<'_> = &|_, _| login.caller().is_some();
+        let password = login.is_required().then_some(is_verified);
         let next = self.info.with_facts(table, now_ms, clients, |facts| {
             let facts = Facts { password, ..*facts };
             builtin::dispatch_if(words, session, &facts, out, |target, out| {
-                login.allows((&self.runtime, table), (target, words), out)
+                allows(login, (&self.runtime, table), (target, words), out)
             })
         });
         if !session.authenticated {
             // `RESET` has logged the client out.
-            login.caller = None;
+            login.log_out();
         }
         next
     }
@@ -138,7 +96,7 @@ impl Task {
         words: &CommandArgs,
     ) -> Result<(WithOptions, Option<Token>), Failure> {
         let (command, token) = options::parse_with_token(&self.runtime, words)?;
-        if let Some(caller) = &self.connection.state.borrow().login.caller {
+        if let Some(caller) = self.connection.state.borrow().login.caller() {
             let allowed =
                 permissions::check_command(&self.runtime, caller, command.target, &command.words);
             allowed.map_err(|why| Failure::Refused {
@@ -167,7 +125,7 @@ impl Task {
                 if !self.adopt(caller) {
                     return self.connection.state.borrow_mut().drop_replies();
                 }
-                let table = self.executor.borrow().command_table();
+                let table = self.executor.borrow().routes().command_table();
                 self.run_builtin(words, &table, &mut reply);
             }
             Err(error @ LoginError::Wrong) => {
@@ -187,11 +145,7 @@ impl Task {
             self.subscription.take();
         }
         state.session.user = Some(Arc::clone(caller.name()));
-        state.login = Login {
-            version: None,
-            is_required: true,
-            caller: Some(caller),
-        };
+        state.login = Login::of(caller);
         state
             .login
             .refresh(&self.runtime.access, &mut state.session)

@@ -12,9 +12,9 @@ use vnode_protocol::resp::value::Value;
 use vnode_ring::ReplicaKind;
 
 use crate::Runtime;
-use crate::client::info::NodeInfo;
-use crate::client::slots;
+use crate::node_info::NodeInfo;
 use crate::replication::replicas;
+use crate::router::slots;
 
 /// VNODE.REPLICAS: `[[node, partition, kind, [value ...], version] ...]`.
 pub(crate) async fn inspect_replicas(

@@ -12,7 +12,7 @@ use vnode_protocol::resp::catalog::Target;
 use vnode_protocol::resp::codec::Words;
 use vnode_protocol::resp::write;
 
-use crate::client::{Task, node_commands};
+use crate::client::{Task, login, node_commands};
 use crate::registry::command_table::CommandTable;
 use crate::router::options::{RequestOptions, WithOptions};
 use crate::router::reply::{self, Reply};
@@ -150,14 +150,14 @@ impl Task {
     }
 
     fn enqueue(&self, words: Words<'_>, now_ms: u64) -> Result<(), Vec<u8>> {
-        let (table, mut refusal) = (self.executor.borrow().command_table(), Vec::new());
+        let (table, mut refusal) = (self.executor.borrow().routes().command_table(), Vec::new());
         let state = self.connection.state.borrow();
         let target = self.info.with_facts(&table, now_ms, &[], |facts| {
             builtin::admit(words, &state.session, facts, &mut refusal)
         });
         let node = (&*self.runtime, &*table);
-        let target =
-            target.filter(|target| state.login.allows(node, (*target, words), &mut refusal));
+        let target = target
+            .filter(|target| login::allows(&state.login, node, (*target, words), &mut refusal));
         let target = target.ok_or(refusal)?;
         let allowed = match target {
             Target::Builtin(builtin) if BUILTINS.contains(&builtin.name) => Ok(()),
@@ -216,7 +216,7 @@ impl Task {
     pub(super) async fn exec(&self, silent: bool) {
         let (queue, table) = (
             self.end_transaction(),
-            self.executor.borrow().command_table(),
+            self.executor.borrow().routes().command_table(),
         );
         let protocol = self.connection.state.borrow().session.protocol();
         let mut out = Vec::new();

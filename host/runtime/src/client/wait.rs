@@ -25,17 +25,22 @@ impl Task {
     ) {
         let executor = self.executor.borrow();
         if let Some(service) = self.runtime.service_at(target.service)
-            && let Some(origin) = executor.runner_of(range, consistency.n.into())
+            && let Some(origin) = executor.coordinator_of(range, consistency.n.into())
         {
             let writes = &mut self.connection.state.borrow_mut().writes;
-            writes.add(&executor.view, (service, range), origin, consistency);
+            writes.add(
+                executor.routes().view(),
+                (service, range),
+                origin,
+                consistency,
+            );
         }
     }
 
     /// Records every range that a command writes to, for a later `WAIT`.
     pub(crate) fn note_writes(&self, command: &WithOptions) {
         let WithOptions { target, words, .. } = command;
-        let command_table = self.executor.borrow().command_table();
+        let command_table = self.executor.borrow().routes().command_table();
         let usual = self.runtime.registry.consistency(&command_table, *target);
         let (Some(service), Some(spec), Ok(consistency)) = (
             self.runtime.service_at(target.service),

@@ -14,7 +14,6 @@ use vnode_protocol::resp::catalog::GuestCommand;
 
 use crate::Runtime;
 use crate::registry::command_table::CommandTable;
-use crate::router::route;
 
 /// One in this many commands is sampled.
 const SAMPLE_ONE_IN: u64 = 64;
@@ -89,7 +88,7 @@ fn sample(runtime: &Runtime, table: &CommandTable, target: GuestCommand, words: 
     };
     let now_ms = runtime.clock.steady_ms();
     let mut windows = runtime.observations.hot_keys.windows.lock();
-    for key in route::keys(table, target, spec, words).take(KEYS_PER_COMMAND_MAX) {
+    for key in table.keys(target, spec, words).take(KEYS_PER_COMMAND_MAX) {
         windows.add(target.service, key, now_ms);
     }
 }

@@ -5,29 +5,21 @@
 //! its command.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
 use slab::Slab;
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, sleep_until};
-use vnode::failure::Failure;
-use vnode::request::{Entruster, LinkEnd, ReplyTo, Request, Work};
+use vnode::request::{LinkEnd, ReplyTo};
 use vnode_cluster::stream::PeerStream;
 use vnode_ring::View;
 
-use crate::Runtime;
-use crate::client::connection::HOLD;
-use crate::client::outbox::{EAGER_BYTES, Outbox};
-use crate::peer::frame::{self, Command, RequestFrame, ServiceNames};
-use crate::peer::names::PeerNames;
+use crate::outbox::{EAGER_BYTES, HOLD, Outbox};
+use crate::peer::frame::{self, BadFrame, Frames, ServiceNames};
 use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
-use crate::scheduler::executor::Executor;
-use crate::scheduler::inbox::{Inbox, Message};
-use crate::scheduler::signal::Signal;
+use crate::signal::Signal;
 
 /// Maximum commands in flight on one link. At the limit, reading from it pauses.
 const COMMANDS_MAX: usize = 64 * 1024;
@@ -35,11 +27,6 @@ const COMMANDS_MAX: usize = 64 * 1024;
 const OUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
-
-/// Maximum commands per link that wait for their service to be installed. More get `TRYAGAIN`.
-const EARLY_MAX: usize = 1024;
-/// How often commands that wait for their service are retried.
-const EARLY_RETRY: Duration = Duration::from_millis(10);
 
 /// How long reading from a link may pause while the link moves to another executor. It is short,
 /// since one link carries the commands of many clients.
@@ -100,6 +87,34 @@ pub(crate) struct Inbound {
 }
 
 impl Inbound {
+    pub(crate) fn node(&self) -> &str {
+        &self.node
+    }
+
+    /// Whether the view lists the peer as a member.
+    pub(crate) fn is_member(&self) -> bool {
+        self.member.get().is_some()
+    }
+
+    pub(crate) fn is_dead(&self) -> bool {
+        self.dead.get()
+    }
+
+    /// Records the peer's id for its end of the link.
+    pub(crate) fn set_end(&self, end: LinkEnd) {
+        self.end.set(end);
+    }
+
+    /// Counts the peer's command `id` as in flight. Returns the address for its reply.
+    pub(crate) fn expect_reply(&self, executor: usize, id: u64) -> ReplyTo {
+        self.in_flight.set(self.in_flight.get() + 1);
+        ReplyTo::Peer {
+            executor: u16::try_from(executor).unwrap_or(u16::MAX),
+            link: self.id,
+            id,
+        }
+    }
+
     fn flush(&self) {
         let mut out = self.out.borrow_mut();
         match out.write(|bytes| self.writer.try_write(bytes, OwnedWriteHalf::try_write)) {
@@ -180,7 +195,7 @@ impl InboundLinks {
         self.live.get(place).filter(|link| link.id == id)
     }
 
-    fn forget(&mut self, link: &Inbound) {
+    pub(crate) fn forget(&mut self, link: &Inbound) {
         if self.get(link.id).is_some() {
             self.live.remove((link.id & 0xffff_ffff) as usize);
         }
@@ -286,279 +301,139 @@ impl InboundLinks {
     }
 }
 
-/// Attaches an incoming link to this executor and starts its task.
-pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arriving: Arriving) {
-    let Arriving {
-        node,
-        stream,
-        names,
-        end,
-        unread,
-        read,
-    } = arriving;
-    let stream = match stream.map(net::attach) {
-        Ok(stream) => stream,
-        Err(error) => {
-            tracing::warn!(%error, %node, "failed to attach an incoming data link to its executor");
-            return;
-        }
-    };
-    let (reader, writer) = stream.split(net::split);
-    let (link, runtime) = {
-        let mut now = executor.borrow_mut();
-        let link = now.inbound.open(node, writer);
-        link.locate_peer(&now.view);
-        link.end.set(end);
-        (link, Arc::clone(&now.runtime))
-    };
-    let task = Task {
-        executor: Rc::clone(executor),
-        inbox: Arc::clone(inbox),
-        runtime,
-        link,
-        names: RefCell::new(PeerNames::new(names)),
-        early: RefCell::default(),
-        retry_at: Cell::new(read),
-        read: Cell::new(read),
-    };
-    tokio::task::spawn_local(task.run(reader, unread));
+/// Why a [`Receiver`] has stopped waiting.
+pub(crate) enum Event {
+    /// Input was read at `now`. The read before it was at `previous`.
+    Read {
+        previous: Instant,
+        now: Instant,
+    },
+    /// The link is idle, and moves to this executor.
+    Move(usize),
+    Closed,
+    /// Nothing was read.
+    Woken,
 }
 
-struct Task {
-    executor: Rc<RefCell<Executor>>,
-    inbox: Arc<Inbox>,
-    runtime: Arc<Runtime>,
+/// The reading half of an incoming link, which the link's task owns.
+pub(crate) struct Receiver {
     link: Rc<Inbound>,
-    names: RefCell<PeerNames>,
-    /// Commands that wait for their service to be installed on this node, each with its sender's
-    /// epoch.
-    early: RefCell<VecDeque<(Box<Request>, u64)>>,
-    /// When the commands in `early` are next retried.
-    retry_at: Cell<Instant>,
+    reader: PeerStream<OwnedReadHalf>,
+    buffer: BytesMut,
     /// The time of the last read.
-    read: Cell<Instant>,
+    read: Instant,
 }
 
-impl Task {
-    async fn run(self, mut reader: PeerStream<OwnedReadHalf>, mut unread: BytesMut) {
-        let moves_to = self.serve(&mut reader, &mut unread).await;
-        self.executor.borrow_mut().inbound.forget(&self.link);
-        if let Some(inbox) = moves_to.and_then(|index| self.runtime.scheduler.inboxes().get(index))
-            && let Some(link) = Rc::into_inner(self.link)
-            && let Ok(stream) = reader.unite(link.writer, net::unite)
-            && let Ok(stream) = stream.map(net::detach)
+impl Receiver {
+    /// Attaches a link to this thread and adds it to `links`. Also returns the services that the
+    /// peer has announced.
+    pub(crate) fn attach(
+        arriving: Arriving,
+        links: &mut InboundLinks,
+        view: &View,
+    ) -> Option<(Receiver, Vec<ServiceNames>)> {
+        let Arriving {
+            node,
+            stream,
+            names,
+            end,
+            unread: buffer,
+            read,
+        } = arriving;
+        let stream = match stream.map(net::attach) {
+            Ok(stream) => stream,
+            Err(error) => {
+                tracing::warn!(%error, %node, "failed to attach an incoming data link to its executor");
+                return None;
+            }
+        };
+        let (reader, writer) = stream.split(net::split);
+        let link = links.open(node, writer);
+        link.locate_peer(view);
+        link.set_end(end);
+        Some((
+            Receiver {
+                link,
+                reader,
+                buffer,
+                read,
+            },
+            names,
+        ))
+    }
+
+    /// Detaches a link that was [forgotten](InboundLinks::forget), to move it to another executor.
+    pub(crate) fn detach(self, names: Vec<ServiceNames>) -> Option<Arriving> {
+        let link = Rc::into_inner(self.link)?;
+        let stream = self.reader.unite(link.writer, net::unite).ok()?;
+        Some(Arriving {
+            node: link.node,
+            stream: stream.map(net::detach).ok()?,
+            names,
+            end: link.end.get(),
+            unread: self.buffer,
+            read: self.read,
+        })
+    }
+
+    pub(crate) fn link(&self) -> &Inbound {
+        &self.link
+    }
+
+    /// Removes the complete frames from the input.
+    pub(crate) fn take_frames(&mut self) -> Result<Frames, BadFrame> {
+        frame::take(&mut self.buffer)
+    }
+
+    /// Waits for input, or until `wake_at`. Meanwhile writes the replies that the socket did not
+    /// accept earlier. Reads nothing while the link is at a limit or waits to move.
+    pub(crate) async fn next(&mut self, wake_at: Option<Instant>) -> Event {
+        let (link, buffer) = (&self.link, &mut self.buffer);
+        let (to, until) = link.moves_to.get().unzip();
+        if let Some(to) = to
+            && link.is_quiet()
         {
-            inbox.send(Message::Peer(Box::new(Arriving {
-                node: link.node,
-                stream,
-                names: self.names.into_inner().into_announced(),
-                end: link.end.get(),
-                unread,
-                read: self.read.get(),
-            })));
+            return Event::Move(to);
         }
-    }
-
-    /// Serves the peer until the link closes or has to move. Returns the executor to move to.
-    async fn serve(
-        &self,
-        reader: &mut PeerStream<OwnedReadHalf>,
-        buffer: &mut BytesMut,
-    ) -> Option<usize> {
-        let link = &self.link;
-        while !link.dead.get() {
-            let waiting = self.retry_early();
-            let moves = link.moves_to.get();
-            let (to, until) = moves.unzip();
-            if to.is_some() && link.is_quiet() {
-                return to;
-            }
-            let full = link.is_full() || moves.is_some();
-            link.waits.set(full);
-            let blocked = link.blocked.get();
-            buffer.reserve(READ_BYTES.max(frame::missing_bytes(buffer).min(buffer.len())));
-            tokio::select! {
-                biased;
-                read = reader.read_buf(buffer), if !full => match read {
-                    Ok(0) | Err(_) => return None,
-                    Ok(_) => {
-                        let now = Instant::now();
-                        let read = self.read.replace(now);
-                        let arrived = self.executor.borrow_mut().stalls.earliest_arrival(now, read);
-                        if arrived < now && has_ended(reader, buffer).await {
-                            return None;
-                        }
-                        if let Err(error) = self.take(buffer, (arrived, now)) {
-                            let node = &link.node;
-                            tracing::warn!(%error, %node, "closing an incoming data link after a bad frame");
-                            return None;
-                        }
-                        self.inbox.wake();
-                    }
-                },
-                _ = link.writer.socket().writable(), if blocked => link.flush(),
-                () = link.progress.given() => {}
-                () = sleep_until(self.retry_at.get()), if waiting => {}
-                () = sleep_until(until.unwrap_or_else(|| self.read.get())), if moves.is_some() => {
-                    link.moves_to.set(None);
-                }
-            }
-        }
-        None
-    }
-
-    /// Processes the complete frames in the buffer. They were read at `now`, but may have arrived
-    /// as early as `arrived`.
-    fn take(
-        &self,
-        buffer: &mut BytesMut,
-        (arrived, now): (Instant, Instant),
-    ) -> Result<(), frame::BadFrame> {
-        for frame in frame::take(buffer)?.requests(now) {
-            match frame? {
-                RequestFrame::Services(end, names) => {
-                    self.link.end.set(end);
-                    *self.names.borrow_mut() = PeerNames::new(names);
-                }
-                RequestFrame::Command(mut command) => {
-                    // Measure a command's timeout from the earliest time at which it may have
-                    // arrived. A command that has timed out at its sender must not run and
-                    // overwrite later writes. Replicated rows are exempt, since merging them late
-                    // is harmless.
-                    if command.request.work.is_named() {
-                        command.request.arrived = arrived;
-                    }
-                    self.command(command);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn command(&self, command: Command) {
-        let link = &self.link;
-        let Command {
-            id,
-            epoch,
-            mut request,
-            witness,
-            entrusted,
-        } = command;
-        link.in_flight.set(link.in_flight.get() + 1);
-        let mut executor = self.executor.borrow_mut();
-        executor.peer_backlog = executor.peer_backlog.max(frame::waiting(id));
-        let to = ReplyTo::Peer {
-            executor: u16::try_from(executor.index).unwrap_or(u16::MAX),
-            link: link.id,
-            id,
-        };
-        let reply_to = match entrusted.is_empty() {
-            true => to,
-            false => ReplyTo::Entruster(Box::new(Entruster { to, entrusted })),
-        };
-        if request.work == Work::Merge
-            && link.member.get().is_none()
-            && epoch <= executor.view.map().epoch()
-        {
-            // The sender does not know yet that it was removed from the cluster. Reject its rows,
-            // which may include keys that were deleted since.
-            let failure = Failure::Usage(format!("{} is not a member of the cluster", link.node));
-            return executor.replies.fail(reply_to, &failure);
-        }
-        request.reply_to = reply_to;
-        let mut early = self.early.borrow_mut();
-        // A command must not overtake an earlier one that waits for the same service.
-        let waits = match early
-            .iter()
-            .any(|(other, _)| other.service == request.service)
-        {
-            true => Some(request),
-            false => self.serve_command(&mut executor, request, (epoch, witness)),
-        };
-        match waits {
-            Some(request) if early.len() < EARLY_MAX => early.push_back((request, epoch)),
-            Some(request) => refuse_early(&mut executor, request),
-            None => {}
-        }
-    }
-
-    /// Hands a command to the executor, or gives it back if its service is not installed here yet.
-    fn serve_command(
-        &self,
-        executor: &mut Executor,
-        mut request: Box<Request>,
-        (epoch, witness): (u64, Option<u64>),
-    ) -> Option<Box<Request>> {
-        let mut names = self.names.borrow_mut();
-        if let Some(target) = names.translate(&self.runtime.registry, &request) {
-            (request.service, request.command) = target;
-            executor.serve(request, epoch, witness);
-            return None;
-        }
-        let (view, service) = (self.runtime.view(), names.service_of(&request));
-        let is_installed = self.runtime.registry.stored_as(service).is_some();
-        let is_deployed = view.map().services().stored_as(service).is_some();
-        if !is_installed && (is_deployed || epoch > view.map().epoch()) {
-            return Some(request);
-        }
-        let what = match is_installed {
-            true => "the requested command of service",
-            false => "service",
-        };
-        let failure = Failure::Usage(format!("{} does not serve {what} {service}", view.me()));
-        executor.replies.fail(request.reply_to, &failure);
-        None
-    }
-
-    /// Runs the waiting commands whose service has been installed by now. Returns whether any
-    /// commands still wait.
-    fn retry_early(&self) -> bool {
-        let mut early = self.early.borrow_mut();
-        if !early.is_empty() && Instant::now() >= self.retry_at.get() {
-            let (mut executor, now) = (self.executor.borrow_mut(), Instant::now());
-            self.retry_at.set(now + EARLY_RETRY);
-            for (request, epoch) in std::mem::take(&mut *early) {
-                if request.is_late(now) {
-                    refuse_early(&mut executor, request);
-                } else if early
-                    .iter()
-                    .any(|(other, _)| other.service == request.service)
-                {
-                    early.push_back((request, epoch));
-                } else if let Some(request) =
-                    self.serve_command(&mut executor, request, (epoch, None))
-                {
-                    early.push_back((request, epoch));
-                }
-            }
-            self.inbox.wake();
-        }
-        !early.is_empty()
-    }
-}
-
-fn refuse_early(executor: &mut Executor, request: Box<Request>) {
-    let failure = Failure::Refused {
-        code: "TRYAGAIN".into(),
-        message: format!(
-            "{} is still fetching the service; retry",
-            executor.view.me()
-        ),
-    };
-    executor.replies.fail(request.reply_to, &failure);
-}
-
-/// Reads all available input, and returns whether the peer has closed the link. If so, the input
-/// can be discarded: the peer has abandoned its commands, and has hints for the rows that it sent.
-async fn has_ended(reader: &mut PeerStream<OwnedReadHalf>, buffer: &mut BytesMut) -> bool {
-    loop {
-        buffer.reserve(READ_BYTES);
+        let full = link.is_full() || to.is_some();
+        link.waits.set(full);
+        let blocked = link.blocked.get();
+        buffer.reserve(READ_BYTES.max(frame::missing_bytes(buffer).min(buffer.len())));
         tokio::select! {
             biased;
-            read = reader.read_buf(buffer) => if !read.is_ok_and(|count| count > 0) {
-                return true;
-            },
-            () = std::future::ready(()) => return false,
+            read = self.reader.read_buf(buffer), if !full => {
+                let Ok(1..) = read else {
+                    return Event::Closed;
+                };
+                let now = Instant::now();
+                let previous = std::mem::replace(&mut self.read, now);
+                return Event::Read { previous, now };
+            }
+            _ = link.writer.socket().writable(), if blocked => link.flush(),
+            () = link.progress.given() => {}
+            () = sleep_until(wake_at.unwrap_or(self.read)), if wake_at.is_some() => {}
+            () = sleep_until(until.unwrap_or(self.read)), if until.is_some() => {
+                link.moves_to.set(None);
+            }
+        }
+        Event::Woken
+    }
+
+    /// Reads all available input, and returns whether the peer has closed the link. If so, the
+    /// input can be discarded: the peer has abandoned its commands, and has hints for the rows that
+    /// it sent.
+    pub(crate) async fn has_ended(&mut self) -> bool {
+        loop {
+            self.buffer.reserve(READ_BYTES);
+            tokio::select! {
+                biased;
+                read = self.reader.read_buf(&mut self.buffer) => {
+                    if !read.is_ok_and(|count| count > 0) {
+                        return true;
+                    }
+                }
+                () = std::future::ready(()) => return false,
+            }
         }
     }
 }

@@ -7,7 +7,6 @@ use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -15,35 +14,61 @@ use slab::Slab;
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use vnode::failure::Failure;
-use vnode::request::{LinkEnd, Request};
-use vnode_cluster::DataLinkDialer;
+use vnode::request::{Entrusted, LinkEnd, Request};
 use vnode_cluster::stream::PeerStream;
 use vnode_ring::{NodeName, View};
 
-use crate::client::outbox::{EAGER_BYTES, Outbox};
-use crate::peer::frame::{self, Answer};
-use crate::peer::net::{self, OwnedReadHalf, OwnedWriteHalf};
-use crate::replication::lineage;
-use crate::replication::quorum::SendOptions;
-use crate::scheduler::executor::Executor;
-use crate::scheduler::inbox::Inbox;
-use crate::scheduler::signal::Signal;
-use crate::{REPLY_GRACE, Runtime};
+use crate::REPLY_GRACE;
+use crate::outbox::{EAGER_BYTES, Outbox};
+use crate::peer::frame::{self, ServiceNames};
+use crate::peer::net::{OwnedReadHalf, OwnedWriteHalf};
+use crate::signal::Signal;
 
 /// Maximum pending commands for one node. Further ones get `BUSY`.
 const COMMANDS_MAX: usize = frame::PLACES;
 /// Maximum unsent bytes for one node. Further commands get `BUSY`.
 const OUT_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Buffer space reserved for one read.
-const READ_BYTES: usize = 64 * 1024;
+pub(crate) const READ_BYTES: usize = 64 * 1024;
 /// How long a failed link refuses commands before it tries to connect again.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// How a request is sent to another node. Ignored for a local vnode.
+#[derive(Default)]
+pub(crate) struct SendOptions {
+    /// Whether the remote node may delay its response for batching, because no client waits for it.
+    pub(crate) patient: bool,
+    /// This node's digest of the command's key, which may save the remote node a quorum read.
+    pub(crate) witness: Option<u64>,
+    /// Replies that the remote node sends to its own clients once it has applied the request.
+    pub(crate) delegated: Vec<Entrusted>,
+}
+
+/// Whether a command may have run on a node that no longer answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Happened {
+    /// The command was never sent.
+    No,
+    /// The command may have run.
+    Perhaps,
+}
 
 /// A forwarded command that waits for its reply.
 struct Pending {
     /// A sequence number that guards against the reuse of a slot.
     nth: u32,
     request: Box<Request>,
+}
+
+/// What a new connection changes for routing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Resumed {
+    /// The link was not broken.
+    Unchanged,
+    /// Commands were routed around the node.
+    AfterFailure,
+    /// Commands were routed around the node, and others were delayed while it stopped.
+    AfterRestart,
 }
 
 /// A link to another node.
@@ -94,6 +119,72 @@ impl Outbound {
         })
     }
 
+    pub(crate) fn node(&self) -> &NodeName {
+        &self.node
+    }
+
+    /// Whether the connection must be dropped.
+    pub(crate) fn must_close(&self) -> bool {
+        self.over.get() || self.silent.get()
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping_until.get().is_some()
+    }
+
+    /// Sends the buffered commands over a new connection, and clears the marks of the previous
+    /// one.
+    pub(crate) fn resume(&self) -> Resumed {
+        self.flush();
+        self.last_received.set(Instant::now());
+        self.silent.set(false);
+        match self.broken_at.take() {
+            None => Resumed::Unchanged,
+            Some(_) if self.stopping_until.take().is_some() => Resumed::AfterRestart,
+            Some(_) => Resumed::AfterFailure,
+        }
+    }
+
+    /// Waits for input, and meanwhile writes any output that the socket did not accept earlier.
+    pub(crate) async fn read(
+        &self,
+        reader: &mut PeerStream<OwnedReadHalf>,
+        buffer: &mut BytesMut,
+    ) -> std::io::Result<()> {
+        buffer.reserve(READ_BYTES.max(frame::missing_bytes(buffer).min(buffer.len())));
+        loop {
+            let blocked = self.blocked.get();
+            tokio::select! {
+                biased;
+                read = reader.read_buf(buffer) => {
+                    self.last_received.set(Instant::now());
+                    return match read? {
+                        0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
+                        _ => Ok(()),
+                    };
+                }
+                ready = self.writable(), if blocked => {
+                    ready?;
+                    self.flush();
+                }
+                () = self.progress.given() => {
+                    if self.must_close() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Waits until the socket is writable.
+    async fn writable(&self) -> std::io::Result<()> {
+        let writer = self.writer.borrow().clone();
+        match writer {
+            None => Ok(()),
+            Some(writer) => writer.socket().writable().await,
+        }
+    }
+
     /// Whether the link broke recently and must not reconnect yet.
     fn is_backing_off(&self) -> bool {
         self.broken_at
@@ -128,7 +219,7 @@ impl Outbound {
     }
 
     /// Removes and returns the pending command with this id.
-    fn answered(&self, id: u64) -> Option<Box<Request>> {
+    pub(crate) fn answered(&self, id: u64) -> Option<Box<Request>> {
         let mut pending = self.pending.borrow_mut();
         let (place, nth) = frame::place(id);
         pending.get(place).filter(|pending| pending.nth == nth)?;
@@ -136,7 +227,7 @@ impl Outbound {
     }
 
     /// Whether any pending command has passed its deadline.
-    fn has_late(&self) -> bool {
+    pub(crate) fn has_late(&self) -> bool {
         let now = Instant::now();
         let pending = self.pending.borrow();
         pending.iter().any(|(_, one)| one.request.is_late(now))
@@ -220,7 +311,7 @@ impl OutboundLinks {
     /// Whether the node with this index in the view is shutting down and accepts no more commands.
     pub(crate) fn is_stopping(&self, node: usize) -> bool {
         let link = self.by_node.get(node).and_then(Option::as_ref);
-        link.is_some_and(|link| link.stopping_until.get().is_some())
+        link.is_some_and(|link| link.is_stopping())
     }
 
     /// Clears the "shutting down" mark of each peer that has not stopped by its deadline, so that
@@ -317,8 +408,37 @@ impl OutboundLinks {
         Some(request)
     }
 
+    /// Gives a link its connection. The service names precede the commands that are already
+    /// buffered.
+    pub(crate) fn on_connected(
+        &mut self,
+        link: &Rc<Outbound>,
+        (end, writer): (LinkEnd, PeerStream<OwnedWriteHalf>),
+        names: &[ServiceNames],
+    ) {
+        link.end.set(end);
+        self.open.insert(end.link, Rc::clone(link));
+        let mut first = Vec::new();
+        frame::put_services(&mut first, end, names);
+        link.out.borrow_mut().put_first(first);
+        *link.writer.borrow_mut() = Some(Rc::new(writer));
+    }
+
+    /// Resets a link whose connection has ended or could not be opened. Returns its unanswered
+    /// commands.
+    pub(crate) fn on_disconnected(&mut self, link: &Outbound) -> Vec<Box<Request>> {
+        *link.writer.borrow_mut() = None;
+        link.running.set(false);
+        if !link.silent.replace(false) {
+            link.broken_at.set(Some(Instant::now()));
+        }
+        *link.out.borrow_mut() = Outbox::default();
+        self.open.remove(&link.end.take().link);
+        link.take_all()
+    }
+
     /// Sends the current service and command names over every connected link.
-    pub(crate) fn announce(&mut self, names: &[frame::ServiceNames]) {
+    pub(crate) fn announce(&mut self, names: &[ServiceNames]) {
         for link in self.links.values() {
             if link.writer.borrow().is_none() {
                 // This link is not connected. It will send the names as soon as it connects.
@@ -339,7 +459,7 @@ impl OutboundLinks {
         }
     }
 
-    /// Takes the links whose task has not been started yet; see [`start`].
+    /// Takes the links whose task has not been started yet.
     pub(crate) fn wanted(&mut self) -> Vec<Rc<Outbound>> {
         std::mem::take(&mut self.wanted)
     }
@@ -397,186 +517,6 @@ impl OutboundLinks {
             link.over.set(true);
             link.progress.give();
         }
-    }
-}
-
-/// Starts the task of a link.
-pub(crate) fn start(
-    executor: &Rc<RefCell<Executor>>,
-    inbox: &Arc<Inbox>,
-    greeter: &Arc<DataLinkDialer>,
-    link: Rc<Outbound>,
-) {
-    let executor = Rc::clone(executor);
-    let (inbox, greeter) = (Arc::clone(inbox), Arc::clone(greeter));
-    tokio::task::spawn_local(async move {
-        let runtime = Arc::clone(&executor.borrow().runtime);
-        let happened = match connect(&runtime, &greeter, &link.node).await {
-            // Drop the new connection if buffered commands were abandoned while it was being
-            // opened, since they must not be sent.
-            Ok(_) if link.over.get() || link.silent.get() || link.has_late() => Happened::No,
-            Ok(stream) => {
-                serve(&executor, &inbox, &link, stream).await;
-                Happened::Perhaps
-            }
-            Err(error) => {
-                tracing::debug!(node = %link.node, %error, "failed to open a data link");
-                Happened::No
-            }
-        };
-        *link.writer.borrow_mut() = None;
-        link.running.set(false);
-        if !link.silent.replace(false) {
-            link.broken_at.set(Some(Instant::now()));
-        }
-        *link.out.borrow_mut() = Outbox::default();
-        let mut now = executor.borrow_mut();
-        now.outbound.open.remove(&link.end.take().link);
-        for request in link.take_all() {
-            now.lost(&link.node, request, happened);
-        }
-        if link.stopping_until.get().is_some() {
-            now.retry_held();
-        }
-        inbox.wake();
-    });
-}
-
-/// Opens a link. Fails if the lineage check finds that either node's store was restored from an
-/// older copy.
-async fn connect(
-    runtime: &Runtime,
-    greeter: &DataLinkDialer,
-    node: &NodeName,
-) -> Result<PeerStream, String> {
-    let stream = greeter
-        .open_requests(node)
-        .await
-        .map_err(|error| error.to_string())?;
-    lineage::clear_link(runtime, node).await?;
-    Ok(stream)
-}
-
-/// Whether a command may have run on a node that no longer answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Happened {
-    /// The command was never sent.
-    No,
-    /// The command may have run.
-    Perhaps,
-}
-
-async fn serve(
-    executor: &Rc<RefCell<Executor>>,
-    inbox: &Arc<Inbox>,
-    link: &Rc<Outbound>,
-    stream: PeerStream,
-) {
-    let (mut reader, writer) = stream.split(net::split);
-    if let Err(error) = net::set_zero_linger(writer.socket()) {
-        tracing::debug!(node = %link.node, %error, "data link closed right after connecting");
-        return;
-    }
-    {
-        // The service names must precede the commands that are already buffered.
-        let mut now = executor.borrow_mut();
-        let end = LinkEnd {
-            executor: u16::try_from(now.index).unwrap_or(u16::MAX),
-            link: now.next_id(),
-        };
-        link.end.set(end);
-        now.outbound.open.insert(end.link, Rc::clone(link));
-        let mut first = Vec::new();
-        frame::put_services(&mut first, end, now.service_names());
-        let mut out = link.out.borrow_mut();
-        out.put_first(first);
-        *link.writer.borrow_mut() = Some(Rc::new(writer));
-    }
-    link.flush();
-    link.last_received.set(Instant::now());
-    link.silent.set(false);
-    if link.broken_at.take().is_some() {
-        executor.borrow_mut().routes.change();
-        if link.stopping_until.take().is_some() {
-            executor.borrow_mut().retry_held();
-            inbox.wake();
-        }
-    }
-    let mut buffer = BytesMut::with_capacity(READ_BYTES);
-    while !link.over.get() && !link.silent.get() {
-        if let Err(error) = read(link, &mut reader, &mut buffer).await {
-            tracing::debug!(node = %link.node, %error, "outgoing data link closed");
-            return;
-        }
-        let processed = process_answers(&mut executor.borrow_mut(), link, &mut buffer);
-        if let Err(error) = processed {
-            tracing::warn!(node = %link.node, %error, "closing an outgoing data link after a bad frame");
-            return;
-        }
-        inbox.wake();
-    }
-}
-
-/// Processes the answers in the buffer.
-fn process_answers(
-    now: &mut Executor,
-    link: &Outbound,
-    buffer: &mut BytesMut,
-) -> Result<(), frame::BadFrame> {
-    for answer in frame::take(buffer)?.answers() {
-        match answer? {
-            Answer::Reply(id, reply) => {
-                if let Some(request) = link.answered(id) {
-                    now.deliver(request.reply_to, reply);
-                }
-            }
-            Answer::Stale(id, epoch) => {
-                if let Some(request) = link.answered(id) {
-                    now.stale(request, epoch);
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Waits for input, and meanwhile writes any output that the socket did not accept earlier.
-async fn read(
-    link: &Outbound,
-    reader: &mut PeerStream<OwnedReadHalf>,
-    buffer: &mut BytesMut,
-) -> std::io::Result<()> {
-    buffer.reserve(READ_BYTES.max(frame::missing_bytes(buffer).min(buffer.len())));
-    loop {
-        let blocked = link.blocked.get();
-        tokio::select! {
-            biased;
-            read = reader.read_buf(buffer) => {
-                link.last_received.set(Instant::now());
-                return match read? {
-                    0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
-                    _ => Ok(()),
-                };
-            }
-            ready = writable(link), if blocked => {
-                ready?;
-                link.flush();
-            }
-            () = link.progress.given() => {
-                if link.over.get() || link.silent.get() {
-                    return Ok(());
-                }
-            }
-        }
-    }
-}
-
-/// Waits until the socket is writable.
-async fn writable(link: &Outbound) -> std::io::Result<()> {
-    let writer = link.writer.borrow().clone();
-    match writer {
-        None => Ok(()),
-        Some(writer) => writer.socket().writable().await,
     }
 }
 

@@ -4,6 +4,7 @@
 pub mod extension;
 pub mod messages;
 pub mod observe;
+pub(crate) mod payloads;
 
 use std::time::Duration;
 
@@ -14,13 +15,11 @@ use vnode_ring::{NodeName, PartitionId, Release};
 
 use self::messages::{UndoRpc, Verify};
 use crate::Runtime;
-use crate::keyspace::Query;
 use crate::peer::health::PeerReport;
 use crate::peer::rpc::messages::{ComponentRpc, Receive};
-use crate::pubsub::Notice;
+use crate::peer::rpc::payloads::{Notice, PageRpc, Query, Stage};
+use crate::replication::lineage;
 use crate::replication::state::Manifest;
-use crate::replication::{handover, lineage};
-use crate::router::remote_coverage::PageRpc;
 
 /// Timeout for an RPC that is answered from memory.
 const QUERY_WITHIN: Duration = Duration::from_secs(1);
@@ -76,7 +75,7 @@ pub enum Rpc {
     /// Requests the keys that a rolled-back guest version wrote.
     Undo(UndoRpc),
     /// Announces the stage that the sender has reached in a graceful stop or restart.
-    Handover(NodeName, handover::Stage),
+    Handover(NodeName, Stage),
     /// Delivers pub/sub notices to the node's subscribers and blocked commands.
     Notices(Vec<Notice>),
     /// Requests the key counts of these replicas.

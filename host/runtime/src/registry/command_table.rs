@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
 use vnode::request::Consistency;
@@ -137,6 +138,20 @@ impl CommandTable {
             .flat_map(Offer::versions);
         let details = versions.find_map(|version| version.details(number(target)));
         details.unwrap_or_default()
+    }
+
+    /// All keys of a command: those at fixed argument positions, and those whose number is given by
+    /// a count argument.
+    #[inline]
+    pub(crate) fn keys<'a>(
+        &self,
+        target: GuestCommand,
+        spec: &CommandSpec,
+        words: &'a CommandArgs,
+    ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let word = |position| Some(words.get(position));
+        let positions = self.details(target).key_positions(spec, words.len(), word);
+        positions.map(|position| words.get(position))
     }
 
     /// Whether a command may wait for its tag to change.

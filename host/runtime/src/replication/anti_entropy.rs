@@ -24,7 +24,7 @@ use vnode_store::{Batch, RowKey};
 use crate::replication::activity::Activity;
 use crate::replication::replicas::{self, To, page_words};
 use crate::replication::throttle::Turns;
-use crate::replication::transfer::Amount;
+use crate::transfer::Amount;
 use crate::{Runtime, join_all};
 
 /// How long it takes to compare all ranges if nothing needs repair.

@@ -11,7 +11,7 @@ use vnode::service::Service;
 use vnode_ring::{MemberStatus, PartitionId};
 
 use crate::Runtime;
-use crate::replication::transfer::{Kind, TransferKey};
+use crate::transfer::{Kind, TransferKey};
 
 /// The rows that this node stores for a partition that another node owns.
 #[derive(Clone)]

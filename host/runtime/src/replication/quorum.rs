@@ -41,7 +41,7 @@ mod request;
 mod shortfall;
 mod split;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod trace;
 mod write;
 
@@ -60,12 +60,14 @@ pub(crate) use self::duty::Duty;
 use self::failover::HandedOn;
 use self::fanout::Fanout;
 use self::in_flight::{InFlight, RequestId};
-pub(crate) use self::port::{Port, SendOptions};
+pub(crate) use self::port::Port;
 use self::read_repair::PendingReadRepair;
 use self::rejoin_window::RejoinWindow;
+pub(crate) use self::rejoin_window::is_returning;
 use self::request::{Purpose, QuorumRequest, ReplicaAnswer};
 pub(crate) use self::split::wait_for_parts;
 use crate::observe::counters::ReplicaRequests;
+use crate::peer::outbound::SendOptions;
 
 /// The usual number of replicas. Lists of up to this length need no heap allocation.
 const REPLICAS: usize = 3;

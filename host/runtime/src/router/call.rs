@@ -160,24 +160,21 @@ async fn dispatch(
             spec.name.to_ascii_lowercase()
         )));
     }
-    if runtime.router.is_draining() {
-        return Err(Failure::Draining);
-    }
-    if service.is_strong() {
-        call.options.check_strong()?;
-    }
+    let (route, consistency) = route::plan(
+        runtime,
+        &command_table,
+        (target, &words),
+        Some(&call.options),
+    )?;
     let running = Running {
         runtime,
         command_table: &command_table,
         traffic: &service.traffic,
         target,
         spec,
-        consistency: call
-            .options
-            .over(runtime.registry.consistency(&command_table, target))?,
+        consistency,
         call,
     };
-    let route = route::locate(runtime, &command_table, target, &words)?;
     hot_keys::offer_call(runtime, &command_table, (target, &words));
     if let Some(token) = call.token {
         Token::check(service, spec)?;
@@ -191,7 +188,7 @@ async fn dispatch(
             if command_table.may_wait(target) && call.recorder.is_none() =>
         {
             let run = |words| running.on_vnode((partition, hash), 0, words);
-            let keys = route::keys(&command_table, target, spec, &words);
+            let keys = command_table.keys(target, spec, &words);
             let tags = keys.map(|key| service.placement.hash_of(key)).collect();
             let waited = Box::pin(waiting::until_final(runtime, (tags, words), run, has_left));
             Ok(Reply::Whole(waited.await))

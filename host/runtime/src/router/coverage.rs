@@ -23,12 +23,12 @@ use vnode_ring::{Holder, NodeName, PartitionId, Role, View};
 use vnode_store::Acknowledge;
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
-use crate::client::slots;
 use crate::replication::{anti_entropy, replicas};
 use crate::router::aggregation::Aggregation;
 use crate::router::call::{self, Call};
 use crate::router::remote_coverage::{self, PageRpc, RemoteCoverage};
 use crate::router::reply::Reply;
+use crate::router::slots;
 use crate::router::{route, scan_cursor, trace};
 use crate::scheduler::blocking_pool::PageRequest;
 use crate::scheduler::inbox::{Inbox, Message};

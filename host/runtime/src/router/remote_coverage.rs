@@ -14,6 +14,7 @@ use vnode_cluster::wire::BODY_BYTES_MAX;
 use vnode_ring::{NodeName, PartitionId};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
+pub use crate::peer::rpc::payloads::PageRpc;
 use crate::peer::rpc::{Rpc, from_bytes, to_bytes};
 
 /// A vnode of another node.
@@ -40,23 +41,6 @@ impl RemoteCoverage {
             Err(error) => Err(Failure::Incomplete(error.to_string())),
         }
     }
-}
-
-/// A request for one page from a vnode of the called node.
-#[derive(Serialize, Deserialize)]
-pub struct PageRpc {
-    pub(crate) service: String,
-    pub(crate) partition: PartitionId,
-    pub(crate) cursor: Option<Vec<u8>>,
-    name: String,
-    args: Vec<Vec<u8>>,
-    request_id: u64,
-    range: PartitionId,
-    writes: bool,
-    now_ms: u64,
-    seed: u64,
-    /// The timeout in milliseconds, after which the caller no longer waits for the page.
-    within_ms: u64,
 }
 
 impl PageRpc {

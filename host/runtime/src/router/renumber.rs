@@ -7,152 +7,132 @@
 use std::collections::BTreeMap;
 
 use vnode::args::CommandArgs;
-use vnode::failure::Failure;
 use vnode::replica::checksum_matches;
 use vnode::request::{Held, Request, Work};
 use vnode_protocol::resp::catalog::GuestCommand;
-use vnode_ring::{Holder, PartitionId, RingSize, Split};
+use vnode_ring::{Holder, PartitionId, RingSize, Split, View};
 use vnode_store::{Batch, Changes};
 
-use crate::replication::quorum::wait_for_parts;
+use crate::Runtime;
 use crate::router::route::{self, Route};
-use crate::scheduler::executor::Executor;
+use crate::router::routes::Routes;
 
-impl Executor {
-    /// Whether the request's partition numbers belong to this executor's current ring. If the range
-    /// number does not, adopts the newest view and checks again.
-    pub(crate) fn is_numbered(&mut self, request: &Request) -> bool {
-        if !self.view.ring().size().contains(request.range) {
-            self.adopt_newest();
+/// What becomes of a request whose partition numbers belong to another ring.
+pub(crate) enum Renumbered {
+    /// The request has the numbers of the current ring, and must be routed again.
+    Whole(Box<Request>),
+    /// The request is answered once these parts are. They have no reply address yet.
+    Divided(Box<Request>, Vec<Box<Request>>),
+    /// The sender must retry.
+    Refused(Box<Request>),
+}
+
+/// Translates a request to the ring of `routes`.
+pub(crate) fn renumber(
+    runtime: &Runtime,
+    routes: &Routes,
+    mut request: Box<Request>,
+) -> Renumbered {
+    let size = routes.view().ring().size();
+    let range = match request.work {
+        Work::Command | Work::Look => {
+            range_of(runtime, routes, &request).filter(|range| size.contains(*range))
         }
-        let size = self.view.ring().size();
-        size.contains(request.range) && size.contains(request.partition)
+        Work::Once | Work::Claim | Work::Watch => Some(size.range_of(request.hash)),
+        Work::Each | Work::Merge | Work::Fetch => return divide(runtime, routes, request),
+        _ => None,
+    };
+    let Some(range) = range else {
+        return Renumbered::Refused(request);
+    };
+    (request.range, request.partition) = (range, range);
+    if request.work == Work::Look {
+        request.work = Work::Command;
     }
+    Renumbered::Whole(request)
+}
 
-    /// Reroutes or refuses a request whose partition numbers belong to another ring.
-    pub(crate) fn renumber(&mut self, request: Box<Request>) {
-        let size = self.view.ring().size();
-        match request.work {
-            Work::Command | Work::Look => self.route_again(request, size),
-            Work::Once | Work::Claim | Work::Watch => {
-                let range = size.range_of(request.hash);
-                self.submit(Box::new(Request {
-                    range,
-                    partition: range,
-                    ..*request
-                }));
-            }
-            Work::Each | Work::Merge | Work::Fetch => match self.split() {
-                Some(split) => self.divide(request, &split, size),
-                None => self.refuse_moving(request),
-            },
-            _ => self.refuse_moving(request),
+/// The mapping from the previous ring's partitions to the current ring's. It exists while requests
+/// may still use the old partition numbers.
+fn split(view: &View) -> Option<Split> {
+    let resize = view.map().resize()?;
+    resize.split().filter(|_| resize.to == view.ring().size())
+}
+
+/// The range of a command's keys.
+fn range_of(runtime: &Runtime, routes: &Routes, request: &Request) -> Option<PartitionId> {
+    let target = GuestCommand {
+        service: request.service.into(),
+        command: request.command.into(),
+    };
+    match route::locate(runtime, routes.commands(), target, &request.words) {
+        Ok(Route::One { partition, .. }) => Some(partition),
+        _ => None,
+    }
+}
+
+/// Splits a request for a partition of the previous ring among the new vnodes that received its
+/// rows.
+fn divide(runtime: &Runtime, routes: &Routes, request: Box<Request>) -> Renumbered {
+    let Some(split) = split(routes.view()) else {
+        return Renumbered::Refused(request);
+    };
+    let size = routes.view().ring().size();
+    let mut parts = match request.work {
+        Work::Each => range_of(runtime, routes, &request)
+            .map_or(Vec::new(), |range| vec![(range, request.words.clone())]),
+        Work::Merge => rows_by_range(&request.words, size),
+        _ => keys_by_range(&request.words, size),
+    };
+    let part = |of: Request, (range, words)| {
+        let partition = split.target_of_range(of.partition, range);
+        Box::new(Request {
+            range,
+            partition,
+            words,
+            ..of
+        })
+    };
+    match parts.len() {
+        1 => Renumbered::Whole(part(*request, parts.remove(0))),
+        2.. if request.work == Work::Merge => {
+            let parts = parts
+                .into_iter()
+                .map(|one| part(request.copy(), one))
+                .collect();
+            Renumbered::Divided(request, parts)
         }
+        // Only the answers to a merge can be combined.
+        _ => Renumbered::Refused(request),
     }
+}
 
-    fn refuse_moving(&mut self, request: Box<Request>) {
-        let partition = request.partition;
-        let failure = Failure::Moving { partition };
-        self.replies.fail(request.reply_to, &failure);
-    }
-
-    /// The mapping from the previous ring's partitions to the current ring's. It exists while
-    /// requests may still use the old partition numbers.
-    fn split(&self) -> Option<Split> {
-        let resize = self.view.map().resize()?;
-        let split = resize.split();
-        split.filter(|_| resize.to == self.view.ring().size())
-    }
-
-    /// Reroutes a command by its keys.
-    fn route_again(&mut self, mut request: Box<Request>, size: RingSize) {
-        match self.range_of(&request) {
-            Some(range) if size.contains(range) => {
-                (request.range, request.partition) = (range, range);
-                request.work = Work::Command;
-                self.submit(request);
-            }
-            _ => self.refuse_moving(request),
-        }
-    }
-
-    fn range_of(&self, request: &Request) -> Option<PartitionId> {
-        let target = GuestCommand {
-            service: request.service.into(),
-            command: request.command.into(),
-        };
-        let command_table = self.command_table();
-        match route::locate(&self.runtime, &command_table, target, &request.words) {
-            Ok(Route::One { partition, .. }) => Some(partition),
-            _ => None,
-        }
-    }
-
-    /// Splits a request for a partition of the previous ring among the new vnodes that received its
-    /// rows.
-    fn divide(&mut self, request: Box<Request>, split: &Split, size: RingSize) {
-        let mut parts = match request.work {
-            Work::Each => self
-                .range_of(&request)
-                .map_or(Vec::new(), |range| vec![(range, request.words.clone())]),
-            Work::Merge => rows_by_range(&request.words, size),
-            _ => keys_by_range(&request.words, size),
-        };
-        let source = request.partition;
-        let successor = |range| split.target_of_range(source, range);
-        let (Some((range, words)), rest) = (parts.pop(), parts) else {
-            return self.refuse_moving(request);
-        };
-        if rest.is_empty() {
-            return self.submit(Box::new(Request {
-                range,
-                partition: successor(range),
-                words,
-                ..*request
-            }));
-        }
-        if request.work != Work::Merge {
-            // The answers of several vnodes would have to be combined, so make the caller retry.
-            return self.refuse_moving(request);
-        }
-        let copy = request.copy();
-        let deadline = request.arrived + request.consistency.within();
-        let parts: Vec<_> = rest.into_iter().chain([(range, words)]).collect();
-        let addresses = wait_for_parts(self, request.reply_to, parts.len(), deadline);
-        for ((range, words), reply_to) in parts.into_iter().zip(addresses) {
-            self.submit(Box::new(Request {
-                range,
-                partition: successor(range),
-                words,
-                reply_to,
-                ..copy.copy()
-            }));
-        }
-    }
-
-    /// The vnodes that must receive a request that was created on the previous ring. Each is a
-    /// replica on the current ring, paired with the old partition that its rows came from.
-    pub(crate) fn resize_targets(&self, request: &Request) -> Vec<(Holder, PartitionId)> {
-        let size = self.view.ring().size();
-        let range = rows_by_range(&request.words, size);
-        let range = match request.work {
-            Work::Merge => range.first().map(|(range, _)| *range),
-            Work::Each => self.range_of(request),
-            _ => None,
-        };
-        let (Some(range), Some(split)) = (range, self.split()) else {
-            return Vec::new();
-        };
-        let holders = self.view.holders(range, request.consistency.n.into());
-        let sources = holders.iter().filter_map(|holder| {
-            let sources = split.sources(holder.partition);
-            let mut own = sources.into_iter();
-            let source =
-                own.find(|source| split.target_of_range(*source, range) == holder.partition)?;
-            Some((*holder, source))
-        });
-        sources.collect()
-    }
+/// The vnodes that must receive a request that was created on the previous ring. Each is a
+/// replica on the current ring, paired with the old partition that its rows came from.
+pub(crate) fn resize_targets(
+    runtime: &Runtime,
+    routes: &Routes,
+    request: &Request,
+) -> Vec<(Holder, PartitionId)> {
+    let size = routes.view().ring().size();
+    let range = rows_by_range(&request.words, size);
+    let range = match request.work {
+        Work::Merge => range.first().map(|(range, _)| *range),
+        Work::Each => range_of(runtime, routes, request),
+        _ => None,
+    };
+    let (Some(range), Some(split)) = (range, split(routes.view())) else {
+        return Vec::new();
+    };
+    let holders = routes.view().holders(range, request.consistency.n.into());
+    let sources = holders.iter().filter_map(|holder| {
+        let sources = split.sources(holder.partition);
+        let mut own = sources.into_iter();
+        let source =
+            own.find(|source| split.target_of_range(*source, range) == holder.partition)?;
+        Some((*holder, source))
+    });
+    sources.collect()
 }
 
 /// Splits the rows of a merge by their ranges on a ring of this size. The parts carry no checksum,

@@ -4,6 +4,7 @@
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::guest_version::GuestVersion;
+use vnode::request::Consistency;
 use vnode::seed;
 use vnode::service::Service;
 use vnode_protocol::descriptor::{CommandKind, CommandSpec};
@@ -13,6 +14,7 @@ use vnode_ring::{PartitionId, RingSize, is_private};
 
 use crate::Runtime;
 use crate::registry::command_table::CommandTable;
+use crate::router::options::RequestOptions;
 
 /// Where a command goes.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,6 +30,31 @@ pub enum Route {
     EachKey,
     /// To a set of vnodes that covers the ring.
     Coverage,
+}
+
+/// Checks that a client's command may run, and finds its route and its quorums. `options` are the
+/// client's overrides, if it can send any. The command's arity must have been checked.
+#[inline]
+pub(crate) fn plan(
+    runtime: &Runtime,
+    command_table: &CommandTable,
+    (target, words): (GuestCommand, &CommandArgs),
+    options: Option<&RequestOptions>,
+) -> Result<(Route, Consistency), Failure> {
+    if runtime.router.is_draining() {
+        return Err(Failure::Draining);
+    }
+    let mut consistency = runtime.registry.consistency(command_table, target);
+    if let Some(options) = options {
+        if runtime
+            .service_at(target.service)
+            .is_some_and(|service| service.is_strong())
+        {
+            options.check_strong()?;
+        }
+        consistency = options.over(consistency)?;
+    }
+    Ok((locate(runtime, command_table, target, words)?, consistency))
 }
 
 /// Finds where the command goes. Its arity must have been checked.
@@ -86,7 +113,7 @@ fn route_any(
     ) {
         return Ok(Route::Coverage);
     }
-    let keys = || keys(command_table, target, spec, words);
+    let keys = || command_table.keys(target, spec, words);
     let mut others = keys();
     let Some(first) = others.next() else {
         return match spec.kind {
@@ -114,22 +141,6 @@ fn route_any(
         }
     }
     Ok(Route::One { partition, hash })
-}
-
-/// All keys of a command: those at fixed argument positions, and those whose number is given by a
-/// count argument.
-#[inline]
-pub(crate) fn keys<'a>(
-    command_table: &CommandTable,
-    target: GuestCommand,
-    spec: &CommandSpec,
-    words: &'a CommandArgs,
-) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-    let word = |position| Some(words.get(position));
-    let positions = command_table
-        .details(target)
-        .key_positions(spec, words.len(), word);
-    positions.map(|position| words.get(position))
 }
 
 /// Rejects a key that is too long or is reserved for a guest's private row.

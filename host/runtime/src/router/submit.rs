@@ -1,4 +1,5 @@
-//! Hands one request to an executor from a task, and waits for its reply.
+//! Builds the request for a command. A task also hands it to an executor here, and waits for its
+//! reply.
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -21,6 +22,36 @@ pub(crate) struct Submission {
     pub(crate) words: CommandArgs,
     pub(crate) consistency: Consistency,
     pub(crate) is_traced: bool,
+}
+
+impl Submission {
+    /// The request, which arrived at this wall-clock time and instant. It is addressed to the first
+    /// replica of its range until it is routed.
+    #[inline]
+    pub(crate) fn into_request(
+        self,
+        (now_ms, arrived): (u64, Instant),
+        reply_to: ReplyTo,
+    ) -> Box<Request> {
+        Box::new(Request {
+            service: u16::try_from(self.service).unwrap_or(u16::MAX),
+            command: u16::try_from(self.command).unwrap_or(u16::MAX),
+            partition: self.range,
+            range: self.range,
+            hash: self.hash,
+            words: self.words,
+            now_ms,
+            id: self.id,
+            alone: false,
+            role: Role::Primary,
+            work: self.work,
+            consistency: self.consistency,
+            trace: self.is_traced.then(Box::default),
+            tries: 0,
+            arrived,
+            reply_to,
+        })
+    }
 }
 
 /// Submits a request and returns its reply, which may be an error. `writes` decides how a lost
@@ -46,24 +77,9 @@ pub(crate) async fn submit_on(
     let executor = executor.unwrap_or_else(of_vnode);
     let inbox = scheduler.inboxes().get(executor).ok_or(Failure::Draining)?;
     let within = submission.consistency.within();
-    inbox.send(Message::Request(Box::new(Request {
-        service: u16::try_from(submission.service).unwrap_or(u16::MAX),
-        command: u16::try_from(submission.command).unwrap_or(u16::MAX),
-        partition: submission.range,
-        range: submission.range,
-        hash: submission.hash,
-        words: submission.words,
-        now_ms: runtime.clock.now_ms(),
-        id: submission.id,
-        alone: false,
-        role: Role::Primary,
-        work: submission.work,
-        consistency: submission.consistency,
-        trace: submission.is_traced.then(Box::default),
-        tries: 0,
-        arrived: Instant::now(),
-        reply_to: ReplyTo::Task(reply_to),
-    })));
+    let reply_to = ReplyTo::Task(reply_to);
+    let request = submission.into_request((runtime.clock.now_ms(), Instant::now()), reply_to);
+    inbox.send(Message::Request(request));
     // Let the vnode's node time out first, since its error is more specific.
     match tokio::time::timeout(within + REPLY_GRACE, reply).await {
         Ok(Ok(reply)) => Ok(reply),

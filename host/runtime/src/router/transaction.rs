@@ -91,7 +91,7 @@ pub(super) fn plan(
         }
         let spec = table.spec(*target).ok_or_else(unknown)?;
         check(service, spec)?;
-        keys.extend(route::keys(table, *target, spec, words));
+        keys.extend(table.keys(*target, spec, words));
         specs.push(spec);
     }
     let mut first = None;

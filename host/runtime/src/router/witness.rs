@@ -5,38 +5,74 @@
 //! it skips the fetch and runs the command at once. Otherwise it ignores the digest.
 
 use vnode::request::{Request, Work};
+use vnode_cluster::FeatureLevel;
 use vnode_ring::{Holder, PartitionId};
 
-use crate::scheduler::executor::Executor;
+use crate::Runtime;
+use crate::router::routes::Routes;
 
 /// With more commands than this in flight to a peer, a write is forwarded without this node's
 /// digest. The peer then batches many writes into one fetch and one commit, which was about 12%
 /// faster in measurements.
 const PEER_BACKLOG_MAX: usize = 64;
 
-impl Executor {
-    /// The digest to forward with a command, if this node and `coordinator` make up its read
-    /// quorum.
-    pub(crate) fn witness_for(&self, request: &Request, coordinator: &Holder) -> Option<u64> {
-        let wanted = &request.consistency;
-        let suffices = wanted.read_quorum() == 2 && wanted.dw == 0;
-        let is_forwarded = coordinator.is_primary() && !self.view.is_here(coordinator);
-        if !(request.work == Work::Command && suffices && is_forwarded && self.sends_witnesses) {
-            return None;
-        }
-        if self.peer_backlog > PEER_BACKLOG_MAX && self.spec_of(request)?.writes() {
-            return None;
-        }
-        let mut holders = self.view.holders(request.range, wanted.n.into()).iter();
-        let own = holders.find(|holder| holder.is_primary() && self.view.is_here(holder))?;
-        self.peek_digest(request, own.partition)
+/// Decides whether one executor forwards digests.
+#[derive(Default)]
+pub(crate) struct Witnesses {
+    /// Whether all members accept a digest along with a forwarded command.
+    are_accepted: bool,
+    peer_backlog: usize,
+}
+
+impl Witnesses {
+    pub(crate) fn set_feature_level(&mut self, level: FeatureLevel) {
+        self.are_accepted = level >= FeatureLevel::V2;
     }
 
-    /// A local vnode's digest of a command's key, if it is available without waiting.
-    pub(crate) fn peek_digest(&self, request: &Request, partition: PartitionId) -> Option<u64> {
-        self.spec_of(request).filter(|spec| spec.looks())?;
-        let scheduler = &self.runtime.scheduler;
-        let cell = scheduler.cell(request.service.into(), partition);
-        scheduler.cells().lock(cell)?.peek_digest(request)
+    /// The recent peak of commands in flight between this node and a peer.
+    pub(crate) fn peer_backlog(&self) -> usize {
+        self.peer_backlog
     }
+
+    pub(crate) fn note_backlog(&mut self, commands: usize) {
+        self.peer_backlog = self.peer_backlog.max(commands);
+    }
+
+    /// Lets the backlog decay slowly, since one pass sees only a small part of a busy peer's real
+    /// backlog.
+    pub(crate) fn end_pass(&mut self) {
+        self.peer_backlog = self.peer_backlog * 7 / 8;
+    }
+
+    /// The digest to forward with a command, if this node and the remote `coordinator` make up its
+    /// read quorum.
+    pub(crate) fn of(
+        &self,
+        (runtime, routes): (&Runtime, &Routes),
+        request: &Request,
+        coordinator: &Holder,
+    ) -> Option<u64> {
+        let (wanted, view) = (&request.consistency, routes.view());
+        let suffices = wanted.read_quorum() == 2 && wanted.dw == 0 && coordinator.is_primary();
+        if !(request.work == Work::Command && suffices && self.are_accepted) {
+            return None;
+        }
+        if self.peer_backlog > PEER_BACKLOG_MAX && routes.spec_of(request)?.writes() {
+            return None;
+        }
+        let mut holders = view.holders(request.range, wanted.n.into()).iter();
+        let own = holders.find(|holder| holder.is_primary() && view.is_here(holder))?;
+        peek_digest((runtime, routes), request, own.partition)
+    }
+}
+
+/// A local vnode's digest of a command's key, if it is available without waiting.
+pub(crate) fn peek_digest(
+    (runtime, routes): (&Runtime, &Routes),
+    request: &Request,
+    partition: PartitionId,
+) -> Option<u64> {
+    routes.spec_of(request).filter(|spec| spec.looks())?;
+    let cell = runtime.scheduler.cell(request.service.into(), partition);
+    runtime.scheduler.cells().lock(cell)?.peek_digest(request)
 }

@@ -11,10 +11,10 @@ use vnode_cluster::stream::PeerStream;
 use vnode_ring::NodeName;
 
 use crate::client::Moving;
+use crate::executor::Executor;
 use crate::peer::inbound::Arriving;
 use crate::peer::net::Detached;
 use crate::scheduler::blocking_pool::PageRequest;
-use crate::scheduler::executor::Executor;
 use crate::scheduler::load::Load;
 
 /// A message to an executor, from another executor or from the control runtime.
@@ -208,17 +208,30 @@ pub(crate) enum Waiter {
 /// Replies for another executor's clients and links: RESP3 values in one buffer.
 #[derive(Default)]
 pub struct ReplyBatch {
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) entries: Vec<(Waiter, usize)>,
+    bytes: Vec<u8>,
+    /// Who waits for each reply, and where it ends in `bytes`.
+    entries: Vec<(Waiter, usize)>,
 }
 
 impl ReplyBatch {
-    /// Creates an empty batch with enough capacity for the contents of `self`.
-    pub(crate) fn alike(&self) -> ReplyBatch {
-        ReplyBatch {
+    /// Removes the replies, if there are any. Keeps enough capacity for as many again.
+    pub(crate) fn take(&mut self) -> Option<ReplyBatch> {
+        if self.entries.is_empty() {
+            return None;
+        }
+        let next = ReplyBatch {
             bytes: Vec::with_capacity(self.bytes.len()),
             entries: Vec::with_capacity(self.entries.len()),
-        }
+        };
+        Some(std::mem::replace(self, next))
+    }
+
+    pub(crate) fn replies(&self) -> impl Iterator<Item = (Waiter, &[u8])> {
+        let mut start = 0;
+        self.entries.iter().map(move |&(waiter, end)| {
+            let reply = std::mem::replace(&mut start, end)..end;
+            (waiter, self.bytes.get(reply).unwrap_or_default())
+        })
     }
 
     pub(crate) fn push(&mut self, waiter: Waiter, reply: &[u8]) {

@@ -23,7 +23,7 @@ const SIMULATED_LOAD: Duration = Duration::from_millis(1);
     clippy::disallowed_methods,
     reason = "the simulator never spawns a thread"
 )]
-pub(super) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), load: Load) {
+pub(crate) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), load: Load) {
     let runtime = Arc::clone(runtime);
     let run = move || {
         load.run();

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use vnode_ring::{NodeName, PartitionId};
 
-use crate::replication::transfer::Kind;
+use crate::transfer::Kind;
 
 /// A sender's request to acquire, renew or release a transfer permit at the receiver.
 #[derive(Serialize, Deserialize)]

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use vnode::failure::Failure;
-use vnode::request::{Entrusted, LinkEnd, ReplyTo, Request};
+use vnode::request::{LinkEnd, ReplyTo, Request};
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_replica::Alias;
 use vnode_ring::{Holder, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
-use super::Replicator;
+use super::{Replicator, SendOptions};
 
-/// The interface through which a [`Replicator`] uses the rest of the node. The executor implements
-/// it.
+/// The interface through which a [`Replicator`] uses the rest of the node. The executor's
+/// dispatcher implements it.
 ///
 /// Methods that take `&self` are queries. Methods that take `&mut self` have immediate side
 /// effects, and may call back into the replicator before they return.
@@ -87,7 +87,7 @@ pub(crate) trait Port {
     fn reply(&mut self, to: ReplyTo, reply: &[u8]);
 
     /// Delivers a reply once a local commit is durable, or an error if it never will be.
-    fn reply_when_durable(&mut self, commit: Commit, on_disk: bool, to: ReplyTo, reply: Vec<u8>);
+    fn reply_when_durable(&mut self, commit: Commit, on_disk: bool, to: ReplyTo, reply: &[u8]);
 
     /// Queues an error behind the replies that local vnodes have already produced.
     fn queue_failure(&mut self, to: ReplyTo, failure: &Failure);
@@ -101,15 +101,4 @@ pub(crate) trait Port {
 
     /// Counts rows that read repair sends to a replica.
     fn count_repaired(&mut self, rows: usize);
-}
-
-/// How a request is sent to another node. Ignored for a local vnode.
-#[derive(Default)]
-pub(crate) struct SendOptions {
-    /// Whether the remote node may delay its response for batching, because no client waits for it.
-    pub(crate) patient: bool,
-    /// This node's digest of the command's key, which may save the remote node a quorum read.
-    pub(crate) witness: Option<u64>,
-    /// Replies that the remote node sends to its own clients once it has applied the request.
-    pub(crate) delegated: Vec<Entrusted>,
 }

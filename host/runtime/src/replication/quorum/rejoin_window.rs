@@ -13,8 +13,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_ring::{NodeName, PartitionId, View};
 
-use crate::replication::handover::is_returning;
-
 /// For this long after a member comes back up, each write does a quorum read first. This leaves
 /// time for hinted handoff, which may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
@@ -57,4 +55,10 @@ impl RejoinWindow {
                 node.is_some_and(|node| self.0.contains_key(node))
             })
     }
+}
+
+/// Whether other replicas may have coordinated this node's ranges while it was down. `view` is the
+/// node's view at startup.
+pub(crate) fn is_returning(view: &View) -> bool {
+    view.nodes().len() > 1 && view.ring().owners().contains(view.me())
 }

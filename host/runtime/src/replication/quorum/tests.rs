@@ -313,8 +313,8 @@ impl Port for TestPort {
         }
     }
 
-    fn reply_when_durable(&mut self, _: Commit, _: bool, to: ReplyTo, reply: Vec<u8>) {
-        self.parked.push((to, reply));
+    fn reply_when_durable(&mut self, _: Commit, _: bool, to: ReplyTo, reply: &[u8]) {
+        self.parked.push((to, reply.to_vec()));
     }
 
     fn queue_failure(&mut self, to: ReplyTo, failure: &Failure) {
@@ -355,7 +355,7 @@ fn spec(name: &str, kind: CommandKind) -> CommandSpec {
 }
 
 /// Builds a cluster map with 8 partitions and no pending changes.
-fn cluster(nodes: u64) -> ClusterMap {
+pub(crate) fn cluster(nodes: u64) -> ClusterMap {
     let name = |number| NodeName::new(&format!("node{number}@test")).unwrap();
     let guest = GuestCard {
         version: String::new(),

@@ -148,7 +148,7 @@ impl Replicator {
             match port.durability(commit, on_disk) {
                 Verdict::Now => port.reply(to, &answer),
                 Verdict::Wait | Verdict::Failed => {
-                    port.reply_when_durable(commit, on_disk, to, answer.into_owned());
+                    port.reply_when_durable(commit, on_disk, to, &answer);
                 }
             }
         }

@@ -156,7 +156,7 @@ impl VnodeTable {
                 .services()
                 .map(|service| service * usize::from(ring.size.get()));
             let mut cells = firsts.filter_map(|at| self.lock(VnodeTable::number_of(number, at)));
-            cells.any(|cell| cell.closed).then_some(ring.size)
+            cells.any(|cell| cell.is_closed()).then_some(ring.size)
         })
     }
 
@@ -233,22 +233,21 @@ impl VnodeTable {
 
     /// Whether a cell has no vnode at all, not even one that a thread has taken.
     pub fn is_vacant(&self, number: usize) -> bool {
-        self.lock(number).is_none_or(|cell| !cell.placed)
+        self.lock(number)
+            .is_none_or(|cell| cell.location.is_empty())
     }
 
     /// Permanently removes a vnode from its cell, if it is there.
     pub fn remove(&self, number: usize) -> Option<Box<Vnode>> {
         let mut cell = self.lock(number)?;
-        let vnode = cell.take_away()?;
-        cell.placed = false;
-        cell.figures = Figures::default();
+        let vnode = cell.location.remove()?;
+        cell.snapshot.clear_figures();
         Some(vnode)
     }
 
     /// Puts a new vnode in its cell.
     pub fn place(&self, number: usize, vnode: Vnode) {
         if let Some(mut cell) = self.lock(number) {
-            cell.placed = true;
             cell.put_back(Box::new(vnode));
         }
     }
@@ -263,9 +262,9 @@ impl VnodeTable {
             Some(CellView {
                 service,
                 partition,
-                figures: cell.figures.clone(),
+                figures: cell.figures().clone(),
                 mailbox: cell.mailbox.len(),
-                lent: cell.lent,
+                lent: cell.location.is_on_pool(),
                 owned: cell.is_owned(),
             })
         })
@@ -275,8 +274,8 @@ impl VnodeTable {
     pub fn idle(&self) -> bool {
         let mut cells = self.numbers().filter_map(|number| self.lock(number));
         cells.all(|cell| {
-            let here = cell.vnode.is_some() || !cell.placed;
-            here && cell.mailbox.is_empty() && cell.pages.is_empty()
+            let here = !cell.is_taken() || cell.location.is_empty();
+            here && cell.mailbox.is_empty()
         })
     }
 
@@ -289,7 +288,7 @@ impl VnodeTable {
         let Some(mut cell) = cell.filter(|cell| cell.has_unannounced_owner()) else {
             return true;
         };
-        let Some(vnode) = cell.take_away() else {
+        let Some(vnode) = cell.location.take() else {
             return false;
         };
         let owner = cell.unannounced_owner.take();
@@ -309,7 +308,7 @@ impl VnodeTable {
     /// Runs `act` on a vnode, bypassing its mailbox, if the vnode is in its cell. The caller must
     /// wake the cell afterwards.
     pub fn with<T>(&self, number: usize, act: impl FnOnce(&mut Vnode) -> T) -> Option<T> {
-        let vnode = self.lock(number)?.take_away()?;
+        let vnode = self.lock(number)?.location.take()?;
         Some(self.lend(number, vnode, act))
     }
 
@@ -321,7 +320,7 @@ impl VnodeTable {
         act: impl FnOnce(&mut Vnode) -> T,
     ) -> Option<T> {
         let cell = self.lock(number).filter(|cell| !cell.is_reserved());
-        let vnode = cell.and_then(|mut cell| cell.take_away())?;
+        let vnode = cell.and_then(|mut cell| cell.location.take())?;
         Some(self.lend(number, vnode, act))
     }
 
@@ -341,7 +340,7 @@ impl VnodeTable {
     /// Permanently takes a vnode from its cell, if it is there, and terminates its guest with
     /// `reason`.
     pub(crate) fn terminate(&self, number: usize, reason: &str, budget: Duration) {
-        let vnode = self.lock(number).and_then(|mut cell| cell.vnode.take());
+        let vnode = self.lock(number).and_then(|mut cell| cell.location.take());
         if let Some(mut vnode) = vnode {
             vnode.terminate(reason, budget);
         }
@@ -357,6 +356,7 @@ impl VnodeTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scheduler::cell::Location;
 
     #[test]
     fn finishing_a_handoff_fails_while_the_vnode_is_in_use_unless_the_node_regained_ownership() {
@@ -367,9 +367,7 @@ mod tests {
         let finish = || cells.finish_handoff(number, Duration::ZERO);
         cells.lock(number).unwrap().set_new_owner(&owner);
         assert!(finish(), "a vacant cell has no guest to notify");
-        // Simulate a vnode that is running on some thread: the cell is marked as placed, but is
-        // empty.
-        cells.lock(number).unwrap().placed = true;
+        cells.lock(number).unwrap().location = Location::TAKEN;
         cells.lock(number).unwrap().set_new_owner(&owner);
         assert!(!finish());
         assert!(!finish(), "a failed attempt keeps the new owner");
@@ -412,7 +410,7 @@ mod tests {
         let cells = VnodeTable::new(1, first);
         assert!(cells.open(first.next_generation(16).unwrap()));
         assert!(cells.idle(), "cells without vnodes must be idle");
-        cells.lock(0).unwrap().placed = true;
+        cells.lock(0).unwrap().location = Location::TAKEN;
         assert!(!cells.idle(), "a taken vnode must not count as idle");
     }
 

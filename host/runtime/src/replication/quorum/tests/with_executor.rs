@@ -7,12 +7,12 @@ use vnode_ring::PartitionId;
 use vnode_store::Commit;
 
 use super::TestPort;
+use crate::executor::fixture::{TestNode, WITHIN, not_found};
 use crate::replication::quorum::catch_up::{self, CatchUp};
 use crate::replication::quorum::read::{self, Read};
 use crate::replication::quorum::request::{AnswerBytes, Purpose};
-use crate::replication::quorum::{Replicator, in_flight, start_uncounted};
+use crate::replication::quorum::{Port, Replicator, in_flight, start_uncounted};
 use crate::scheduler::cell::tests::request;
-use crate::scheduler::executor::fixture::{TestNode, WITHIN, not_found};
 
 /// A write whose reply is delegated to replica 1.
 fn delegated_write() -> Written {
@@ -41,16 +41,17 @@ fn rerouting_a_replica_write_cancels_the_client_replies_delegated_to_that_replic
     for partition in [0, 100] {
         let is_left = node.inspect(0, move |executor| {
             let purpose = Purpose::Write(delegated_write());
-            let id = start_uncounted(executor, Instant::now() + WITHIN, purpose);
+            let id = start_uncounted(executor.dispatcher(), Instant::now() + WITHIN, purpose);
             let partition = PartitionId::from_id(partition);
+            let reply_to = executor.dispatcher().replicator().address(id, 1);
             executor.submit(Box::new(Request {
                 work: Work::Merge,
                 partition,
                 range: partition,
-                reply_to: executor.replicator.address(id, 1),
+                reply_to,
                 ..*request(2)
             }));
-            let ended = in_flight(executor)
+            let ended = in_flight(executor.dispatcher())
                 .take_purpose(id)
                 .expect("request should be in flight");
             matches!(ended, Purpose::Write(written) if written.replies.are_left())
@@ -81,9 +82,9 @@ fn command_fails_if_a_replicas_object_cannot_be_merged() {
             answers: vec![AnswerBytes::from_slice(b"+\x01\0\0\0?")],
             earlier_digests: None,
         };
-        let id = start_uncounted(executor, Instant::now(), Purpose::Read(read));
-        read::run_commands(executor, id);
-        in_flight(executor).remove(id);
+        let id = start_uncounted(executor.dispatcher(), Instant::now(), Purpose::Read(read));
+        read::run_commands(executor.dispatcher(), id);
+        in_flight(executor.dispatcher()).remove(id);
     });
     let answer = answer.blocking_recv().expect("receive the reply");
     assert!(answer.starts_with(b"-ERR "), "{}", answer.escape_ascii());
@@ -107,7 +108,9 @@ fn command_fails_over_if_the_local_store_refuses_rows_fetched_from_other_replica
     assert!(first.queued.is_empty());
 
     let forwarded = first.take_sent(1).request;
-    second.inspect(0, |executor| Replicator::on_command(executor, forwarded));
+    second.inspect(0, |executor| {
+        Replicator::on_command(executor.dispatcher(), forwarded)
+    });
     assert_eq!(
         answer.blocking_recv().expect("receive the reply"),
         b":1\r\n"

@@ -14,14 +14,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use vnode_ring::{NodeName, View};
 
-use super::lineage;
-use super::quorum::Duty;
-use super::state::peers_up;
+use super::delivery::Delivery;
+use super::{Executor, query_executors};
+pub use crate::peer::rpc::payloads::Stage;
 use crate::peer::rpc::{self, Rpc};
+use crate::replication::lineage;
+use crate::replication::quorum::{Duty, is_returning};
+use crate::replication::state::peers_up;
 use crate::{Runtime, join_all};
 
 /// Upper limit on how long a restarted node delays commands during one attempt to resume
@@ -33,19 +35,6 @@ const HOLD_POLL: Duration = Duration::from_millis(2);
 const RESUME_POLL: Duration = Duration::from_millis(50);
 /// How long this node waits for its data links to open before it reports ready without them.
 const LINKS_WITHIN: Duration = Duration::from_secs(10);
-
-/// The handover stage that a node announces to its peers. Variant order is wire format.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub enum Stage {
-    /// The sender has restarted. The peer responds with true once it has links to the sender and
-    /// the sender's substitutes have answered all of the peer's commands.
-    Returned,
-    /// The sender is about to stop, so the peer must delay new commands for it. The peer responds
-    /// with true once its earlier commands are answered.
-    Stopping,
-    /// The sender has stopped coordinating, so the peer must route around it.
-    Stopped,
-}
 
 /// The progress of this node's own handover.
 pub struct Handover {
@@ -104,12 +93,6 @@ impl Handover {
             false => Duty::Returning,
         }
     }
-}
-
-/// Whether other replicas may have coordinated this node's ranges while it was down. `view` is the
-/// node's view at startup.
-pub(crate) fn is_returning(view: &View) -> bool {
-    view.nodes().len() > 1 && view.ring().owners().contains(view.me())
 }
 
 /// How long a handover may delay commands. The limit is a third of the request timeout, so that the
@@ -191,8 +174,9 @@ pub async fn check_links(runtime: Arc<Runtime>) {
 async fn await_own_links(runtime: &Runtime) {
     let is_done = async |peer: &NodeName| {
         let name = peer.clone();
-        let scheduler = &runtime.scheduler;
-        let open = scheduler.query_executors(move |executor| executor.outbound.connect(&name));
+        let open = query_executors(runtime, move |executor| {
+            executor.dispatcher.delivery_mut().outbound.connect(&name)
+        });
         !open.await.contains(&false) || lineage::is_quarantined(runtime, peer).await == Ok(true)
     };
     loop {
@@ -220,20 +204,19 @@ async fn peers_let_resume(runtime: &Runtime) -> bool {
 }
 
 async fn await_forwarded(runtime: &Runtime) {
-    let scheduler = &runtime.scheduler;
-    while scheduler
-        .query_executors(|executor| executor.replicator.has_detours(executor.view.me()))
-        .await
-        .contains(&true)
-    {
+    let has_detours = |executor: &mut Executor| {
+        let replicator = &executor.dispatcher.delivery().replicator;
+        replicator.has_detours(executor.routes().view().me())
+    };
+    while query_executors(runtime, has_detours).await.contains(&true) {
         sleep(HOLD_POLL).await;
     }
 }
 
 async fn set_duty(runtime: &Runtime, duty: Duty) {
-    let done = runtime.scheduler.query_executors(move |executor| {
-        executor.replicator.set_duty(duty);
-        executor.retry_held();
+    let done = query_executors(runtime, move |executor| {
+        executor.dispatcher.delivery_mut().replicator.set_duty(duty);
+        executor.dispatcher.retry_deferred();
     });
     done.await;
 }
@@ -270,20 +253,23 @@ async fn announce_stage(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Res
 pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
     // The peer may hang at any stage, so its announcement expires after a timeout.
     let until = Instant::now() + 2 * hold_for(runtime);
-    let answers = runtime
-        .scheduler
-        .query_executors(move |executor| match stage {
+    let answers = query_executors(runtime, move |executor| {
+        let Delivery {
+            outbound,
+            replicator,
+            ..
+        } = executor.dispatcher.delivery_mut();
+        match stage {
             // A quarantined node opens no links and coordinates nothing.
             Stage::Returned if executor.runtime.replica_state.is_quarantined() => true,
-            Stage::Returned => {
-                executor.outbound.connect(&peer) && !executor.replicator.has_detours(&peer)
-            }
-            Stage::Stopping => executor.outbound.mark_stopping(&peer, until),
+            Stage::Returned => outbound.connect(&peer) && !replicator.has_detours(&peer),
+            Stage::Stopping => outbound.mark_stopping(&peer, until),
             Stage::Stopped => {
-                executor.outbound.mark_stopped(&peer, until);
-                executor.retry_held();
+                outbound.mark_stopped(&peer, until);
+                executor.dispatcher.retry_deferred();
                 true
             }
-        });
+        }
+    });
     !answers.await.contains(&false)
 }

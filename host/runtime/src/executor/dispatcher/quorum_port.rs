@@ -9,24 +9,27 @@ use vnode_replica::Alias;
 use vnode_ring::{Holder, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
-use super::{Executor, Parked};
-use crate::replication::quorum::{Port, Replicator, SendOptions};
+use super::Dispatcher;
+use crate::executor::parked::Condition;
+use crate::peer::outbound::SendOptions;
+use crate::replication::quorum::{Port, Replicator};
+use crate::router::{renumber, witness};
 
-impl Port for Executor {
+impl Port for Dispatcher {
     fn replicator(&self) -> &Replicator {
-        &self.replicator
+        &self.delivery.replicator
     }
 
     fn replicator_mut(&mut self) -> &mut Replicator {
-        &mut self.replicator
+        &mut self.delivery.replicator
     }
 
     fn view(&self) -> &Arc<View> {
-        &self.view
+        self.routes.view()
     }
 
     fn command_spec(&self, request: &Request) -> Option<&CommandSpec> {
-        self.spec_of(request)
+        self.routes.spec_of(request)
     }
 
     fn replica_count(&self, service: u16) -> u16 {
@@ -50,19 +53,19 @@ impl Port for Executor {
     }
 
     fn local_digest(&self, request: &Request) -> Option<u64> {
-        self.peek_digest(request, request.partition)
+        witness::peek_digest((&self.runtime, &self.routes), request, request.partition)
     }
 
     fn is_link_broken(&self, holder: &Holder) -> bool {
-        self.outbound.is_broken(holder.node.into())
+        self.delivery.outbound.is_broken(holder.node.into())
     }
 
     fn is_stopping(&self, holder: &Holder) -> bool {
-        self.outbound.is_stopping(holder.node.into())
+        self.delivery.outbound.is_stopping(holder.node.into())
     }
 
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
-        self.inbound.end_at(holder.node.into(), link)
+        self.delivery.inbound.end_at(holder.node.into(), link)
     }
 
     fn is_store_read_only(&self) -> bool {
@@ -70,11 +73,11 @@ impl Port for Executor {
     }
 
     fn durability(&self, commit: Commit, on_disk: bool) -> Verdict {
-        self.acknowledge.verdict_for(commit, on_disk)
+        self.parked.acknowledge().verdict_for(commit, on_disk)
     }
 
     fn replicas_after_resize(&self, request: &Request) -> Vec<(Holder, PartitionId)> {
-        self.resize_targets(request)
+        renumber::resize_targets(&self.runtime, &self.routes, request)
     }
 
     fn fits_ring(&mut self, request: &Request) -> bool {
@@ -86,7 +89,7 @@ impl Port for Executor {
     }
 
     fn send(&mut self, holder: &Holder, request: Box<Request>, options: &SendOptions) {
-        self.send_with(holder, request, options);
+        self.send_to(holder.node, request, options);
     }
 
     fn send_after_resize(&mut self, request: Box<Request>) {
@@ -98,25 +101,24 @@ impl Port for Executor {
     }
 
     fn hold(&mut self, request: Box<Request>) {
-        self.hold_until_retried(request);
+        self.defer(request, 0);
     }
 
     fn reply(&mut self, to: ReplyTo, reply: &[u8]) {
-        self.deliver(to, reply);
+        self.delivery.deliver(to, reply);
     }
 
-    fn reply_when_durable(&mut self, commit: Commit, on_disk: bool, to: ReplyTo, reply: Vec<u8>) {
-        self.parked.push_back(Parked {
+    fn reply_when_durable(&mut self, commit: Commit, on_disk: bool, to: ReplyTo, reply: &[u8]) {
+        let condition = Condition {
             after: commit,
             on_disk,
             is_seen: false,
-            to,
-            reply,
-        });
+        };
+        self.parked.push(condition, to, reply);
     }
 
     fn queue_failure(&mut self, to: ReplyTo, failure: &Failure) {
-        self.replies.fail(to, failure);
+        self.fail(to, failure);
     }
 
     fn time_out(&mut self, request: Box<Request>) {
@@ -124,7 +126,7 @@ impl Port for Executor {
     }
 
     fn skip_reply(&mut self, link: u64) {
-        self.inbound.skip_reply(link);
+        self.delivery.inbound.skip_reply(link);
     }
 
     fn count_repaired(&mut self, rows: usize) {

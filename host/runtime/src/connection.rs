@@ -5,7 +5,10 @@
 //! many commands are in flight or too many replies are unsent. The task that reads requests is in
 //! `client`.
 
+pub(crate) mod key_order;
+pub(crate) mod login;
 mod pipeline;
+mod reword;
 mod state;
 mod tally;
 mod timings;
@@ -13,7 +16,6 @@ mod timings;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use slab::Slab;
 use tokio::time::Instant;
@@ -22,18 +24,17 @@ use vnode_cluster::stream::PeerStream;
 use vnode_protocol::resp::session::Session;
 
 use crate::Runtime;
-use crate::client::cluster_client;
-use crate::client::connection::state::State;
-use crate::client::connection::tally::Tally;
+use crate::connection::state::State;
+use crate::connection::tally::Tally;
 use crate::peer::net::OwnedWriteHalf;
 use crate::scheduler::inbox::Inbox;
-use crate::scheduler::signal::Signal;
+use crate::signal::Signal;
 
-pub(crate) use crate::client::connection::state::Pending;
+pub(crate) use crate::connection::reword::reword;
+pub(crate) use crate::connection::state::Pending;
 
-/// How long a reply may wait for the other replies of its batch, which saves socket writes. An idle
-/// executor polls at this interval, so the actual wait can be twice as long.
-pub(crate) const HOLD: Duration = Duration::from_millis(2);
+/// Maximum size of one socket read.
+const READ_BYTES: usize = 64 * 1024;
 
 /// The state shared by a connection's task and its executor.
 pub(crate) struct Connection {
@@ -133,7 +134,8 @@ impl Connection {
 pub struct Connections {
     runtime: Arc<Runtime>,
     inbox: Arc<Inbox>,
-    pub(crate) index: usize,
+    /// All clients read through this buffer, so an idle client needs none of its own.
+    read_buffer: Vec<u8>,
     live: Slab<Rc<Connection>>,
     dirty: Vec<Rc<Connection>>,
     tally: Tally,
@@ -150,7 +152,7 @@ impl Connections {
             tally: Tally::new(index),
             runtime,
             inbox,
-            index,
+            read_buffer: vec![0; READ_BYTES],
             live: Slab::new(),
             dirty: Vec::new(),
             opened: 0,
@@ -183,6 +185,10 @@ impl Connections {
         connection
     }
 
+    pub(crate) fn read_buffer(&mut self) -> &mut [u8] {
+        &mut self.read_buffer
+    }
+
     pub(crate) fn forget(&mut self, connection: &Connection) {
         if self.get(connection.id).is_some() {
             self.live.remove((connection.id & 0xffff_ffff) as usize);
@@ -204,7 +210,7 @@ impl Connections {
         if state.dead {
             return;
         }
-        let reworded = cluster_client::reword(&self.runtime, &state.session, reply);
+        let reworded = reword(&self.runtime, &state.session, reply);
         let reply = reworded.as_deref().unwrap_or(reply);
         let Some((target, ended)) = state.fulfil(seq, reply) else {
             return;

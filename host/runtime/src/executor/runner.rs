@@ -10,17 +10,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vnode::call::{BatchMember, run_together};
-use vnode::request::Work as RequestWork;
+use vnode::request::{Replies, Work as RequestWork};
 use vnode::service::CommandStats;
-use vnode::{Ran, Vnode, refuse_late};
-use vnode_store::Ahead;
+use vnode::{Call, Ran, Vnode, refuse_late};
 
+use super::dispatcher::Dispatcher;
+use super::pool::{BlockingPool, PoolJob};
 use crate::Runtime;
-use crate::scheduler::blocking_pool::{PoolJob, Work};
-use crate::scheduler::cell::{CellJob, VnodeTable};
-use crate::scheduler::executor::{Executor, INLINE_BUDGET};
+use crate::scheduler::blocking_pool::Work;
+use crate::scheduler::cell::CellJob;
 use crate::scheduler::row_loads;
 
+/// How long a guest call may block an executor. A command that needs more is rerun on the blocking
+/// pool.
+const INLINE_BUDGET: Duration = Duration::from_millis(20);
 /// Maximum vnodes in one guest call.
 const MEMBERS_MAX: usize = 16;
 /// Limits on how long one vnode keeps an executor. After this many commands, or after `TURN_FOR`,
@@ -31,53 +34,57 @@ const TURN_FOR: Duration = Duration::from_millis(1);
 /// its remaining commands.
 const TURN_BYTES_MAX: usize = 64 * 1024;
 
-impl Executor {
+/// Runs vnodes on one executor.
+pub(super) struct Runner {
+    runtime: Arc<Runtime>,
+    /// The executor's index.
+    index: usize,
+    call: Call,
+    /// The vnodes that have commands in the current guest call.
+    members: Vec<BatchMember>,
+    pool: BlockingPool,
+}
+
+impl Runner {
+    pub(super) fn new(runtime: Arc<Runtime>, index: usize, pool: BlockingPool) -> Runner {
+        Runner {
+            runtime,
+            index,
+            call: Call::default(),
+            members: Vec::new(),
+            pool,
+        }
+    }
+
     /// Runs each currently scheduled vnode once.
-    pub(super) fn run_due(&mut self, runtime: &Arc<Runtime>, now: Instant) {
-        for _ in 0..self.due.len() {
-            let Some(number) = self.due.pop_front() else {
-                break;
-            };
-            self.look_ahead(runtime.scheduler.cells());
-            if let Some(member) = self.take(runtime, number, now) {
-                self.run_member(runtime, member, now);
+    pub(super) fn run_due(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
+        for _ in 0..dispatcher.queue().len() {
+            if let Some(member) = self.take_next(dispatcher, now) {
+                self.run_member(dispatcher, member, now);
             }
         }
-        self.run_call(runtime);
+        self.run_call(dispatcher);
     }
 
-    /// Prefetches the rows that the next vnodes need, while the current one runs.
-    fn look_ahead(&mut self, cells: &VnodeTable) {
-        for (nth, ahead) in [(0, Ahead::Near), (1, Ahead::Far)] {
-            if let Some(number) = self.due.get(nth)
-                && let Some(staged) = self.staged.of(*number, cells)
-                && let Some(cell) = cells.lock(*number)
-            {
-                cell.expect(&staged.commands, ahead);
-            }
-        }
-    }
-
-    /// Moves a vnode's staged commands to its mailbox, and then acquires the vnode together with
-    /// its queued commands. Returns `None` if the vnode cannot run here now, for example because
-    /// another thread holds it.
-    fn take(&mut self, runtime: &Arc<Runtime>, number: usize, now: Instant) -> Option<BatchMember> {
-        let mailbox_max = runtime.limits.mailbox_commands_max;
-        let staged = self.staged.of(number, runtime.scheduler.cells())?;
-        let mut cell = runtime.scheduler.cells().lock(number)?;
-        staged.scheduled = false;
-        let rejected = cell.enqueue_commands(&mut staged.commands, mailbox_max);
+    /// Moves the next vnode's staged commands to its mailbox, and then acquires the vnode together
+    /// with its queued commands. Returns `None` if the vnode cannot run here now, for example
+    /// because another thread holds it.
+    fn take_next(&self, dispatcher: &mut Dispatcher, now: Instant) -> Option<BatchMember> {
+        let cells = self.runtime.scheduler.cells();
+        let (number, staged) = dispatcher.queue().pop(cells)?;
+        let mut cell = cells.lock(number)?;
+        let rejected = cell.enqueue_commands(staged, self.runtime.limits.mailbox_commands_max);
         let late = cell.take_late(now);
         let taken = cell.take();
         drop(cell);
         for request in late {
-            self.refuse_late(request);
+            dispatcher.refuse_late(request);
         }
         for request in rejected.too_many {
-            self.refuse(request, mailbox_max);
+            dispatcher.refuse_busy(request);
         }
         for request in rejected.elsewhere {
-            self.reroute(request);
+            dispatcher.reroute(request);
         }
         match taken? {
             (vnode, CellJob::Run { commands, checked }) => {
@@ -87,83 +94,88 @@ impl Executor {
                     mailbox: commands,
                     ran: Ran::All,
                 };
-                self.set_aside_cold(runtime, &mut member, checked);
+                self.set_aside_cold(&mut member, checked);
                 Some(member)
             }
             (vnode, CellJob::Lend(work)) => {
-                self.lend(runtime, number, vnode, work);
+                self.lend(number, vnode, work);
                 None
             }
         }
     }
 
     /// Requeues the requests that need rows from disk, and starts to load those rows.
-    fn set_aside_cold(&self, runtime: &Arc<Runtime>, member: &mut BatchMember, checked: usize) {
+    fn set_aside_cold(&self, member: &mut BatchMember, checked: usize) {
         let mut waiting = member.vnode.set_aside_cold(&mut member.mailbox, checked);
         if !waiting.requests.is_empty()
-            && let Some(mut cell) = runtime.scheduler.cells().lock(member.seat)
+            && let Some(mut cell) = self.runtime.scheduler.cells().lock(member.seat)
         {
             cell.requeue_cold(&mut waiting.requests);
         }
         if let Some(load) = waiting.load {
-            row_loads::start(runtime, (self.index, member.seat), load);
+            row_loads::start(&self.runtime, (self.index, member.seat), load);
         }
     }
 
     /// Runs a vnode, either immediately or in a guest call shared with other vnodes.
-    fn run_member(&mut self, runtime: &Arc<Runtime>, mut member: BatchMember, now: Instant) {
+    fn run_member(&mut self, dispatcher: &mut Dispatcher, mut member: BatchMember, now: Instant) {
         let shares = member.vnode.shares(&self.call, &member.mailbox);
         let joins = |first: &BatchMember| shares && first.vnode.runs_like(&member.vnode);
         if !self.members.first().is_none_or(joins) {
-            self.run_call(runtime);
+            self.run_call(dispatcher);
         }
         let stats = &member.vnode.guest_version().stats(self.index);
-        self.refuse_late_ones(&mut member, stats, now);
+        refuse_late_ones(dispatcher.replies(), &mut member, stats, now);
         let BatchMember { vnode, mailbox, .. } = &mut member;
-        let (call, replies) = (&mut self.call, &mut self.replies);
+        let (call, replies) = (&mut self.call, dispatcher.replies());
         match vnode.join(call, mailbox, replies, stats, INLINE_BUDGET) {
             Some(ran) => {
                 member.ran = ran;
                 if self.members.is_empty() {
-                    self.finish_turn(&mut member, stats);
+                    self.finish_turn(dispatcher, &mut member, stats);
                 }
-                self.bring_back(runtime, member);
+                self.bring_back(dispatcher, member);
             }
             None => self.members.push(member),
         }
         if !shares || self.call.is_full() || self.members.len() >= MEMBERS_MAX {
-            self.run_call(runtime);
+            self.run_call(dispatcher);
         }
         // Deliver now rather than at the end of the pass, to bound the buffered replies.
-        self.settle_own();
+        dispatcher.settle_own();
     }
 
     /// Runs the shared guest call, if any vnode has joined it.
-    fn run_call(&mut self, runtime: &Arc<Runtime>) {
+    fn run_call(&mut self, dispatcher: &mut Dispatcher) {
         let Some(first) = self.members.first() else {
             return;
         };
         let stats = &first.vnode.guest_version().stats(self.index);
         let mut members = std::mem::take(&mut self.members);
-        let (call, replies) = (&mut self.call, &mut self.replies);
+        let (call, replies) = (&mut self.call, dispatcher.replies());
         let settled = run_together(call, &mut members, replies, stats, INLINE_BUDGET);
         for mut member in members.drain(..) {
             if !settled {
                 let BatchMember { vnode, mailbox, .. } = &mut member;
-                let (call, replies) = (&mut self.call, &mut self.replies);
+                let (call, replies) = (&mut self.call, dispatcher.replies());
                 member.ran = vnode.run(call, mailbox, replies, stats, INLINE_BUDGET);
-                self.settle_own();
+                dispatcher.settle_own();
             } else {
-                self.finish_turn(&mut member, stats);
+                self.finish_turn(dispatcher, &mut member, stats);
             }
-            self.bring_back(runtime, member);
+            self.bring_back(dispatcher, member);
         }
         self.members = members;
     }
 
     /// Runs more of a vnode's commands that cannot share a guest call: typed-interface commands and
     /// single-key reads. Running them consecutively lets their writes be replicated in one request.
-    fn finish_turn(&mut self, member: &mut BatchMember, stats: &[CommandStats]) {
+    fn finish_turn(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        member: &mut BatchMember,
+        stats: &[CommandStats],
+    ) {
         if member.mailbox.is_empty() {
             return;
         }
@@ -176,51 +188,42 @@ impl Executor {
             && member.mailbox.len() < left
             && now.saturating_duration_since(begun) < TURN_FOR
         {
-            if next.work == RequestWork::Look || self.replies.bytes() > TURN_BYTES_MAX {
+            if next.work == RequestWork::Look || dispatcher.replies().bytes() > TURN_BYTES_MAX {
                 // Replicate earlier writes first, so that the replicas' digests match this read's.
-                self.settle_own();
+                dispatcher.settle_own();
             }
             left = member.mailbox.len();
-            self.refuse_late_ones(member, stats, now);
+            refuse_late_ones(dispatcher.replies(), member, stats, now);
             let BatchMember { vnode, mailbox, .. } = member;
-            let (call, replies) = (&mut self.call, &mut self.replies);
+            let (call, replies) = (&mut self.call, dispatcher.replies());
             member.ran = vnode.run(call, mailbox, replies, stats, INLINE_BUDGET);
             now = Instant::now();
         }
         member.mailbox.append(&mut later);
     }
 
-    fn refuse_late_ones(&mut self, member: &mut BatchMember, stats: &[CommandStats], now: Instant) {
-        while let Some(late) = member.mailbox.pop_front_if(|first| first.is_late(now)) {
-            refuse_late(member.vnode.guest_version(), late, &mut self.replies, stats);
-        }
-    }
-
     /// Returns a vnode to its cell, or sends it to the blocking pool with its unfinished commands.
-    fn bring_back(&mut self, runtime: &Arc<Runtime>, member: BatchMember) {
+    fn bring_back(&self, dispatcher: &mut Dispatcher, member: BatchMember) {
         let BatchMember {
             seat: number,
             vnode,
             mailbox: mut commands,
             ran,
         } = member;
-        let Some(mut cell) = runtime.scheduler.cells().lock(number) else {
+        let Some(mut cell) = self.runtime.scheduler.cells().lock(number) else {
             return;
         };
         cell.requeue_checked(&mut commands);
-        if let Some(staged) = self.staged.of(number, runtime.scheduler.cells())
-            && staged.commands.is_empty()
-        {
-            // Reuse the allocation.
-            staged.commands = commands;
-        }
+        dispatcher
+            .queue()
+            .recycle((self.runtime.scheduler.cells(), number), commands);
         let requests = match ran {
             Ran::All => {
                 cell.put_back(vnode);
                 let again = cell.has_work();
                 drop(cell);
                 if again {
-                    self.schedule(number);
+                    dispatcher.schedule(number);
                 }
                 return;
             }
@@ -232,11 +235,11 @@ impl Executor {
         };
         cell.lend();
         drop(cell);
-        self.lend(runtime, number, vnode, Work::Commands(requests));
+        self.lend(number, vnode, Work::Commands(requests));
     }
 
     /// Gives a vnode to a thread of the blocking pool.
-    fn lend(&mut self, runtime: &Arc<Runtime>, number: usize, mut vnode: Box<Vnode>, work: Work) {
+    fn lend(&self, number: usize, mut vnode: Box<Vnode>, work: Work) {
         let stats = vnode.guest_version().stats(self.index);
         let needs_disk = matches!(&work, Work::Commands(requests)
             if requests.iter().all(|request| vnode.needs_disk_thread(request)));
@@ -244,13 +247,25 @@ impl Executor {
             cell: number,
             vnode,
             lender: self.index,
-            runtime: Arc::clone(runtime),
+            runtime: Arc::clone(&self.runtime),
             stats,
             work,
         };
         match needs_disk {
-            true => self.slow.lend_for_disk(loan),
-            false => self.slow.lend(loan),
+            true => self.pool.lend_for_disk(loan),
+            false => self.pool.lend(loan),
         }
+    }
+}
+
+/// Refuses the commands at the front of a vnode's turn that have timed out.
+fn refuse_late_ones(
+    replies: &mut Replies,
+    member: &mut BatchMember,
+    stats: &[CommandStats],
+    now: Instant,
+) {
+    while let Some(late) = member.mailbox.pop_front_if(|first| first.is_late(now)) {
+        refuse_late(member.vnode.guest_version(), late, replies, stats);
     }
 }

@@ -14,12 +14,11 @@ use vnode_protocol::resp::wire::Resp2Form;
 use vnode_protocol::resp::{Protocol, wire, write};
 
 use crate::Limits;
-use crate::client::connection::HOLD;
-use crate::client::connection::pipeline::{Pipeline, UNSAFE_TO_RESEND, Verdict};
-use crate::client::connection::timings::Timings;
-use crate::client::key_order::KeyOrder;
-use crate::client::login::Login;
-use crate::client::outbox::Outbox;
+use crate::connection::key_order::KeyOrder;
+use crate::connection::login::Login;
+use crate::connection::pipeline::{Pipeline, UNSAFE_TO_RESEND, Verdict};
+use crate::connection::timings::Timings;
+use crate::outbox::{HOLD, Outbox};
 use crate::replication::wait::WriteSet;
 use crate::router::reply::Reply;
 use crate::router::retry;

@@ -27,10 +27,10 @@ use vnode_wasm::component_store::ComponentStore;
 use vnode_wasm::{Guest, Placement};
 
 use super::Executor;
-use crate::client::info::{Identity, NodeInfo};
+use super::pool::BlockingPool;
 use crate::clock::now_ms;
+use crate::node_info::{Identity, NodeInfo};
 use crate::registry::command_table::CommandTable;
-use crate::scheduler::blocking_pool::BlockingPool;
 use crate::scheduler::cell::tests::request;
 use crate::scheduler::inbox::Message;
 use crate::scheduler::vnodes;

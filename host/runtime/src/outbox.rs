@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result};
+use std::time::Duration;
 
 /// Once a chunk reaches this size, replies go into a new chunk. An idle connection also keeps this
 /// much capacity.
@@ -13,6 +14,10 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// Output for a peer is written as soon as it reaches this size, without waiting for the end of the
 /// executor's pass, so that the peer can start to process it early.
 pub(crate) const EAGER_BYTES: usize = 32 * 1024;
+
+/// How long a reply may wait for the other replies of its batch, which saves socket writes. An idle
+/// executor polls at this interval, so the actual wait can be twice as long.
+pub(crate) const HOLD: Duration = Duration::from_millis(2);
 
 /// Bytes for one socket, in order.
 #[derive(Default)]

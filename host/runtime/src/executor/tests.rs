@@ -23,7 +23,7 @@ use crate::peer::frame::{self, Answer};
 use crate::peer::inbound::Arriving;
 use crate::peer::outbound::Happened;
 use crate::replication::quorum::{Replicator, wait_for_parts};
-use crate::router::forward;
+use crate::router::routes;
 use crate::scheduler::cell::tests::request;
 use crate::scheduler::inbox::Message;
 
@@ -94,10 +94,19 @@ fn send_and_move(
     let (first, rest) = frames.split_at(frames.len() - 7);
     link.write_all(first).expect("write to the socket");
     let to = 1 - from;
-    let move_on = move |executor: &mut Executor| executor.inbound.move_to(to, |_| true);
+    let move_on = move |executor: &mut Executor| {
+        executor
+            .dispatcher
+            .delivery_mut()
+            .inbound
+            .move_to(to, |_| true)
+    };
     node.inspect(from, move_on);
     link.write_all(rest).expect("write to the socket");
-    while node.inspect(to, |executor| executor.inbound.count()) == 0 {
+    while node.inspect(to, |executor| {
+        executor.dispatcher.delivery_mut().inbound.count()
+    }) == 0
+    {
         // The move is cancelled if the commands take too long, so request it again.
         node.inspect(from, move_on);
     }
@@ -112,7 +121,7 @@ fn peer_link_moved_between_executors_loses_no_commands() {
     runtime.scheduler.inboxes()[0].send(Message::Peer(Box::new(arriving)));
     let mut services = Vec::new();
     let end = LinkEnd::default();
-    frame::put_services(&mut services, end, &forward::service_names(runtime));
+    frame::put_services(&mut services, end, &routes::service_names(runtime));
     link.write_all(&services).expect("write to the socket");
     for round in 0..50 {
         send_and_move(&node, &mut link, round * 20..round * 20 + 20, round % 2);
@@ -176,9 +185,9 @@ fn multi_vnode_request_fails_with_noreplicas_if_the_vnodes_miss_its_deadline() {
     let (to, mut answer) = oneshot::channel();
     let is_idle = node.inspect(0, |executor| {
         let to = ReplyTo::Task(to);
-        wait_for_parts(executor, to, 2, Instant::now());
-        executor.refuse_overdue();
-        executor.replicator.is_idle()
+        wait_for_parts(executor.dispatcher(), to, 2, Instant::now());
+        executor.dispatcher.refuse_overdue();
+        executor.dispatcher.delivery().replicator.is_idle()
     });
     assert!(is_idle, "a leftover quorum request would block the drain");
     let answer = answer.try_recv().expect("receive the reply");
@@ -210,13 +219,12 @@ fn reply_waits_until_the_data_it_read_is_on_disk() {
     let unused = Engine::disk(&folder.path().join("store"), settings).expect("open the disk store");
     let stuck = unused.acknowledge();
     let waiting = node.inspect(0, |executor| {
-        let disk = std::mem::replace(&mut executor.acknowledge, stuck);
+        let (disk, _) = executor.dispatcher.parked().replace_disk(stuck);
         for request in [write, read] {
-            executor.stage(request);
+            executor.dispatcher.stage(request);
             executor.pass();
         }
-        executor.acknowledge = disk;
-        executor.parked.len()
+        executor.dispatcher.parked().replace_disk(disk).1
     });
     assert_eq!(waiting, 2);
     // The executor now uses the real disk again, so this pass releases the waiting replies.
@@ -238,8 +246,11 @@ fn quorum_read_shared_by_several_commands_uses_the_latest_of_their_deadlines() {
         ..*first
     });
     node.inspect(0, move |executor| {
-        Replicator::on_keys_looked_up(executor, [first, last].map(|one| (not_found(one), None)));
-        executor.refuse_overdue();
+        Replicator::on_keys_looked_up(
+            executor.dispatcher(),
+            [first, last].map(|one| (not_found(one), None)),
+        );
+        executor.dispatcher.refuse_overdue();
     });
     assert_eq!(
         answer.blocking_recv().expect("receive the reply"),
@@ -288,7 +299,7 @@ fn batched_writes_are_replicated_with_the_latest_of_their_deadlines() {
     while Instant::now() <= over {
         std::thread::yield_now();
     }
-    node.inspect(0, Executor::refuse_overdue);
+    node.inspect(0, |executor| executor.dispatcher.refuse_overdue());
     runtime.scheduler.set_frozen(behind, false);
     assert_eq!(
         answer.blocking_recv().expect("receive the reply"),
@@ -340,7 +351,7 @@ fn write_timestamp_exceeds_merged_timestamps_even_if_the_clock_is_behind() {
         reply_to: ReplyTo::Task(to),
         ..*request(2)
     });
-    node.inspect(0, |executor| executor.stage(page));
+    node.inspect(0, |executor| executor.dispatcher.stage(page));
     let answer = answer.blocking_recv().expect("receive the reply");
     let (rows, _) = page_of(&answer).expect("decode the page of rows");
     let mut stamps: Vec<_> = Changes::new(rows)
@@ -370,7 +381,7 @@ fn replica_write_to_an_unreachable_node_is_retried_with_a_fresh_timeout() {
     });
     node.inspect(0, move |executor| {
         let gone = NodeName::new("gone@test").expect("valid node name");
-        executor.lost(&gone, rows, Happened::Perhaps);
+        executor.dispatcher.lost(&gone, rows, Happened::Perhaps);
     });
     assert_eq!(answer.blocking_recv().expect("receive the reply"), b"+");
     node.drain();

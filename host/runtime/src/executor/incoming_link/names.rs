@@ -2,7 +2,7 @@
 
 use vnode::request::Request;
 
-use super::frame::ServiceNames;
+use crate::peer::frame::ServiceNames;
 use crate::registry::ServiceRegistry;
 
 /// The service and command names that the peer of a link has announced.

@@ -2,7 +2,7 @@
 //! command straight to the node that serves its key.
 //!
 //! The slot map is only a routing hint, since any node can forward a command. Redirection is
-//! implemented in `cluster_client`.
+//! implemented in `client::cluster_client`.
 
 use std::net::SocketAddr;
 
@@ -17,7 +17,7 @@ use crate::Runtime;
 use crate::replication::replicas;
 
 /// Runs a subcommand whose name and arity have been checked.
-pub(super) fn run(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failure> {
+pub(crate) fn run(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failure> {
     let view = runtime.view();
     let has_slots = view.ring().hash() == HashId::Slots;
     let map = || slot_map(&view, routed_service(runtime, &view));
@@ -33,7 +33,7 @@ pub(super) fn run(runtime: &Runtime, words: &CommandArgs) -> Result<Value, Failu
 }
 
 /// Whether the subcommand is `CLUSTER SLOTS` or `CLUSTER SHARDS`, which return the slot map.
-pub(super) fn gives_slots(words: &CommandArgs) -> bool {
+pub(crate) fn gives_slots(words: &CommandArgs) -> bool {
     let is = |name: &[u8]| words.get(1).eq_ignore_ascii_case(name);
     is(b"slots") || is(b"shards")
 }
@@ -53,14 +53,14 @@ fn announced(view: &View, service: Option<&Service>, range: PartitionId) -> Opti
     runner.or(view.my_position())
 }
 
-pub(super) fn range_of(view: &View, slot: u16) -> PartitionId {
+pub(crate) fn range_of(view: &View, slot: u16) -> PartitionId {
     let size = view.ring().size();
     size.range_of(u64::from(slot) << BITS_BELOW_SLOT)
 }
 
 /// The service whose placement the slot map describes. Different services may serve a slot on
 /// different nodes, so this picks the service that has `GET`, which Redis clients most likely use.
-pub(super) fn routed_service<'a>(runtime: &'a Runtime, view: &View) -> Option<&'a Service> {
+pub(crate) fn routed_service<'a>(runtime: &'a Runtime, view: &View) -> Option<&'a Service> {
     let (served, names) = (runtime.served(view), view.map().services().short_names());
     let with_get = served
         .iter()
@@ -100,7 +100,7 @@ fn slot_map(view: &View, service: Option<&Service>) -> SlotMap {
 }
 
 /// The index in the view of the member that runs the commands of a range, if that member is up.
-pub(super) fn runner_of(view: &View, service: &Service, mut range: PartitionId) -> Option<u16> {
+pub(crate) fn runner_of(view: &View, service: &Service, mut range: PartitionId) -> Option<u16> {
     if service.placement.hash == HashId::Single {
         range = view.ring().size().range_of(service.placement.hash_of(b""));
     }
@@ -110,7 +110,7 @@ pub(super) fn runner_of(view: &View, service: &Service, mut range: PartitionId) 
 }
 
 /// The host and port for clients. A wildcard address is replaced by the host that peers use.
-pub(super) fn client_address(addresses: &Addresses) -> (String, u16) {
+pub(crate) fn client_address(addresses: &Addresses) -> (String, u16) {
     let resp = addresses.resp.parse::<SocketAddr>().ok();
     let host = match resp.map(|resp| resp.ip()).filter(|ip| !ip.is_unspecified()) {
         Some(ip) => ip.to_string(),

@@ -1,0 +1,135 @@
+//! An executor's main loop: waits for events, starts the tasks of new connections, and runs passes.
+
+use std::cell::{RefCell, RefMut};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::MissedTickBehavior;
+use vnode_cluster::DataLinkDialer;
+use vnode_cluster::stream::PeerStream;
+use vnode_store::Acknowledge;
+
+use crate::executor::pool::BlockingPool;
+use crate::executor::{Executor, TICK_EVERY, incoming_link, outgoing_link};
+use crate::node_info::NodeInfo;
+use crate::outbox::HOLD;
+use crate::scheduler::inbox::{Inbox, Message};
+use crate::{Runtime, client};
+
+/// How many times an executor thread yields before it sleeps. A client on the same core often sends
+/// a request during a yield, which saves a wake-up. Measured: 10% more commands per second with 50
+/// unpipelined clients.
+const YIELDS: u32 = 3;
+/// Replaces [`YIELDS`] while few clients are active, because wake-ups then dominate latency. These
+/// yields take about 50 us in total. With many clients, this many yields would shrink batches. The
+/// simulator wakes up instantly and does not use this.
+const YIELDS_FOR_FEW: u32 = 50;
+/// How often an executor checks for timed-out commands, while some command waits for another node.
+const OVERDUE_EVERY: Duration = Duration::from_millis(100);
+
+impl Executor {
+    /// Runs executor `index` of a node until it is stopped.
+    pub async fn run(
+        index: usize,
+        node: Arc<impl AsRef<Arc<Runtime>>>,
+        info: Arc<impl NodeInfo + 'static>,
+        acknowledge: Acknowledge,
+        slow: BlockingPool,
+        greeter: Arc<DataLinkDialer>,
+    ) {
+        let runtime = Arc::clone((*node).as_ref());
+        let Some(inbox) = runtime.scheduler.inboxes().get(index).cloned() else {
+            return;
+        };
+        let own = (index, Arc::clone(&inbox));
+        let executor = Executor::new(runtime, own, info, acknowledge.clone(), slow);
+        drive(Rc::new(RefCell::new(executor)), inbox, acknowledge, greeter).await;
+    }
+}
+
+/// Yields the core to other threads, and then lets tokio poll the sockets.
+async fn let_others_run() {
+    std::thread::yield_now();
+    tokio::task::yield_now().await;
+}
+
+/// The executor's main task: waits for work, then runs passes until none is left.
+async fn drive(
+    executor: Rc<RefCell<Executor>>,
+    inbox: Arc<Inbox>,
+    mut acknowledge: Acknowledge,
+    greeter: Arc<DataLinkDialer>,
+) {
+    let mut ticker = tokio::time::interval(TICK_EVERY);
+    let mut overdue = tokio::time::interval(OVERDUE_EVERY);
+    // This timer is polled only while requests wait, so missed ticks must not fire in a burst.
+    overdue.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut held = tokio::time::interval(HOLD);
+    held.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut disk = acknowledge.clone();
+    let mut views = executor.borrow().routes().views();
+    let mut arrivals = Vec::new();
+    let mut yields = 0;
+    let dispatcher = || RefMut::map(executor.borrow_mut(), Executor::dispatcher);
+    loop {
+        let waits_for_disk = dispatcher().waits_for_disk();
+        if inbox.was_called() {
+            yields = match dispatcher().is_lightly_loaded() {
+                true if !vnode_cluster::simulation::is_active() => YIELDS_FOR_FEW,
+                _ => YIELDS,
+            };
+        } else if yields > 0 && !waits_for_disk {
+            // Yielding directly is cheaper than setting up the `select!` below.
+            yields -= 1;
+            let_others_run().await;
+            continue;
+        } else {
+            let waits_for_others = dispatcher().waits_for_others();
+            let holds = dispatcher().holds();
+            tokio::select! {
+                biased;
+                () = inbox.called() => continue,
+                () = let_others_run(), if yields > 0 => {
+                    yields -= 1;
+                    continue;
+                }
+                () = acknowledge.changed() => {}
+                () = disk.disk_changed(), if waits_for_disk => {}
+                // This cannot fail, since the sender of the view channel outlives the executors.
+                _ = views.changed() => {}
+                _ = overdue.tick(), if waits_for_others => dispatcher().refuse_overdue(),
+                _ = held.tick(), if holds => {}
+                _ = ticker.tick() => {}
+            }
+        }
+        loop {
+            executor.borrow_mut().receive(&inbox, &mut arrivals);
+            for arrival in arrivals.drain(..) {
+                start_task(&executor, &inbox, arrival);
+            }
+            executor.borrow_mut().pass();
+            outgoing_link::start_wanted(&executor, &inbox, &greeter);
+            if dispatcher().is_pass_done() {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        if executor.borrow_mut().wind_down() {
+            inbox.connections.store(0, Ordering::Relaxed);
+            return;
+        }
+    }
+}
+
+/// Starts the task of the connection that a message brings.
+fn start_task(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arrival: Message) {
+    match arrival {
+        Message::Connect(socket) => client::accept(executor, inbox, PeerStream::plain(socket)),
+        Message::ConnectStream(stream) => client::accept(executor, inbox, stream),
+        Message::Move(moving) => client::start(executor, inbox, *moving),
+        Message::Peer(arriving) => incoming_link::accept(executor, inbox, *arriving),
+        _ => {}
+    }
+}

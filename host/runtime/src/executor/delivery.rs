@@ -1,0 +1,146 @@
+//! Delivers a reply to a client connection, a peer link or a quorum request, on any executor.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use vnode::replica::is_done;
+use vnode::request::{Entrusted, Entruster, ReplyTo};
+use vnode::trace::is_error;
+
+use crate::Runtime;
+use crate::connection::Connections;
+use crate::peer::inbound::InboundLinks;
+use crate::peer::outbound::OutboundLinks;
+use crate::replication::quorum::Replicator;
+use crate::scheduler::inbox::{Inbox, Message, ReplyBatch, Waiter};
+use crate::strong::followers::Followers;
+
+/// The parts of an executor that wait for replies. Each keeps its own state private.
+pub(super) struct Delivery {
+    pub(super) connections: Connections,
+    pub(super) inbound: InboundLinks,
+    pub(super) outbound: OutboundLinks,
+    pub(super) replicator: Replicator,
+    pub(super) followers: Followers,
+    runtime: Arc<Runtime>,
+    index: usize,
+    /// The replies for each other executor.
+    reply_batches: Vec<ReplyBatch>,
+}
+
+impl Delivery {
+    pub(super) fn new(runtime: &Arc<Runtime>, index: usize, inbox: Arc<Inbox>) -> Delivery {
+        let mut replicator = Replicator::new(index, &runtime.view());
+        replicator.set_duty(runtime.handover.first_duty());
+        if let Some(counters) = runtime.observations.replica_requests.get(index) {
+            replicator.count_in(Arc::clone(counters));
+        }
+        let inboxes = runtime.scheduler.inboxes().iter();
+        Delivery {
+            connections: Connections::new(Arc::clone(runtime), inbox, index),
+            inbound: InboundLinks::default(),
+            outbound: OutboundLinks::default(),
+            replicator,
+            followers: Followers::default(),
+            runtime: Arc::clone(runtime),
+            index,
+            reply_batches: inboxes.map(|_| ReplyBatch::default()).collect(),
+        }
+    }
+
+    /// Delivers the replies that another executor has produced.
+    pub(super) fn receive(&mut self, reply_batch: &ReplyBatch) {
+        for (waiter, reply) in reply_batch.replies() {
+            match waiter {
+                Waiter::Client(connection, seq) => self.connections.deliver(connection, seq, reply),
+                Waiter::Peer(link, id) => self.inbound.deliver(link, id, reply),
+                Waiter::SentOn(link, id) => self.deliver_forwarded(link, id, reply),
+                Waiter::Flight(id, replica) => self.replicator.on_answer(id, replica, reply),
+            }
+        }
+    }
+
+    /// Sends the output of a pass: to the other executors, then to peers, then to clients.
+    pub(super) fn flush(&mut self, now: Instant) {
+        let inboxes = self.runtime.scheduler.inboxes();
+        for (reply_batch, inbox) in self.reply_batches.iter_mut().zip(inboxes) {
+            if let Some(replies) = reply_batch.take() {
+                inbox.send(Message::Replies(replies));
+            }
+        }
+        self.outbound.flush();
+        self.inbound.flush(now);
+        self.connections.flush(now);
+    }
+
+    /// Closes all connections and links.
+    pub(super) fn close_all(&mut self) {
+        self.connections.close_all();
+        self.inbound.close_all();
+        self.outbound.close_all();
+    }
+
+    pub(super) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
+        match to {
+            // A task that was cancelled no longer needs its reply.
+            ReplyTo::Task(task) => drop(task.send(reply.to_vec())),
+            ReplyTo::Connection {
+                executor,
+                connection,
+                seq,
+            } => match usize::from(executor) {
+                here if here == self.index => self.connections.deliver(connection, seq, reply),
+                there => self.send(there, Waiter::Client(connection, seq), reply),
+            },
+            ReplyTo::Peer { executor, link, id } => match usize::from(executor) {
+                here if here == self.index => self.inbound.deliver(link, id, reply),
+                there => self.send(there, Waiter::Peer(link, id), reply),
+            },
+            ReplyTo::Entruster(entruster) => {
+                let Entruster { to, entrusted } = *entruster;
+                if is_done(reply).is_some() {
+                    entrusted
+                        .into_iter()
+                        .for_each(|one| self.deliver_delegated(one));
+                }
+                self.deliver(to, reply);
+            }
+            ReplyTo::Flight {
+                executor,
+                flight,
+                holder,
+            } => match usize::from(executor) {
+                here if here == self.index => self.replicator.on_answer(flight, holder, reply),
+                there => self.send(there, Waiter::Flight(flight, holder), reply),
+            },
+            ReplyTo::Primary(exchange) => self.followers.on_answer(&exchange, reply),
+            ReplyTo::Detour(detour) => self.deliver(detour.to, reply),
+            ReplyTo::Subscribers(published) if !is_error(reply) => {
+                self.runtime.pubsub.publish(published)
+            }
+            ReplyTo::Subscribers(_) | ReplyTo::Nobody => {}
+        }
+    }
+
+    /// Delivers the reply to a forwarded command to its client. The reply arrived piggybacked on
+    /// replicated rows. Does nothing if the command has already been answered.
+    fn deliver_delegated(&mut self, entrusted: Entrusted) {
+        let Entrusted { end, id, reply } = entrusted;
+        match usize::from(end.executor) {
+            here if here == self.index => self.deliver_forwarded(end.link, id, &reply),
+            there => self.send(there, Waiter::SentOn(end.link, id), &reply),
+        }
+    }
+
+    fn deliver_forwarded(&mut self, link: u64, id: u64, reply: &[u8]) {
+        if let Some(request) = self.outbound.answered(link, id) {
+            self.deliver(request.reply_to, reply);
+        }
+    }
+
+    fn send(&mut self, executor: usize, waiter: Waiter, reply: &[u8]) {
+        if let Some(reply_batch) = self.reply_batches.get_mut(executor) {
+            reply_batch.push(waiter, reply);
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Moves an executor's requests to their vnodes, and the vnodes' output to where it is awaited.
+//!
+//! The steps call each other: a replicated write is a request for another vnode, and a new view
+//! reroutes requests. So one type owns all parts that they touch. This file has the local steps,
+//! `forward` carries out the router's decisions, and `quorum_port` serves the replicator.
+
+mod forward;
+mod quorum_port;
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use vnode::failure::Failure;
+use vnode::order::Postponed;
+use vnode::refuse_late;
+use vnode::request::{Replies, ReplyTo, Request};
+use vnode::service::Ended;
+use vnode_store::Acknowledge;
+
+use super::delivery::Delivery;
+use super::parked::Parked;
+use super::run_queue::{RunQueue, Unstaged};
+use crate::Runtime;
+use crate::replication::quorum::Replicator;
+use crate::router::deferred::Deferred;
+use crate::router::reply::encode;
+use crate::router::routes::Routes;
+use crate::router::witness::Witnesses;
+use crate::scheduler::cell::NO_CELL;
+use crate::scheduler::inbox::Inbox;
+use crate::strong::leaderless::Leaderless;
+
+/// The maximum number of vnodes, clients or commands that counts as light load.
+const LIGHT_LOAD_MAX: usize = 4;
+
+/// Has every request and reply of one executor, except while a vnode runs it.
+pub(crate) struct Dispatcher {
+    runtime: Arc<Runtime>,
+    routes: Routes,
+    witnesses: Witnesses,
+    // Requests that wait: for a view, a primary, an earlier command, and their vnode's turn.
+    deferred: Deferred,
+    leaderless: Leaderless,
+    postponed: Postponed,
+    queue: RunQueue,
+    // Replies: just produced, waiting for the disk, and on their way out.
+    replies: Replies,
+    parked: Parked,
+    delivery: Delivery,
+}
+
+impl Dispatcher {
+    pub(super) fn new(
+        runtime: &Arc<Runtime>,
+        (index, inbox): (usize, Arc<Inbox>),
+        acknowledge: Acknowledge,
+    ) -> Dispatcher {
+        Dispatcher {
+            runtime: Arc::clone(runtime),
+            routes: Routes::new(runtime, index),
+            witnesses: Witnesses::default(),
+            deferred: Deferred::default(),
+            leaderless: Leaderless::default(),
+            postponed: Postponed::default(),
+            queue: RunQueue::default(),
+            replies: Replies::default(),
+            parked: Parked::new(acknowledge),
+            delivery: Delivery::new(runtime, index, inbox),
+        }
+    }
+
+    pub(super) fn routes(&self) -> &Routes {
+        &self.routes
+    }
+
+    pub(super) fn queue(&mut self) -> &mut RunQueue {
+        &mut self.queue
+    }
+
+    /// Where vnodes put their output, until it is [settled](Dispatcher::settle_own).
+    pub(super) fn replies(&mut self) -> &mut Replies {
+        &mut self.replies
+    }
+
+    #[cfg(test)]
+    pub(super) fn parked(&mut self) -> &mut Parked {
+        &mut self.parked
+    }
+
+    pub(super) fn delivery(&self) -> &Delivery {
+        &self.delivery
+    }
+
+    pub(super) fn delivery_mut(&mut self) -> &mut Delivery {
+        &mut self.delivery
+    }
+
+    /// Records how many commands a peer has in flight to this node.
+    pub(super) fn note_peer_backlog(&mut self, commands: usize) {
+        self.witnesses.note_backlog(commands);
+    }
+
+    /// Stages a command for a local vnode. It runs in the next pass.
+    pub(super) fn stage(&mut self, request: Box<Request>) {
+        if self.runtime.replica_state.is_quarantined() && request.work.brings() {
+            return self.refuse_quarantined(request);
+        }
+        let number = self
+            .runtime
+            .scheduler
+            .cell(request.service.into(), request.partition);
+        if number == NO_CELL && !self.is_numbered(&request) {
+            return self.renumber(request);
+        }
+        let (cells, max) = (
+            self.runtime.scheduler.cells(),
+            self.runtime.limits.mailbox_commands_max,
+        );
+        match self.queue.stage((cells, number), request, max) {
+            Ok(()) => {}
+            Err(Unstaged::Full(request)) => self.refuse_busy(request),
+            Err(Unstaged::NoSuchCell(request)) => self.refuse_no_vnode(request),
+        }
+    }
+
+    /// Makes the next pass run the vnode of a cell.
+    pub(super) fn schedule(&mut self, number: usize) {
+        self.queue.schedule(self.runtime.scheduler.cells(), number);
+    }
+
+    /// Queues the followers' responses for their vnodes, and reroutes the strong commands that
+    /// other nodes have returned.
+    pub(super) fn stage_answers(&mut self) {
+        if self.leaderless.is_due() {
+            self.retry_primaries();
+        }
+        for answer in self.delivery.followers.take_answers() {
+            self.stage(answer);
+        }
+    }
+
+    /// Handles what a round of running vnodes has produced, which may schedule vnodes again.
+    pub(super) fn finish_round(&mut self) {
+        self.settle_own();
+        self.parked
+            .release(|to, reply| self.delivery.deliver(to, reply));
+        Replicator::process_answers(self);
+        // Deliver replies again, since a request to an unreachable node fails at once and produces
+        // a reply.
+        self.settle_own();
+        self.stage_answers();
+        if !self.postponed.is_empty() {
+            for request in self.postponed.take_due() {
+                self.stage(request);
+            }
+            self.settle_own();
+        }
+    }
+
+    /// Sends the output of a pass.
+    pub(super) fn finish_pass(&mut self, now: Instant) {
+        Replicator::hedge(self, now);
+        self.settle_own();
+        self.delivery.flush(now);
+        self.witnesses.end_pass();
+    }
+
+    /// Periodic upkeep: enforces timeouts and checks the store.
+    pub(super) fn tick(&mut self, now: Instant, has_stalled: bool) {
+        self.refuse_overdue();
+        self.delivery.connections.check_timeouts();
+        self.witnesses
+            .set_feature_level(self.runtime.cluster.feature_level());
+        let read_only = self.runtime.peer_health.is_read_only();
+        self.delivery.replicator.on_tick(now, read_only);
+        self.delivery.replicator.set_stalled(has_stalled);
+    }
+
+    /// Settles the output that has gathered in [`Dispatcher::replies`].
+    pub(super) fn settle_own(&mut self) {
+        while !self.replies.is_empty() {
+            let mut replies = std::mem::take(&mut self.replies);
+            self.settle(&mut replies);
+            // Replicating the writes may have failed, which produces further replies.
+            if self.replies.is_empty() {
+                self.replies = replies;
+            }
+        }
+    }
+
+    /// Hands on the output of vnodes. A reply is delivered, or parked if its commit is not durable
+    /// yet.
+    pub(super) fn settle(&mut self, replies: &mut Replies) {
+        replies.drain(|reply, bytes| match self.parked.obstacle(&reply) {
+            Some(condition) => self.parked.push(condition, reply.to, bytes),
+            None => self.delivery.deliver(reply.to, bytes),
+        });
+        self.postponed.append(&mut replies.postponed);
+        // Send fetches before writes, which is the order in which the vnode ran them. A write that
+        // reached the replicas first would change the digests that the fetch compares.
+        if !replies.looked.is_empty() {
+            Replicator::on_keys_looked_up(self, replies.take_looked());
+        }
+        for written in std::mem::take(&mut replies.written) {
+            Replicator::on_write_committed(self, written);
+        }
+        for (exchange, message) in replies.to_followers.drain(..) {
+            let node = self.routes.position_of(exchange.member);
+            let node = node.filter(|_| !self.runtime.replica_state.is_quarantined());
+            let Delivery {
+                followers,
+                outbound,
+                ..
+            } = &mut self.delivery;
+            followers.send(outbound, (node, self.routes.epoch()), exchange, message);
+        }
+        for request in replies.redirected.drain(..) {
+            self.redirect(request);
+        }
+        for (request, failure) in std::mem::take(&mut replies.unstored) {
+            Replicator::on_store_refused(self, request, &encode(&failure));
+        }
+    }
+
+    /// Queues an error behind the replies that local vnodes have already produced.
+    pub(super) fn fail(&mut self, to: ReplyTo, failure: &Failure) {
+        self.replies.fail(to, failure);
+    }
+
+    /// Fails a command whose deadline passed before it ran.
+    pub(super) fn refuse_late(&mut self, request: Box<Request>) {
+        if self.routes.needs_primary(&request) {
+            let partition = request.range;
+            return self.fail(request.reply_to, &Failure::NoPrimary { partition });
+        }
+        let Some(guest_version) = self
+            .routes
+            .commands()
+            .guest_version(usize::from(request.service))
+        else {
+            return self.refuse_no_vnode(request);
+        };
+        let stats = guest_version.stats(self.routes.executor());
+        refuse_late(guest_version, request, &mut self.replies, &stats);
+    }
+
+    /// Fails a command for which its vnode's mailbox has no room.
+    pub(super) fn refuse_busy(&mut self, request: Box<Request>) {
+        self.runtime.observations.refusals.count_full_mailbox();
+        let failure = Failure::Busy {
+            partition: request.partition,
+            queued: self.runtime.limits.mailbox_commands_max,
+        };
+        let guest_version = self
+            .routes
+            .commands()
+            .guest_version(usize::from(request.service));
+        let stats = guest_version.map(|guest_version| guest_version.stats(self.routes.executor()));
+        if request.work.is_named()
+            && let Some(stats) = stats
+                .as_ref()
+                .and_then(|all| all.get(usize::from(request.command)))
+        {
+            stats.count(Ended::Busy, request.arrived.elapsed());
+        }
+        self.fail(request.reply_to, &failure);
+    }
+
+    fn refuse_no_vnode(&mut self, request: Box<Request>) {
+        let failure = Failure::Usage(format!("no vnode {} here", request.partition));
+        self.fail(request.reply_to, &failure);
+    }
+
+    /// Refuses a request while this node's store may contain deleted keys. Local requests are
+    /// refused too, since they could copy a deleted key to a local replica that was already
+    /// cleaned.
+    fn refuse_quarantined(&mut self, request: Box<Request>) {
+        let node = self.routes.view().me().to_string();
+        self.fail(request.reply_to, &Failure::Unreachable { node });
+    }
+
+    /// Whether another pass would find nothing to do.
+    pub(crate) fn is_pass_done(&self) -> bool {
+        let Delivery {
+            replicator,
+            followers,
+            ..
+        } = &self.delivery;
+        self.queue.is_empty() && !replicator.has_answers() && !followers.has_answers()
+    }
+
+    /// Whether a reply waits for its commit to become durable.
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
+    /// Whether any request waits for another node.
+    pub(crate) fn waits_for_others(&self) -> bool {
+        !self.deferred.is_empty()
+            || !self.delivery.outbound.idle()
+            || !self.delivery.replicator.is_idle()
+            || !self.leaderless.is_empty()
+    }
+
+    /// Whether few clients are active, both here and on the peers that this node works with.
+    pub(crate) fn is_lightly_loaded(&self) -> bool {
+        let few = [
+            self.queue.len(),
+            self.delivery.connections.count_dirty(),
+            self.witnesses.peer_backlog(),
+        ];
+        few.iter().all(|count| *count <= LIGHT_LOAD_MAX)
+    }
+
+    /// Whether the executor must poll again soon. That is the case if output is delayed for
+    /// batching, a hedged read is pending, or a command waits for an earlier command that may
+    /// finish on another executor.
+    pub(crate) fn holds(&self) -> bool {
+        self.delivery.connections.count_dirty() > 0
+            || self.delivery.inbound.has_dirty()
+            || self.delivery.replicator.has_hedges()
+            || !self.postponed.is_empty()
+    }
+
+    /// Whether every request is answered and every reply is written.
+    pub(super) fn is_idle(&self) -> bool {
+        self.parked.is_empty()
+            && self.postponed.is_empty()
+            && self.queue.is_empty()
+            && !self.waits_for_others()
+            && self.delivery.connections.idle()
+            && self.delivery.inbound.idle()
+    }
+}

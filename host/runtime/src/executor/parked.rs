@@ -1,0 +1,171 @@
+//! Replies that wait until a commit is durable (invariant 8).
+
+use vnode::failure::Failure;
+use vnode::request::{Reply, ReplyTo};
+use vnode_store::{Acknowledge, Commit, Verdict};
+
+use crate::router::reply::encode;
+
+/// The capacity that the buffer keeps, so that one huge reply does not hold its memory forever.
+const RETAINED_BYTES_MAX: usize = 256 * 1024;
+
+/// What a reply waits for.
+#[derive(Clone, Copy)]
+pub(super) struct Condition {
+    pub(super) after: Commit,
+    /// Wait for the disk, regardless of the `sync` setting.
+    pub(super) on_disk: bool,
+    /// Whether the command is a read that saw this commit's writes. If so, its reply is sent
+    /// unchanged even if the commit fails.
+    pub(super) is_seen: bool,
+}
+
+impl Condition {
+    fn verdict(self, acknowledge: &Acknowledge) -> Verdict {
+        match acknowledge.verdict_for(self.after, self.on_disk) {
+            Verdict::Failed if self.is_seen => Verdict::Now,
+            verdict => verdict,
+        }
+    }
+}
+
+struct Entry {
+    condition: Condition,
+    to: ReplyTo,
+    bytes: usize,
+}
+
+/// One executor's parked replies.
+pub(super) struct Parked {
+    acknowledge: Acknowledge,
+    entries: Vec<Entry>,
+    /// The replies of the entries, back to back.
+    buffer: Vec<u8>,
+}
+
+impl Parked {
+    pub(super) fn new(acknowledge: Acknowledge) -> Parked {
+        Parked {
+            acknowledge,
+            entries: Vec::new(),
+            buffer: Vec::new(),
+        }
+    }
+
+    pub(super) fn acknowledge(&self) -> &Acknowledge {
+        &self.acknowledge
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// What keeps a vnode's reply from being sent as it is, if anything.
+    #[inline]
+    pub(super) fn obstacle(&self, reply: &Reply) -> Option<Condition> {
+        let condition = Condition {
+            after: reply.after?,
+            on_disk: reply.on_disk,
+            is_seen: reply.is_seen,
+        };
+        (!matches!(condition.verdict(&self.acknowledge), Verdict::Now)).then_some(condition)
+    }
+
+    pub(super) fn push(&mut self, condition: Condition, to: ReplyTo, reply: &[u8]) {
+        self.buffer.extend_from_slice(reply);
+        let bytes = reply.len();
+        self.entries.push(Entry {
+            condition,
+            to,
+            bytes,
+        });
+    }
+
+    /// Delivers the replies whose commit has become durable, and an error for those whose commit
+    /// never will.
+    pub(super) fn release(&mut self, mut deliver: impl FnMut(ReplyTo, &[u8])) {
+        if self.entries.is_empty() {
+            return;
+        }
+        let (mut end, mut kept, mut hurry) = (0, 0, false);
+        // Waiting replies are not always in commit order, so check all of them.
+        self.entries.retain_mut(|entry| {
+            let reply = end..end + entry.bytes;
+            end = reply.end;
+            let mut to = || std::mem::replace(&mut entry.to, ReplyTo::Nobody);
+            match entry.condition.verdict(&self.acknowledge) {
+                Verdict::Now => deliver(to(), self.buffer.get(reply).unwrap_or_default()),
+                Verdict::Failed => deliver(to(), &encode(&Failure::NotDurable)),
+                Verdict::Wait => {
+                    if kept < reply.start {
+                        self.buffer.copy_within(reply, kept);
+                    }
+                    kept += entry.bytes;
+                    hurry |= entry.condition.on_disk;
+                    return true;
+                }
+            }
+            false
+        });
+        self.buffer.truncate(kept);
+        if kept <= RETAINED_BYTES_MAX {
+            self.buffer.shrink_to(RETAINED_BYTES_MAX);
+        }
+        if hurry {
+            self.acknowledge.hurry();
+        }
+    }
+
+    /// Judges commits by another store. Returns the previous handle and the number of replies.
+    #[cfg(test)]
+    pub(super) fn replace_disk(&mut self, acknowledge: Acknowledge) -> (Acknowledge, usize) {
+        (
+            std::mem::replace(&mut self.acknowledge, acknowledge),
+            self.entries.len(),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vnode_store::{DiskSettings, Durability, Engine};
+
+    use super::*;
+
+    #[test]
+    fn parked_replies_keep_their_bytes_and_order_when_others_are_released_between_them() {
+        // An unused store never syncs, so only the commits before its first one are durable.
+        let folder = tempfile::tempdir().unwrap();
+        let settings = DiskSettings {
+            durability: Durability::Always,
+            ..DiskSettings::default()
+        };
+        let unused = Engine::disk(&folder.path().join("store"), settings).unwrap();
+        let mut parked = Parked::new(unused.acknowledge());
+        for (after, reply) in [
+            (0, "a"),
+            (9, "bbb"),
+            (0, "cc"),
+            (9, ""),
+            (9, "dddd"),
+            (0, "e"),
+        ] {
+            let condition = Condition {
+                after: Commit(after),
+                on_disk: false,
+                is_seen: false,
+            };
+            parked.push(condition, ReplyTo::Nobody, reply.as_bytes());
+        }
+        let release = |parked: &mut Parked| {
+            let mut sent = Vec::new();
+            parked.release(|_, reply| sent.push(reply.escape_ascii().to_string()));
+            sent
+        };
+        assert_eq!(release(&mut parked), ["a", "cc", "e"]);
+        assert!(release(&mut parked).is_empty());
+        parked.replace_disk(Engine::memory().acknowledge());
+        assert_eq!(release(&mut parked), ["bbb", "", "dddd"]);
+        assert!(parked.is_empty() && parked.buffer.is_empty());
+    }
+}

@@ -1,0 +1,135 @@
+//! The commands that an executor has not moved to their vnodes' mailboxes yet, and the order in
+//! which it runs those vnodes.
+
+use std::collections::VecDeque;
+
+use vnode::request::Request;
+use vnode_store::Ahead;
+
+use crate::scheduler::cell::{Requests, VnodeTable};
+
+/// An executor's staged commands for one vnode.
+#[derive(Default)]
+struct Staged {
+    commands: Requests,
+    /// Whether the vnode is in [`RunQueue::due`].
+    is_due: bool,
+}
+
+/// The staged commands of all vnodes, indexed by ring and then by cell. Grows as cells are added.
+#[derive(Default)]
+struct StagedByCell {
+    rings: Vec<Vec<Staged>>,
+}
+
+impl StagedByCell {
+    /// The staged commands of a cell; `None` if there is no such cell.
+    fn of(&mut self, number: usize, cells: &VnodeTable) -> Option<&mut Staged> {
+        let (ring, at) = VnodeTable::place_of(number);
+        let known = self.rings.get(ring).is_some_and(|staged| at < staged.len());
+        if !known {
+            let count = cells.count(ring)?;
+            self.rings
+                .resize_with(self.rings.len().max(ring + 1), Vec::new);
+            self.rings
+                .get_mut(ring)?
+                .resize_with(count, Staged::default);
+        }
+        self.rings.get_mut(ring)?.get_mut(at)
+    }
+}
+
+/// Why a command was not staged.
+pub(super) enum Unstaged {
+    Full(Box<Request>),
+    NoSuchCell(Box<Request>),
+}
+
+/// The vnodes that one executor has work for, by cell number.
+#[derive(Default)]
+pub(super) struct RunQueue {
+    staged: StagedByCell,
+    due: VecDeque<usize>,
+}
+
+impl RunQueue {
+    /// The number of scheduled vnodes.
+    pub(super) fn len(&self) -> usize {
+        self.due.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.due.is_empty()
+    }
+
+    /// Stages a command and schedules its vnode, unless `max` commands are staged for it. The
+    /// strong replication protocol is exempt, since it has its own limit.
+    #[inline]
+    pub(super) fn stage(
+        &mut self,
+        (cells, number): (&VnodeTable, usize),
+        request: Box<Request>,
+        max: usize,
+    ) -> Result<(), Unstaged> {
+        let Some(staged) = self.staged.of(number, cells) else {
+            return Err(Unstaged::NoSuchCell(request));
+        };
+        if staged.commands.len() >= max && !request.work.is_protocol() {
+            return Err(Unstaged::Full(request));
+        }
+        staged.commands.push_back(request);
+        staged.schedule(number, &mut self.due);
+        Ok(())
+    }
+
+    pub(super) fn schedule(&mut self, cells: &VnodeTable, number: usize) {
+        if let Some(staged) = self.staged.of(number, cells) {
+            staged.schedule(number, &mut self.due);
+        }
+    }
+
+    /// Schedules every vnode that has staged commands.
+    pub(super) fn schedule_staged(&mut self) {
+        for (ring, all) in self.staged.rings.iter_mut().enumerate() {
+            for (at, staged) in all.iter_mut().enumerate() {
+                if !staged.commands.is_empty() {
+                    staged.schedule(VnodeTable::number_of(ring, at), &mut self.due);
+                }
+            }
+        }
+    }
+
+    /// Removes the next scheduled vnode. Returns its number and its staged commands, which the
+    /// caller must move out. Prefetches the rows of the following vnodes, which arrive while this
+    /// one runs.
+    pub(super) fn pop(&mut self, cells: &VnodeTable) -> Option<(usize, &mut Requests)> {
+        let number = self.due.pop_front()?;
+        for (number, ahead) in self.due.iter().zip([Ahead::Near, Ahead::Far]) {
+            if let Some(staged) = self.staged.of(*number, cells)
+                && let Some(cell) = cells.lock(*number)
+            {
+                cell.expect(&staged.commands, ahead);
+            }
+        }
+        let staged = self.staged.of(number, cells)?;
+        staged.is_due = false;
+        Some((number, &mut staged.commands))
+    }
+
+    /// Keeps the allocation of an `empty` queue for a vnode's next commands.
+    pub(super) fn recycle(&mut self, (cells, number): (&VnodeTable, usize), empty: Requests) {
+        if let Some(staged) = self.staged.of(number, cells)
+            && staged.commands.is_empty()
+        {
+            staged.commands = empty;
+        }
+    }
+}
+
+impl Staged {
+    fn schedule(&mut self, number: usize, due: &mut VecDeque<usize>) {
+        if !std::mem::replace(&mut self.is_due, true) {
+            due.push_back(number);
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Payloads of RPCs that this crate handles. The handling modules export them. Field order is part
+//! of the wire format.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use vnode_ring::PartitionId;
+
+/// A request for the key counts of some replicas of a service. Field order is wire format.
+#[derive(Serialize, Deserialize)]
+pub struct Query {
+    /// The storage name of the service.
+    pub(crate) service: String,
+    /// The partition and the range of each replica.
+    pub(crate) replicas: Vec<(PartitionId, PartitionId)>,
+}
+
+/// An event that one node broadcasts to all others. Variant order is wire format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Notice {
+    /// A channel and a message.
+    Published(Arc<[u8]>, Arc<[u8]>),
+    /// The tag with this hash has changed. Commands that are blocked on the tag must run again.
+    Changed(u64),
+}
+
+/// The handover stage that a node announces to its peers. Variant order is wire format.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum Stage {
+    /// The sender has restarted. The peer responds with true once it has links to the sender and
+    /// the sender's substitutes have answered all of the peer's commands.
+    Returned,
+    /// The sender is about to stop, so the peer must delay new commands for it. The peer responds
+    /// with true once its earlier commands are answered.
+    Stopping,
+    /// The sender has stopped coordinating, so the peer must route around it.
+    Stopped,
+}
+
+/// A request for one page from a vnode of the called node.
+#[derive(Serialize, Deserialize)]
+pub struct PageRpc {
+    pub(crate) service: String,
+    pub(crate) partition: PartitionId,
+    pub(crate) cursor: Option<Vec<u8>>,
+    pub(crate) name: String,
+    pub(crate) args: Vec<Vec<u8>>,
+    pub(crate) request_id: u64,
+    pub(crate) range: PartitionId,
+    pub(crate) writes: bool,
+    pub(crate) now_ms: u64,
+    pub(crate) seed: u64,
+    /// The timeout in milliseconds, after which the caller no longer waits for the page.
+    pub(crate) within_ms: u64,
+}

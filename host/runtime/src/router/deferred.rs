@@ -1,0 +1,45 @@
+//! Commands that wait for a newer view, or for a change of coordinating replica.
+
+use std::collections::VecDeque;
+
+use tokio::time::Instant;
+use vnode::request::Request;
+
+/// Maximum deferred commands of one executor.
+const DEFERRED_MAX: usize = 64 * 1024;
+
+/// One executor's deferred commands, oldest first, each with the epoch that it waits for.
+#[derive(Default)]
+pub(crate) struct Deferred(VecDeque<(Box<Request>, u64)>);
+
+impl Deferred {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds a command, or gives it back if too many wait.
+    pub(crate) fn add(&mut self, request: Box<Request>, epoch: u64) -> Result<(), Box<Request>> {
+        if self.0.len() >= DEFERRED_MAX {
+            return Err(request);
+        }
+        self.put_back(request, epoch);
+        Ok(())
+    }
+
+    /// Adds a command that was [taken](Deferred::take_all) too early. The limit does not apply.
+    pub(crate) fn put_back(&mut self, request: Box<Request>, epoch: u64) {
+        self.0.push_back((request, epoch));
+    }
+
+    pub(crate) fn take_all(&mut self) -> VecDeque<(Box<Request>, u64)> {
+        std::mem::take(&mut self.0)
+    }
+
+    /// Removes the commands that have timed out.
+    pub(crate) fn take_late(&mut self, now: Instant) -> Vec<Box<Request>> {
+        let all = self.take_all().into_iter();
+        let (late, rest) = all.partition(|(request, _)| request.is_late(now));
+        self.0 = rest;
+        late.into_iter().map(|(request, _)| request).collect()
+    }
+}
