@@ -18,6 +18,8 @@ SUITES := --test it --test conformance --test sim
 WAITING := $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) * 3 / 2)))
 PROCESS_TESTS := RUST_TEST_THREADS=$(WAITING) $(CARGO) test $(TESTED) --test it --test conformance
 SIMULATIONS := $(CARGO) test $(TESTED) --test sim
+# The benchmark runner; see host/benches/README.md.
+RUNNER := $(CARGO) build $(TESTED) --bin benchmarks && target/debug/benchmarks
 # `make test` leaves the tests in tests/slow.txt to `make test-all`.
 SKIP :=
 STEP := $(MAKE) --no-print-directory
@@ -29,7 +31,7 @@ SOURCES = Cargo.toml Cargo.lock $(shell find host guest-sdk guests wit -type f \
 
 .PHONY: run build guests host faults test test-all compile lint check-pure unit simulate conformance-guests
 .PHONY: sdks integration docs nodes tools quick release-check upgrade-test soak libraries fuzz
-.PHONY: scale bench pgo dist dist-check install-check clean
+.PHONY: scale bench measure costs costs-baseline pgo dist dist-check install-check clean
 
 run: guests
 	@echo "== target/debug/host, a quick build; for production and benchmarks use \`make build\`"
@@ -83,7 +85,7 @@ lint: guests tools
 	@$(CARGO) clippy $(TESTED) $(SUITES) -- -D warnings
 	@$(GUEST_CARGO) clippy $(GUEST_FLAGS) -- -D warnings
 	@clippy-driver --edition=2024 --crate-type=cdylib --emit=metadata --out-dir target/preload -D warnings tests/preload/distort.rs
-	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh $(addprefix host/benches/,costs.sh defaults.sh deploy.sh languages.sh large.sh peers.sh production.sh ranges.sh strong.sh timers.sh valkey.sh wallet.sh))
+	@shellcheck $(wildcard tests/*.sh tests/conformance/*.sh tests/dashboard/*.sh tests/fuzz/*.sh tests/libraries/*.sh tests/upgrade/*.sh host/pgo/* host/dist/*.sh host/benches/*.sh)
 
 # The pure core compiles for a target that has no operating system: it cannot do I/O.
 check-pure: target/.wasm-targets
@@ -187,9 +189,19 @@ bench: guests target/dist/host
 	@$(CARGO) bench --locked --bench micro
 	@$(CARGO) bench --locked --bench micro -- tax
 	@$(CARGO) bench --locked --bench micro -- moves
-	@host/benches/start.sh
-	@host/benches/redis.sh
-	@host/benches/wallet.sh
+	@$(RUNNER) durable defaults start platforms
+
+# Runs the scenarios in ARGS, for example: make measure ARGS='durable --rows "three SET"'.
+measure: guests
+	@$(RUNNER) $(ARGS)
+
+# Fails if a command costs over 3 % more than host/benches/costs.txt says. It measures a build
+# without PGO, whose code would depend on the training run.
+costs: host
+	@$(RUNNER) costs --host target/release/host $(ARGS)
+
+costs-baseline: host
+	@$(RUNNER) costs --host target/release/host --record $(ARGS)
 
 # Builds target/dist/host with a freshly trained profile, even if no source has changed.
 pgo: guests

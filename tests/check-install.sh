@@ -6,7 +6,7 @@
 set -euo pipefail
 
 repository=$(realpath "$(dirname "$0")/..")
-. "$repository/host/benches/lib.sh"
+. "$repository/tests/nodes.sh"
 
 # check_program BINARY: it serves the built-in kv guest and creates a complete guest project.
 check_program() {

@@ -4,7 +4,7 @@
 # shellcheck disable=SC1091,SC2154
 set -eu
 host=$(realpath "${1:?usage: train.sh BINARY}")
-. "$(dirname "$0")/../benches/lib.sh"
+. "$(dirname "$0")/../../tests/nodes.sh"
 
 # Workload, pipeline depth and value size.
 loads=("write 1 100B" "read 1 100B" "write 16 100B" "read 16 100B"

@@ -1,0 +1,244 @@
+//! Counts what a command costs, and checks the counts against the committed baseline.
+
+mod baseline;
+mod profile;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use self::baseline::{Baseline, Counts};
+use self::profile::Profile;
+use crate::Bench;
+use crate::load::{Session, Target};
+use crate::nodes::Nodes;
+use crate::scenarios::{DEPOSIT, DEPOSIT_IN_HTTP, GET, SET, SIZES, deposit_over_http};
+use crate::system::{self, Process, output, program};
+
+const BASELINE: &str = "host/benches/costs.txt";
+const KEYS: u64 = 64;
+/// For this long after a join, even blind writes to a causal service read first.
+const JOIN_SETTLES: Duration = Duration::from_secs(16);
+
+/// The name, service, command and pipeline length of each row.
+const ROWS: [(&str, &str, &str, u64); 9] = [
+    ("DEPOSIT, P1", "wallet", DEPOSIT, 1),
+    ("DEPOSIT, P16", "wallet", DEPOSIT, 16),
+    ("SET, P1", "redis", SET, 1),
+    ("SET, P16", "redis", SET, 16),
+    ("GET, P1", "redis", GET, 1),
+    ("GET, P16", "redis", GET, 16),
+    ("DEPOSIT, HTTP", "wallet", DEPOSIT_IN_HTTP, 1),
+    ("causal SET, P16", "kv", SET, 16),
+    ("causal GET, P16", "kv", GET, 16),
+];
+
+pub(crate) fn run(bench: &Bench) {
+    assert!(
+        bench.against.is_none(),
+        "costs are compared with {BASELINE}, not with --against"
+    );
+    let file = tests::root().join(BASELINE);
+    let mut baseline = Baseline::parse(&std::fs::read_to_string(&file).expect("the baseline"));
+    let mut risen = Vec::new();
+    println!("{}", baseline::header());
+    for (size, count) in SIZES {
+        let mut counted = None;
+        for (name, service, command, pipeline) in ROWS {
+            let name = format!("{size}, {name}");
+            // Over HTTP, the background work of a cluster would run on the counted threads.
+            if (command == DEPOSIT_IN_HTTP && count > 1) || !bench.selects(&name) {
+                continue;
+            }
+            let counted = counted.get_or_insert_with(|| Counted::start(bench, count));
+            let target = match command {
+                DEPOSIT_IN_HTTP => deposit_over_http(&counted.nodes),
+                _ => counted.prepare(service, command),
+            };
+            let samples = counted.sample(&name, target, pipeline);
+            println!("{}", baseline.report(&name, &samples));
+            risen.extend(baseline.risen(&name, &samples));
+            baseline.record(&name, &samples);
+        }
+    }
+    println!(
+        "profiles for callgrind_annotate: {}",
+        bench.dir.join("profiles").display()
+    );
+    if bench.record {
+        std::fs::write(file, baseline.to_string()).expect("the baseline is written");
+    } else if !bench.quick {
+        assert!(
+            risen.is_empty(),
+            "above {BASELINE}; `make costs-baseline` rewrites it\n{}",
+            risen.join("\n")
+        );
+    }
+}
+
+/// A cluster under callgrind.
+struct Counted<'a> {
+    bench: &'a Bench,
+    nodes: Nodes,
+    started: Instant,
+    dumps: tempfile::TempDir,
+}
+
+impl<'a> Counted<'a> {
+    fn start(bench: &'a Bench, count: usize) -> Counted<'a> {
+        for (name, package) in [
+            ("valgrind", "valgrind"),
+            ("strace", "strace"),
+            ("ss", "iproute2"),
+        ] {
+            program(name, &format!("Debian's {package}"));
+        }
+        let dumps = tempfile::tempdir().expect("a temporary folder");
+        // Under valgrind, prctl reports the address of a vDSO that is not mapped.
+        let wrapper = "strace -D -f -qq -o /dev/null --seccomp-bpf -e trace=prctl \
+            -e inject=prctl:error=EINVAL valgrind -q --tool=callgrind --instr-atstart=no \
+            --fair-sched=yes --separate-threads=yes --collect-systime=yes --compress-strings=no \
+            --dump-line=no --read-inline-info=no --vgdb-poll=500";
+        let mut wrapper = Vec::from_iter(wrapper.split(' ').map(str::to_owned));
+        wrapper.push(format!(
+            "--callgrind-out-file={}/%p",
+            dumps.path().display()
+        ));
+        // In memory a sync takes no time, so the disk does not decide what one sync covers.
+        let data = tempfile::tempdir_in("/dev/shm").expect("a folder in /dev/shm");
+        // Valgrind has address space for few instances.
+        let flags = "--ring-size 8 --executors 1 --request-timeout 60s --command-budget 10s";
+        let nodes = bench.build().cluster(&["redis", "wallet", "kv"], flags);
+        let nodes = nodes.wrapped(wrapper, data).grown_to(count);
+        let counted = Counted {
+            bench,
+            nodes,
+            started: Instant::now(),
+            dumps,
+        };
+        counted.control("instrumentation on");
+        counted
+    }
+
+    /// Writes the keys of a service, and returns the command's target.
+    fn prepare(&self, service: &str, command: &str) -> Target {
+        if service == "kv" && self.nodes.len() > 1 && !self.bench.quick {
+            std::thread::sleep(JOIN_SETTLES.saturating_sub(self.started.elapsed()));
+        }
+        let target = |command| self.nodes.resp(&format!("{service}.{command}"));
+        if command == GET {
+            self.bench.load(16, KEYS).connections(1).fill(target(SET));
+        }
+        target(command)
+    }
+
+    /// Counts one row in each round, and keeps the last round's profiles.
+    fn sample(&self, name: &str, target: Target, pipeline: u64) -> Vec<Counts> {
+        let mut session = self
+            .bench
+            .load(pipeline, KEYS)
+            .connections(1)
+            .connect(target);
+        let commands = if pipeline == 1 {
+            KEYS
+        } else {
+            self.bench.size(8, 1) * KEYS
+        };
+        let kept = self
+            .bench
+            .dir
+            .join("profiles")
+            .join(name.replace(", ", "-").replace(' ', "-"));
+        self.step_through(&mut session, 2 * KEYS, pipeline);
+        self.control("zero");
+        let round = |_| {
+            let before = self.segments_to_clients();
+            self.step_through(&mut session, commands, pipeline);
+            let profiles = self.dump(&kept);
+            let [instructions, allocations, calls, writes] = Profile::total(&profiles);
+            assert!(
+                instructions > 0.0 && allocations > 0.0,
+                "the binary needs its symbols"
+            );
+            let messages = writes - (self.segments_to_clients() - before);
+            [instructions, allocations, calls, messages].map(|count| count / commands as f64)
+        };
+        (0..self.bench.rounds).map(round).collect()
+    }
+
+    /// Sends each pipeline only when all nodes have finished with the previous one, so that no
+    /// two share a pass, a sync or a message.
+    fn step_through(&self, session: &mut Session, commands: u64, pipeline: u64) {
+        for _ in 0..commands / pipeline {
+            session.send_in_order(pipeline);
+            // A thread may wake one that has already been looked at, hence the second look.
+            tests::eventually("the nodes to rest", || {
+                (self.rests() && self.rests()).then_some(())
+            });
+        }
+    }
+
+    fn rests(&self) -> bool {
+        let threads = |node: &tests::Node| std::fs::read_dir(format!("/proc/{}/task", node.pid()));
+        let mut threads = self.nodes.iter().flat_map(threads).flatten().flatten();
+        threads.all(|thread| {
+            system::stat(&thread.path())
+                .first()
+                .is_none_or(|state| state == "S")
+        })
+    }
+
+    /// Sends a monitor command to each node's callgrind.
+    fn control(&self, command: &str) {
+        let send = |node: &tests::Node| {
+            let flags = ["--max-invoke-ms=0", &format!("--pid={}", node.pid())];
+            Process::start(
+                program("vgdb", "Debian's valgrind")
+                    .args(flags)
+                    .args(command.split(' ')),
+            )
+        };
+        Vec::from_iter(self.nodes.iter().map(send))
+            .iter_mut()
+            .for_each(Process::finish);
+    }
+
+    /// Has callgrind write and reset its counts, and moves the profile of each thread to `folder`.
+    fn dump(&self, folder: &Path) -> Vec<Profile> {
+        self.control("dump");
+        // The folder is missing in the first run.
+        drop(std::fs::remove_dir_all(folder));
+        std::fs::create_dir_all(folder).expect("a folder");
+        let files = self.dumps.path().read_dir().expect("the dumps").flatten();
+        let keep = |file: std::fs::DirEntry| -> Option<PathBuf> {
+            let path = folder.join(file.file_name());
+            file.file_name()
+                .to_str()?
+                .contains('.')
+                .then(|| std::fs::rename(file.path(), &path))?
+                .ok()?;
+            Some(path)
+        };
+        let read = |path| Profile::parse(&std::fs::read_to_string(path).expect("a profile"));
+        Vec::from_iter(files)
+            .into_iter()
+            .filter_map(keep)
+            .map(read)
+            .collect()
+    }
+
+    /// The TCP segments with data that the first node has sent on its open client connections.
+    fn segments_to_clients(&self) -> f64 {
+        let [resp, http] = [self.nodes[0].resp, self.nodes[0].http];
+        let filter = format!("src {resp} or src {http}");
+        let sockets = output(program("ss", "Debian's iproute2").args([
+            "-tinH",
+            "state",
+            "established",
+            &filter,
+        ]));
+        let counts = sockets
+            .split_whitespace()
+            .filter_map(|word| word.strip_prefix("data_segs_out:"));
+        counts.flat_map(str::parse::<f64>).sum()
+    }
+}

@@ -1,0 +1,224 @@
+//! Starts the systems that the host is compared with. Their code is in `host/benches/wallet`.
+
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde_json::Value;
+use tests::Starter;
+use tests::resp::{Client, Reply};
+
+use crate::load::Target;
+use crate::system::{Process, output, program};
+use crate::wire::Protocol;
+
+/// A running system. Its first process serves the clients.
+pub(crate) struct Peer {
+    protocol: Protocol,
+    address: SocketAddr,
+    processes: Vec<Process>,
+}
+
+/// A free address on loopback.
+fn address() -> SocketAddr {
+    ([127, 0, 0, 1], Starter::reserve_ports()).into()
+}
+
+fn source(name: &str) -> PathBuf {
+    tests::root().join("host/benches/wallet").join(name)
+}
+
+/// Starts a process, and waits until it has logged `ready`.
+fn start(command: &mut Command, ready: &str) -> Process {
+    let mut process = Process::start(command);
+    process.await_log(|log| log.contains(ready));
+    process
+}
+
+/// The reply to a POST, if it succeeds.
+fn post(address: SocketAddr, path: &str, body: &str) -> Option<Value> {
+    let config = ureq::Agent::config_builder()
+        .proxy(None)
+        .timeout_global(Some(tests::PATIENCE));
+    let request = config
+        .build()
+        .new_agent()
+        .post(format!("http://{address}{path}"));
+    request
+        .content_type("application/json")
+        .send(body)
+        .ok()?
+        .body_mut()
+        .read_json()
+        .ok()
+}
+
+/// Installs the npm packages in `folder` if they have changed, and returns one of their binaries.
+fn npm_binary(folder: &Path, name: &str) -> Command {
+    let wanted = std::fs::read(source("package.json")).expect("a manifest");
+    if std::fs::read(folder.join("installed.json")).ok().as_ref() != Some(&wanted) {
+        std::fs::create_dir_all(folder).expect("a folder");
+        std::fs::write(folder.join("package.json"), &wanted).expect("a manifest");
+        let install = "install --ignore-scripts --no-audit --no-fund --no-package-lock --prefix";
+        output(
+            program("npm", "conda-forge's nodejs")
+                .args(install.split(' '))
+                .arg(folder),
+        );
+        std::fs::write(folder.join("installed.json"), wanted).expect("a manifest");
+    }
+    // The package for this platform has the binary itself, without a launcher.
+    let pattern = format!("*-linux-*/bin/{name}");
+    Command::new(output(Command::new("find").arg(folder).args(["-path", &pattern])).trim())
+}
+
+impl Peer {
+    pub(crate) fn target(&self, template: &str) -> Target {
+        Target::new(self.protocol, self.address, template)
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.processes[0].pid()
+    }
+
+    /// Valkey with an append-only file, and asynchronous replicas for the further `copies`.
+    pub(crate) fn valkey(copies: usize, appendfsync: &str) -> Peer {
+        let server = |at: SocketAddr| {
+            let mut command = program("valkey-server", "conda-forge's valkey-server");
+            command.args([
+                "--bind",
+                "127.0.0.1",
+                "--port",
+                &at.port().to_string(),
+                "--save",
+                "",
+            ]);
+            command.args(["--appendonly", "yes", "--appendfsync", appendfsync]);
+            command.args(["--repl-diskless-sync-delay", "0"]);
+            command
+        };
+        let primary = address();
+        let mut processes = vec![start(&mut server(primary), "Ready to accept")];
+        let follow = ["--replicaof", "127.0.0.1", &primary.port().to_string()];
+        for _ in 1..copies {
+            processes.push(start(
+                server(address()).args(follow),
+                "sync: Finished with success",
+            ));
+        }
+        let functions = std::fs::read_to_string(source("valkey.lua")).expect("the functions");
+        let mut client = Client::new(TcpStream::connect(primary).expect("a connection"));
+        assert_eq!(
+            client.call(&["FUNCTION", "LOAD", &functions]),
+            Reply::from("wallet")
+        );
+        Peer {
+            protocol: Protocol::Resp,
+            address: primary,
+            processes,
+        }
+    }
+
+    /// Tarantool, which replies when all `copies` have synced a write.
+    pub(crate) fn tarantool(copies: usize) -> Peer {
+        let addresses = Vec::from_iter((0..copies).map(|_| address()));
+        let server = |at: &SocketAddr| {
+            let mut command = program("tarantool", "Debian's tarantool");
+            let args = [at.to_string(), addresses[0].to_string(), copies.to_string()];
+            start(
+                command.arg(source("tarantool.lua")).args(args),
+                "wallet: started",
+            )
+        };
+        let mut processes = Vec::from_iter(addresses.iter().map(server));
+        processes[0].await_log(|log| log.contains("wallet: replicated"));
+        Peer {
+            protocol: Protocol::Iproto,
+            address: addresses[0],
+            processes,
+        }
+    }
+
+    /// Three members of etcd with default settings. Clients talk to the leader.
+    pub(crate) fn etcd() -> Peer {
+        let members = [0, 1, 2].map(|number| (number, address(), address()));
+        let cluster = members
+            .map(|(number, peer, _)| format!("e{number}=http://{peer}"))
+            .join(",");
+        let mut processes = Vec::from(members.map(|(number, peer, client)| {
+            let flags = format!(
+                "--name e{number} --initial-cluster {cluster} --listen-peer-urls http://{peer} \
+                 --initial-advertise-peer-urls http://{peer} --listen-client-urls http://{client} \
+                 --advertise-client-urls http://{client}"
+            );
+            Process::start(program("etcd", "Debian's etcd-server").args(flags.split(' ')))
+        }));
+        processes[0].await_log(|log| log.contains("ready to serve client requests"));
+        let leads = |client: &SocketAddr| {
+            let status = post(*client, "/v3/maintenance/status", "{}");
+            status.is_some_and(|status| status["leader"] == status["header"]["member_id"])
+        };
+        let leader = || members.map(|member| member.2).into_iter().find(leads);
+        let address = tests::eventually("etcd to elect a leader", leader);
+        Peer {
+            protocol: Protocol::Http,
+            address,
+            processes,
+        }
+    }
+
+    /// workerd, installed in `packages`.
+    pub(crate) fn workerd(packages: &Path) -> Peer {
+        let (address, mut command) = (address(), npm_binary(packages, "workerd"));
+        command.arg("serve").arg(source("workerd.capnp"));
+        command.args([
+            "--socket-addr",
+            &format!("http={address}"),
+            "--directory-path",
+            "data=.",
+        ]);
+        let mut server = Process::start(&mut command);
+        server.await_log(|_| post(address, "/", r#"{"args":["first","1"]}"#).is_some());
+        Peer {
+            protocol: Protocol::Http,
+            address,
+            processes: vec![server],
+        }
+    }
+
+    /// Restate, installed in `packages`, with its object in a Node.js process.
+    pub(crate) fn restate(packages: &Path) -> Peer {
+        let node = || program("node", "conda-forge's nodejs");
+        let version = tests::finish(node().args(["-e", "Promise.withResolvers()"]));
+        assert!(
+            version.status.success(),
+            "Restate needs conda-forge's nodejs 22 or later"
+        );
+        let mut command = npm_binary(packages, "restate-server");
+        let [object, fabric, admin, ingress] = [(); 4].map(|()| address());
+        let settings = format!(
+            "disable-telemetry = true\nlog-filter = 'warn'\nlisten-mode = 'tcp'\n\
+             bind-address = '{fabric}'\nadvertised-address = 'http://{fabric}'\n\
+             admin.bind-address = '{admin}'\ningress.bind-address = '{ingress}'\n"
+        );
+        let [file, script] = ["restate.toml", "restate.mjs"].map(|name| packages.join(name));
+        std::fs::write(&file, settings).expect("a file");
+        std::fs::copy(source("restate.mjs"), &script).expect("a file");
+        let port = object.port().to_string();
+        let code = Process::start(node().arg(script).arg(port).env("RESTATE_LOGGING", "WARN"));
+        let mut server = Process::start(
+            command
+                .arg("--config-file")
+                .arg(file)
+                .env("DO_NOT_TRACK", "1"),
+        );
+        let deployment = format!(r#"{{"uri":"http://{object}"}}"#);
+        server.await_log(|_| post(admin, "/deployments", &deployment).is_some());
+        server.await_log(|_| post(ingress, "/Wallet/first/deposit", "1").is_some());
+        Peer {
+            protocol: Protocol::Http,
+            address: ingress,
+            processes: vec![server, code],
+        }
+    }
+}

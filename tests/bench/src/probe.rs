@@ -1,0 +1,64 @@
+//! Runs `host bench` in the background, for load that is checked or sent on a schedule.
+
+use serde_json::Value;
+use tests::Node;
+
+use crate::system::Process;
+
+pub(crate) struct Probe(Process);
+
+/// What the clients of a probe saw.
+pub(crate) struct Seen {
+    pub(crate) failed: f64,
+    /// The remaining figures are of the workload's first operation.
+    pub(crate) per_second: f64,
+    pub(crate) p50_ms: f64,
+    pub(crate) p99_ms: f64,
+    pub(crate) slowest_ms: f64,
+}
+
+impl Probe {
+    /// Starts to send to `nodes`, and waits for the first line of progress. `command` is a template
+    /// for `--command`, unless `flags` name a workload.
+    pub(crate) fn start(nodes: &[Node], command: Option<&str>, flags: &str) -> Probe {
+        let mut bench = tests::command();
+        bench.args(["--endpoint", &format!("http://{}", nodes[0].http)]);
+        bench.args("bench run --duration 1h --window 100ms --out report".split(' '));
+        bench.args(nodes.iter().map(|node| format!("--node={}", node.resp)));
+        bench
+            .args(command.map(|command| format!("--command={command}")))
+            .args(flags.split(' '));
+        let mut process = Process::start(&mut bench);
+        let is_progress = |line: &str| {
+            line.trim()
+                .split("s ")
+                .next()
+                .is_some_and(|time| time.parse::<f64>().is_ok())
+        };
+        process.await_log(|log| log.lines().any(is_progress));
+        Probe(process)
+    }
+
+    /// Ends the load after `action`. A wrong reply fails the run.
+    pub(crate) fn during(mut self, action: impl FnOnce()) -> Seen {
+        action();
+        tests::signal("INT", &self.0.pid().to_string());
+        self.0.finish();
+        let report: Value =
+            serde_json::from_str(&self.0.read("report/report.json")).expect("a report");
+        let number = |path: &str| {
+            report
+                .pointer(path)
+                .and_then(Value::as_f64)
+                .expect("a figure")
+        };
+        let latency = |name| number(&format!("/operations/0/latency_microseconds/{name}")) / 1e3;
+        Seen {
+            failed: number("/failed"),
+            per_second: number("/operations/0/rate_per_second"),
+            p50_ms: latency("median"),
+            p99_ms: latency("p99"),
+            slowest_ms: latency("max"),
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The scenarios, and the requests that several of them send.
+
+mod data;
+mod failures;
+mod operations;
+mod platforms;
+mod throughput;
+
+use clap::ValueEnum;
+
+use crate::load::Target;
+use crate::nodes::Nodes;
+use crate::wire::Protocol;
+use crate::{Bench, costs, row};
+
+pub(crate) const SET: &str = "SET key:{key} {value}";
+pub(crate) const GET: &str = "GET key:{key}";
+pub(crate) const DEPOSIT: &str = "DEPOSIT w{key} 1";
+const DEPOSIT_IN_VALKEY: &str = "FCALL deposit 1 w{key} 1";
+pub(crate) const DEPOSIT_IN_HTTP: &str =
+    r#"/v1/services/wallet/commands/deposit {"args":["w{key}","1"]}"#;
+pub(crate) const SIZES: [(&str, usize); 2] = [("one node", 1), ("three nodes", 3)];
+
+pub(crate) fn deposit_over_http(nodes: &Nodes) -> Target {
+    Target::new(Protocol::Http, nodes[0].http, DEPOSIT_IN_HTTP)
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum Scenario {
+    /// Strong services beside Valkey and Tarantool
+    Durable,
+    /// Causal services with default settings beside Valkey
+    Defaults,
+    /// Deposits beside workerd, Restate, Valkey and etcd
+    Platforms,
+    /// Writes of the redis guest beside Valkey, and large collections
+    Redis,
+    /// One counter in Rust, Python and TypeScript
+    Languages,
+    /// Start time, memory and KEYS
+    Start,
+    /// Data beyond the cache
+    Large,
+    /// Range reads in a large tag, its handoff and its repair
+    Ranges,
+    /// Pending timers, their lateness, and the rate of messages
+    Timers,
+    /// Joins with and without data
+    Joins,
+    /// Pauses and failed commands when a node fails
+    Failover,
+    /// Deploys, guards and repeated rollouts
+    Rollouts,
+    /// What access control and a backup cost clients
+    Production,
+    /// Instructions, allocations, system calls and peer messages per command
+    Costs,
+}
+
+impl Scenario {
+    pub(crate) fn run(self, bench: &Bench) {
+        row::title(&format!("{self:?}").to_lowercase());
+        match self {
+            Scenario::Durable => throughput::durable(bench),
+            Scenario::Defaults => throughput::defaults(bench),
+            Scenario::Platforms => platforms::run(bench),
+            Scenario::Redis => throughput::redis(bench),
+            Scenario::Languages => throughput::languages(bench),
+            Scenario::Start => data::start(bench),
+            Scenario::Large => data::large(bench),
+            Scenario::Ranges => data::ranges(bench),
+            Scenario::Timers => data::timers(bench),
+            Scenario::Joins => failures::joins(bench),
+            Scenario::Failover => failures::failover(bench),
+            Scenario::Rollouts => operations::rollouts(bench),
+            Scenario::Production => operations::production(bench),
+            Scenario::Costs => costs::run(bench),
+        }
+    }
+}

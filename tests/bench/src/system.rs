@@ -1,0 +1,145 @@
+//! The machine, its programs, and what `/proc` says about a process.
+
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::Instant;
+
+pub(crate) const MIB: f64 = 1024.0 * 1024.0;
+
+/// The line to report with any result.
+pub(crate) fn machine() -> String {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let model = field("/proc/cpuinfo", "model name").unwrap_or("unknown processor".into());
+    let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
+    let date = output(Command::new("date").args(["-u", "+%FT%RZ"]));
+    format!("{cores} cores, {model}, load {load:.4}, {}", date.trim())
+}
+
+/// The value in the first `name: value` line of a file.
+fn field(path: &str, name: &str) -> Option<String> {
+    let text = std::fs::read_to_string(path).ok()?;
+    let mut pairs = text.lines().filter_map(|line| line.split_once(':'));
+    Some(
+        pairs
+            .find(|(found, _)| found.trim() == name)?
+            .1
+            .trim()
+            .into(),
+    )
+}
+
+/// A number in one of a process's files, such as `VmRSS` in `status`. Sizes are in MiB.
+pub(crate) fn of_process(pid: u32, file: &str, name: &str) -> f64 {
+    let value = field(&format!("/proc/{pid}/{file}"), name).expect("the process is running");
+    let (number, scale) = value
+        .strip_suffix(" kB")
+        .map_or((&*value, 1.0), |kib| (kib, 1024.0));
+    number.parse::<f64>().expect("a number") / scale
+}
+
+/// The fields of a `stat` file from the state on. Empty if the thread has exited.
+pub(crate) fn stat(folder: &Path) -> Vec<String> {
+    let text = std::fs::read_to_string(folder.join("stat")).unwrap_or_default();
+    let (_, fields) = text.rsplit_once(')').unwrap_or_default();
+    fields.split_whitespace().map(str::to_owned).collect()
+}
+
+/// A command for a program on the `PATH`. If it is missing, the run fails and names `package`.
+pub(crate) fn program(name: &str, package: &str) -> Command {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
+    assert!(found, "{name} is not on the PATH; install {package}");
+    Command::new(name)
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+pub(crate) fn output(command: &mut Command) -> String {
+    let output = command
+        .output()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(
+        output.status.success(),
+        "{command:?} failed: {}",
+        tests::text(&output)
+    );
+    String::from_utf8_lossy(&output.stdout).into()
+}
+
+/// The milliseconds that `action` takes.
+pub(crate) fn time<T>(action: impl FnOnce() -> T) -> f64 {
+    let start = Instant::now();
+    action();
+    start.elapsed().as_secs_f64() * 1e3
+}
+
+/// A background process in a temporary folder. Dropping it kills the process.
+pub(crate) struct Process {
+    child: Child,
+    name: String,
+    folder: tempfile::TempDir,
+}
+
+impl Process {
+    pub(crate) fn start(command: &mut Command) -> Process {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let log = std::fs::File::create(folder.path().join("log")).expect("a log file");
+        command
+            .current_dir(&folder)
+            .stdout(log.try_clone().expect("a log file"))
+            .stderr(log);
+        let name = command.get_program().display().to_string();
+        let child = command
+            .spawn()
+            .unwrap_or_else(|error| panic!("{name}: {error}"));
+        Process {
+            child,
+            name,
+            folder,
+        }
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Reads a file in the process's folder. `log` has its output.
+    pub(crate) fn read(&self, file: &str) -> String {
+        std::fs::read_to_string(self.folder.path().join(file)).unwrap_or_default()
+    }
+
+    pub(crate) fn is_running(&mut self) -> bool {
+        self.child.try_wait().expect("a child").is_none()
+    }
+
+    /// Waits until `is_ready` accepts the log. The run fails if the process exits first.
+    pub(crate) fn await_log(&mut self, is_ready: impl Fn(&str) -> bool) {
+        tests::eventually(&self.name.clone(), || {
+            assert!(
+                self.is_running(),
+                "{} exited:\n{}",
+                self.name,
+                self.read("log")
+            );
+            is_ready(&self.read("log")).then_some(())
+        });
+    }
+
+    /// Waits until the process exits, which it must do with success.
+    pub(crate) fn finish(&mut self) {
+        let status = self.child.wait().expect("a child");
+        assert!(
+            status.success(),
+            "{} failed:\n{}",
+            self.name,
+            self.read("log")
+        );
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The process may already have exited.
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}
