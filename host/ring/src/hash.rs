@@ -102,10 +102,21 @@ impl HashId {
         }
     }
 
+    /// The part of `key` that its hash depends on: keys with equal tags have equal hashes.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn tag(self, key: &[u8]) -> &[u8] {
+        match self {
+            HashId::EtfSha1 => key,
+            HashId::V1 | HashId::Single | HashId::Slots => hash_tag(key),
+        }
+    }
+
     /// Whether all keys that start with `prefix` have the same hash as `prefix`.
     #[must_use]
     pub fn keeps_together(self, prefix: &[u8]) -> bool {
-        self != HashId::EtfSha1 && hash_tag(prefix).len() < prefix.len()
+        self.tag(prefix).len() < prefix.len()
     }
 
     fn name(self) -> &'static str {

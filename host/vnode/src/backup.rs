@@ -1,23 +1,22 @@
 //! Serves backups, restores and imports. No guest code runs.
 //!
-//! A [`Work::Backup`] request is queued with the commands of a range, and its writes are replicated
-//! like a command's. A [`Work::Rows`] request reads one particular replica of a causal service.
+//! A `Work::Backup` request is queued with the commands of a range, and its writes are replicated
+//! like a command's. A `Work::Rows` request reads one particular replica of a causal service.
 
 use bincode::{Decode, Encode};
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_replica::tasks::HoldStep;
 use vnode_replica::{Read, Replica, RowPage};
 use vnode_ring::strong::{decode, encode};
-use vnode_store::Changes;
+use vnode_store::{Changes, Commit};
 use vnode_wasm::Refusal;
 
-use crate::Vnode;
 use crate::failure::Failure;
 use crate::replica::DONE;
-use crate::request::{Replies, Request, Work};
-use crate::strong::ReplyDeadline;
+use crate::request::Request;
+use crate::runner::GuestRunner;
 
-/// The argument of [`Work::Backup`] and [`Work::Rows`]. Variant order is wire format.
+/// The argument of `Work::Backup` and `Work::Rows`. Variant order is wire format.
 #[derive(Debug, Encode, Decode)]
 pub enum BackupRequest {
     /// Reads a page of rows.
@@ -51,39 +50,37 @@ impl BackupAnswer {
     }
 }
 
-impl Vnode {
-    pub(crate) fn serve_backup(&mut self, request: Request, replies: &mut Replies) {
-        let (reply_deadline, mut answer) =
-            (ReplyDeadline::of(&request, replies), BackupAnswer::Done);
-        let operation = decode(request.words.get(0)).filter(|operation| {
-            request.work == Work::Backup
-                || matches!(
-                    operation,
-                    BackupRequest::Read(_) | BackupRequest::Unwatch(_)
-                )
-        });
-        if let Some(BackupRequest::Restore(_) | BackupRequest::Import(_)) = operation {
-            // The instance may have cached rows that are about to change.
-            self.stop_instance();
-            self.resting = true;
-        }
-        let policy = self.guest_version.guest.descriptor().merge;
-        let is_complete = !self.service.gaps.contains(self.partition, request.range);
-        let committed = self.commit_staged(|replica| {
-            let operation = operation.ok_or(Refusal::BadRows)?;
-            answer = serve(replica, &request, operation, (policy, is_complete))?;
-            Ok(())
-        });
-        let answer = [DONE, &encode(&answer)].concat();
-        let work = request.work;
-        self.answer_committed(request, committed, &answer, replies);
-        if work == Work::Backup {
-            self.hold(reply_deadline, replies);
-        }
+/// Commits the changes of an encoded [`BackupRequest`], and returns its reply and commit.
+pub(crate) fn serve(
+    runner: &mut GuestRunner,
+    request: &Request,
+    encoded: &[u8],
+    may_write: bool,
+) -> Result<(Vec<u8>, Option<Commit>), Failure> {
+    let operation = decode(encoded).filter(|operation| {
+        may_write
+            || matches!(
+                operation,
+                BackupRequest::Read(_) | BackupRequest::Unwatch(_)
+            )
+    });
+    if let Some(BackupRequest::Restore(_) | BackupRequest::Import(_)) = operation {
+        // The instance may have cached rows that are about to change.
+        runner.rest();
     }
+    let policy = runner.version().guest.descriptor().merge;
+    let is_complete = !runner
+        .service()
+        .gaps
+        .contains(runner.partition(), request.range);
+    runner.commit_staged(|replica| {
+        let operation = operation.ok_or(Refusal::BadRows)?;
+        let answer = stage(replica, request, operation, (policy, is_complete))?;
+        Ok([DONE, &encode(&answer)].concat())
+    })
 }
 
-fn serve(
+fn stage(
     replica: &mut Replica,
     request: &Request,
     operation: BackupRequest,

@@ -5,463 +5,258 @@
 //! sends the replies. Nothing is applied before the commit. If the call fails before that point,
 //! the vnode can safely run all of its commands again.
 
+mod settle;
+
 use std::collections::VecDeque;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use smallvec::SmallVec;
 use tokio::time::Instant;
-use vnode_protocol::descriptor::CommandSpec;
-use vnode_protocol::resp::wire::{self, ReplyError};
-use vnode_ring::{PartitionId, Role};
-use vnode_store::RowKey;
-use vnode_wasm::{
-    Answer, Effect, Effects, FrameHead, FrameWriter, GuestError, Refusal, Scope, VnodeState,
-    sanitize_refusal,
-};
+use vnode_wasm::{FrameWriter, GuestError};
 
-use super::call::{Call, Part, scope};
-use super::failure::Failure;
-use super::request::{Replies, Request, Work};
-use super::service::{CommandStats, Ended};
-use super::strong::ReplyDeadline;
-use super::touched::Conflict;
-use super::{Guest, Ran, Vnode, fail, finish, seeds};
+pub(crate) use self::settle::Settled;
+use crate::commit::Outbox;
+use crate::failure::Failure;
+use crate::frames::{BATCH_BYTES_MAX, GuestCall, Mirror, scope, write_frame};
+use crate::guest_version::GuestVersion;
+use crate::request::Request;
+use crate::runner::GuestRunner;
+use crate::shared_instances::{SharedInstances, is};
+use crate::touched::{Conflict, Touched};
+use crate::turn::Turn;
 
 /// The maximum number of commands in one call through the batch interface.
-pub(super) const BATCH_COMMANDS_MAX: usize = 128;
-/// The size limit of one call through the batch interface, counting arguments and values. It is a
-/// soft limit: commands are added until it is reached, so the last command may exceed it.
-pub(super) const BATCH_BYTES_MAX: usize = 256 * 1024;
+const BATCH_COMMANDS_MAX: usize = 128;
+/// After a shared guest call times out, the vnodes that run the same guest version stop sharing
+/// calls for this long.
+const UNSHARED_FOR: Duration = Duration::from_secs(1);
 
-impl Vnode {
-    /// Moves commands from the mailbox into `call`, after the commands of other vnodes, and writes
+/// The commands of the guest call in progress, and reusable buffers. Each thread that runs vnodes
+/// uses one `Call` for all of them.
+#[derive(Default)]
+pub struct Call {
+    frames: FrameWriter,
+    /// The commands of this call, encoded again for the new guest version during a guarded rollout.
+    mirror: Mirror,
+    /// The commands encoded in `frames`.
+    staged: VecDeque<Box<Request>>,
+    /// The portion of `staged` that belongs to each vnode, in the same order.
+    parts: VecDeque<Part>,
+    touched: Touched,
+    shared_instances: SharedInstances,
+    /// Guest versions whose vnodes must not share guest calls, each with the time at which that ban
+    /// ends.
+    unshared: Vec<(Weak<GuestVersion>, Instant)>,
+    /// The commands of the vnode that is currently applying its answers.
+    requests: Vec<Box<Request>>,
+    /// The answers that the host refused, by index in `requests`.
+    refused: VecDeque<(usize, Failure)>,
+    turn: Turn,
+}
+
+/// The portion of a guest call that belongs to one vnode.
+#[derive(Clone, Copy, Default)]
+struct Part {
+    commands: usize,
+    /// Whether a command overwrites a key that an earlier command in the call wrote.
+    replaces: bool,
+    /// Whether a key's value could not be included in a frame. If the guest then defers a command
+    /// to the typed interface, the missing value may be the only reason. The command is therefore
+    /// not recorded as always needing that interface.
+    unread: bool,
+}
+
+impl Call {
+    /// Whether there is no room for another vnode's commands.
+    pub fn is_full(&self) -> bool {
+        self.staged.len() >= BATCH_COMMANDS_MAX || self.frames.bytes().len() > BATCH_BYTES_MAX
+    }
+
+    pub(crate) fn turn(&mut self) -> &mut Turn {
+        &mut self.turn
+    }
+
+    /// The number of commands in the call.
+    pub(crate) fn commands(&self) -> usize {
+        self.staged.len()
+    }
+
+    /// The number of commands of the next vnode that applies its answers.
+    pub(crate) fn commands_of_part(&self) -> usize {
+        self.parts.front().map_or(0, |part| part.commands)
+    }
+
+    pub(crate) fn view(&mut self) -> GuestCall<'_> {
+        GuestCall {
+            requests: self.staged.make_contiguous(),
+            frames: self.frames.bytes(),
+            mirror: &self.mirror,
+            is_shared: self.parts.len() > 1,
+            shared_instances: &mut self.shared_instances,
+        }
+    }
+
+    /// Moves commands from the mailbox into the call, after the commands of other vnodes, and writes
     /// their frames. Returns whether any command was moved.
     ///
-    /// Stops at the size limits, at a command that needs the typed interface, and at a command
-    /// whose keys conflict with an earlier write of this vnode.
-    pub(super) fn fill(
+    /// Stops at the size limits, at a request that `is_batched` rejects, and at a command whose keys
+    /// conflict with an earlier write of this vnode.
+    pub(crate) fn fill(
         &mut self,
-        call: &mut Call,
+        runner: &mut GuestRunner,
         mailbox: &mut VecDeque<Box<Request>>,
-        replies: &mut Replies,
-        stats: &[CommandStats],
+        is_batched: impl Fn(&GuestRunner, &Request) -> bool,
+        out: &mut Outbox<'_>,
         budget: Duration,
     ) -> bool {
-        if let Guest::Running(instance) = &mut self.guest {
-            instance.state().allow_values(budget);
+        if let Some(state) = runner.state() {
+            state.allow_values(budget);
         }
-        call.open();
-        call.touched.clear();
-        let before = call.staged.len();
+        if self.parts.is_empty() {
+            self.frames.clear();
+            self.staged.clear();
+            self.mirror.clear();
+        }
+        self.touched.clear();
+        let before = self.staged.len();
         let mut part = Part::default();
-        while let Some(request) = mailbox.front_mut() {
-            let first = call.staged.get(before);
-            let full = call.staged.len() >= BATCH_COMMANDS_MAX
-                || call.frames.bytes().len() + request.words.bytes() > BATCH_BYTES_MAX;
-            let apart = first.is_some_and(|first| {
-                let of = |request: &Request| (request.range, request.consistency, request.work);
-                of(request) != of(first)
-            });
-            if !request.work.runs()
-                || self.runs_typed(request)
-                || first.is_some() && (full || apart)
-            {
-                break;
-            }
-            if let Err(earlier) = self.order.enter(request) {
-                if let Some(request) = mailbox.pop_front() {
-                    replies.postponed.push(request, earlier);
-                }
+        while let Some(request) =
+            mailbox.pop_front_if(|next| self.has_room(before, next) && is_batched(runner, next))
+        {
+            let Some(request) = out.in_order(request) else {
                 continue;
-            }
-            let placement = &self.service.placement;
-            match call.touched.add(&self.guest_version, placement, request) {
+            };
+            match self
+                .touched
+                .add(runner.version(), &runner.service().placement, &request)
+            {
                 Conflict::None => {}
                 Conflict::Replaced => part.replaces = true,
-                Conflict::MustWait => break,
+                Conflict::MustWait => {
+                    mailbox.push_front(request);
+                    break;
+                }
             }
-            let Some(request) = mailbox.pop_front() else {
-                break;
-            };
-            match self.write_frame(&mut call.frames, &request) {
+            let written = runner.running().and_then(|(site, own)| {
+                write_frame(own.state(), None, site.serving, &mut self.frames, &request)
+            });
+            match written.unwrap_or_else(|| Err(runner.missing_command())) {
                 Ok(whole) => {
                     part.unread |= !whole;
-                    if self.candidate.is_some() {
-                        self.mirror(call, &request, budget);
+                    if runner.has_candidate() {
+                        self.mirror.add(runner, &request, budget);
                     }
-                    call.staged.push_back(request);
+                    self.staged.push_back(request);
                 }
                 // `write_frame` has removed its partial frame, so earlier frames are intact.
-                Err(failure) => finish(&self.guest_version, replies, stats, request, Err(failure)),
+                Err(failure) => out.refuse(runner.version(), request, &failure),
             }
         }
-        let (Some(first), Guest::Running(own)) = (call.staged.get(before), &mut self.guest) else {
+        let (Some(first), Some(state)) = (self.staged.get(before), runner.state()) else {
             return false;
         };
-        own.state().begin(scope(first));
-        part.commands = call.staged.len() - before;
-        call.parts.push_back(part);
+        state.begin(scope(first));
+        part.commands = self.staged.len() - before;
+        self.parts.push_back(part);
         true
     }
 
-    /// Writes a command's frame. Returns whether it includes every value that the command may need.
-    fn write_frame(
-        &mut self,
-        frames: &mut FrameWriter,
-        request: &Request,
-    ) -> Result<bool, Failure> {
-        let serving = self
-            .candidate
-            .as_ref()
-            .map_or(&self.guest_version, |one| &one.reference);
-        let (Some(spec), Some(command)) = (
-            serving.command(request.command),
-            serving.position(request.command),
-        ) else {
-            return Err(self.missing_command());
-        };
-        let Guest::Running(instance) = &mut self.guest else {
-            return Err(Failure::Usage("vnode is down".into()));
-        };
-        write_frame(instance.state(), None, (spec, command), frames, request)
+    /// Whether `next` fits into the part that starts at the index `first`.
+    #[inline]
+    fn has_room(&self, first: usize, next: &Request) -> bool {
+        let of = |request: &Request| (request.range, request.consistency, request.work);
+        self.staged.get(first).is_none_or(|first| {
+            of(first) == of(next)
+                && self.staged.len() < BATCH_COMMANDS_MAX
+                && self.frames.bytes().len() + next.words.bytes() <= BATCH_BYTES_MAX
+        })
     }
 
-    /// Handles a failed guest call: drops the instance and returns this vnode's commands for a
-    /// retry. None of these commands was applied.
-    pub(super) fn abort_call(
+    /// Calls the guest with all commands and returns its answers, without applying them.
+    pub(crate) fn execute(
         &mut self,
-        call: &mut Call,
-        error: &GuestError,
+        runner: &mut GuestRunner,
         budget: Duration,
-    ) -> Ran {
-        call.shared_instances.forget(self.serving());
-        self.drop_instance(error, budget);
-        self.retry_one_by_one(call, error)
-    }
-
-    /// Stops the guest instance, and returns this vnode's commands from the guest call. The caller
-    /// must run them one by one on a new instance.
-    pub(super) fn retry_one_by_one(&mut self, call: &mut Call, error: &GuestError) -> Ran {
-        self.stop_instance();
-        let requests = std::mem::take(&mut call.requests);
-        match error {
-            GuestError::Deadline => Ran::Overran(requests),
-            _ => Ran::Left(requests),
-        }
-    }
-
-    /// Applies the guest's answers to this vnode's commands: stages all their effects, commits
-    /// once, and then replies. These commands must be at the front of `call`.
-    pub(super) fn settle(
-        &mut self,
-        call: &mut Call,
-        answers: &[Answer<'_>],
-        mailbox: &mut VecDeque<Box<Request>>,
-        replies: &mut Replies,
-        stats: &[CommandStats],
-        budget: Duration,
-    ) -> Ran {
-        let part = call.next_part();
-        debug_assert_eq!(
-            answers.len(),
-            call.requests.len(),
-            "expected one answer per command"
-        );
-        let answered = match self.stage(call, part, answers, budget) {
-            Ok(answered) => answered,
-            Err(error) => return self.abort_call(call, &error, budget),
-        };
-        let Guest::Running(instance) = &mut self.guest else {
-            return Ran::All;
-        };
-        let committed = instance
-            .state()
-            .commit()
-            .map_err(|error| Failure::of_store(&error, self.partition));
-        // A command may have read the writes of earlier commits. Its reply therefore also waits
-        // until the vnode's last commit is durable.
-        let seen = instance.state().replica().last_commit();
-        let rest = call.requests.split_off(answered);
-        let last = call.requests.last().filter(|_| self.strong.is_some());
-        let reply_deadline = last.map(|last| ReplyDeadline::of(last, replies));
-        let mut written = match (call.requests.first(), &committed) {
-            (Some(first), Ok(Some(commit))) if first.replicates() => {
-                let first = (first.range, first.consistency, first.arrived);
-                Some(self.written(first, *commit))
-            }
-            _ => None,
-        };
-        let now = Instant::now();
-        let mut undone = false;
-        for ((nth, request), answer) in call.requests.drain(..).enumerate().zip(answers) {
-            let stats = stats.get(usize::from(request.command));
-            let took = now.saturating_duration_since(request.arrived);
-            let refused = call.refused.pop_front_if(|(place, _)| *place == nth);
-            let writes = matches!(answer, Answer::Ok { effects, .. } if !effects.is_empty());
-            undone |= writes && (refused.is_some() || committed.is_err());
-            let ended = match (refused, answer, &committed) {
-                (Some((_, failure)), _, _) => {
-                    fail(&self.guest_version, replies, request, &failure);
-                    failure.ended()
-                }
-                (None, Answer::Error { code, message }, _) => {
-                    let failure = refusal(code, message);
-                    fail(&self.guest_version, replies, request, &failure);
-                    Ended::Error
-                }
-                (None, _, Err(failure)) if writes => {
-                    fail(&self.guest_version, replies, request, failure);
-                    Ended::Error
-                }
-                (None, Answer::Ok { reply, .. }, committed) => {
-                    let after = if writes {
-                        committed.as_ref().ok().copied().flatten()
-                    } else {
-                        None
-                    };
-                    match &mut written {
-                        Some(written) if after.is_some() => {
-                            written.arrived = written.arrived.max(request.arrived);
-                            written.replies.add(request.reply_to, reply);
-                        }
-                        _ => {
-                            replies
-                                .push(request.reply_to, after, |out| out.extend_from_slice(reply));
-                            replies.rest_on(seen);
-                        }
-                    }
-                    Ended::Ok
-                }
-                (None, Answer::Deferred, _) => Ended::Ok,
-            };
-            if let Some(stats) = stats {
-                stats.count(ended, took);
-            }
-        }
-        if let Some(written) = written {
-            replies.push_written(written);
-        }
-        if let Some(reply_deadline) = reply_deadline {
-            self.hold(reply_deadline, replies);
-        }
-        if undone {
-            // The instance may have cached a write that was not applied.
-            self.stop_instance();
-        }
-        self.defer(rest, mailbox, part.unread);
-        Ran::All
-    }
-
-    /// Stages the effects of the guest's answers, skipping answers that the host refuses. Stops at
-    /// the first command that the guest deferred to the typed interface. Returns the number of
-    /// commands before that point.
-    fn stage(
-        &mut self,
-        call: &mut Call,
-        part: Part,
-        answers: &[Answer<'_>],
-        budget: Duration,
-    ) -> Result<usize, GuestError> {
-        let Guest::Running(instance) = &mut self.guest else {
+    ) -> Result<Vec<u8>, GuestError> {
+        let is_timed = runner.is_timed();
+        let Some((site, own)) = runner.running() else {
             return Err(GuestError::Contract("vnode is down".into()));
         };
-        let reply_limits = self.guest_version.guest.reply_limits();
-        let state = instance.state();
-        // Grants a fresh time budget for converting values, because the guest call and the shadow
-        // run may have used up the original budget.
-        state.allow_values(budget);
-        call.refused.clear();
-        for ((nth, request), answer) in call.requests.iter().enumerate().zip(answers) {
-            let refused = match answer {
-                Answer::Deferred => return Ok(nth),
-                Answer::Error { .. } => None,
-                Answer::Ok { effects, reply } => match wire::check(reply, &reply_limits) {
-                    Err(ReplyError::TooLong { max, .. }) => Some(Failure::TooBig(format!(
-                        "the reply is larger than {max} bytes (reply_bytes_max)"
-                    ))),
-                    Err(error) => Some(Failure::Trap {
-                        partition: self.partition,
-                        why: format!("guest broke the contract: {error}"),
-                    }),
-                    Ok(()) if effects.is_empty() => None,
-                    Ok(()) => {
-                        let spec = self.guest_version.command(request.command);
-                        state.set_scope(Scope {
-                            range: request.range,
-                            writes: spec.is_some_and(|spec| spec.writes()),
-                            now_ms: request.now_ms,
-                            seed: request.id,
-                        });
-                        let replaces = part.replaces;
-                        stage_effects(state, (spec, request), *effects, replaces, self.partition)?
-                    }
-                },
-            };
-            if let Some(failure) = refused {
-                call.refused.push_back((nth, failure));
+        let Some(first) = self.staged.front() else {
+            return Ok(Vec::new());
+        };
+        let scope = scope(first);
+        let shared = match own.serves_any() {
+            true => self.shared_instances.of(site.serving, own, budget),
+            false => None,
+        };
+        let is_own = shared.is_none();
+        let instance = match shared {
+            Some(shared) => {
+                shared.state().begin(scope);
+                shared
             }
+            None => {
+                own.state().allow(budget);
+                own
+            }
+        };
+        instance.state().set_shared(self.parts.len() > 1);
+        let begun = is_timed.then(Instant::now);
+        let answers = instance.handle_batch((self.frames.bytes(), self.staged.len()), budget);
+        instance.state().set_shared(false);
+        if let Some(begun) = begun {
+            let commands = self.staged.iter().map(|request| request.command);
+            site.service
+                .guest_stats
+                .record_call(commands, begun.elapsed());
         }
-        Ok(call.requests.len())
+        if is_own && answers.is_err() {
+            // The instance is unusable, regardless of which command failed.
+            runner.stop();
+        }
+        answers
     }
 
-    /// Puts commands back at the front of the mailbox, after the guest has deferred the first of
-    /// them to the typed interface. Also stops the instance, which may have run the later commands
-    /// and cached their unapplied effects.
-    fn defer(
+    /// Moves the next vnode's commands from `staged` to `requests`.
+    fn next_part(&mut self) -> Part {
+        let part = self.parts.pop_front().unwrap_or_default();
+        self.requests.clear();
+        let count = part.commands.min(self.staged.len());
+        self.requests.extend(self.staged.drain(..count));
+        part
+    }
+
+    /// Removes the next vnode's commands from a call that has failed. None of them was applied.
+    pub(crate) fn take_part(&mut self) -> Vec<Box<Request>> {
+        self.next_part();
+        std::mem::take(&mut self.requests)
+    }
+
+    /// Counts the failure of a call with one vnode's commands, and drops the instances.
+    pub(crate) fn abort(&mut self, runner: &mut GuestRunner, error: &GuestError, budget: Duration) {
+        self.shared_instances.forget(runner.serving());
+        runner.drop_instance(error, budget);
+    }
+
+    /// Drops the instance of `serving` after a shared call has failed. After a timeout, the vnodes
+    /// of the `assigned` version stop sharing calls for a while.
+    pub(crate) fn abort_shared(
         &mut self,
-        mut rest: Vec<Box<Request>>,
-        mailbox: &mut VecDeque<Box<Request>>,
-        unread: bool,
+        (assigned, serving): (&Arc<GuestVersion>, &Arc<GuestVersion>),
+        error: &GuestError,
     ) {
-        let Some(first) = rest.first_mut() else {
-            return;
-        };
-        first.alone = true;
-        if self.has_read_quorum(first) {
-            // The quorum read is repeated: it covered only the command's keys, but a typed command
-            // may read any row of its tag.
-            first.work = Work::Look;
+        self.shared_instances.forget(serving);
+        if *error == GuestError::Deadline {
+            let now = Instant::now();
+            self.unshared.retain(|(_, until)| now < *until);
+            self.unshared
+                .push((Arc::downgrade(assigned), now + UNSHARED_FOR));
         }
-        if !unread {
-            self.serving().set_typed(first.command);
-        }
-        for request in rest.into_iter().rev() {
-            mailbox.push_front(request);
-        }
-        self.stop_instance();
     }
-}
 
-/// Writes a command's frame with the values of its keys. `command` is its position in the guest's
-/// descriptor. Returns whether the frame includes every value that the command may need.
-///
-/// If `reader` is set, its guest decodes the values instead of the guest of `state`.
-pub(super) fn write_frame(
-    state: &mut VnodeState,
-    mut reader: Option<&mut VnodeState>,
-    (spec, command): (&CommandSpec, u16),
-    frames: &mut FrameWriter,
-    request: &Request,
-) -> Result<bool, Failure> {
-    state.set_time(request.now_ms);
-    let mut whole = true;
-    let start = frames.bytes().len();
-    frames.command(
-        FrameHead {
-            now_ms: request.now_ms,
-            seed: seeds::of(request),
-            request_id: request.id,
-            partition: state.partition(),
-            fallback: request.role == Role::Fallback,
-            command,
-        },
-        request.words.args(),
-    );
-    let words = request.words.len();
-    frames.values(spec.key_positions(words).count());
-    let values = frames.bytes().len();
-    for (nth, position) in spec.key_positions(words).enumerate() {
-        let too_much = frames.bytes().len() - values > BATCH_BYTES_MAX;
-        if spec.blind || too_much {
-            frames.unsent();
-            whole &= !too_much;
-            continue;
-        }
-        let key = request.words.get(position);
-        let hash = request.hash_of(nth, key, state.placement());
-        let before = frames.bytes().len();
-        let read = frames.value(|out| match &mut reader {
-            None => state.read_committed(hash, key, out),
-            Some(reader) => reader.read_from(state, RowKey { hash, key }, out),
-        });
-        match read {
-            Ok(()) => {}
-            // An unreadable value must not fail a command that only overwrites it.
-            Err(Refusal::Join(_) | Refusal::Schema { .. } | Refusal::Migrate { .. }) => {
-                frames.truncate(before);
-                frames.unsent();
-                whole = false;
-            }
-            Err(refusal) => {
-                frames.truncate(start);
-                return Err(refusal.into());
-            }
-        }
+    pub(crate) fn is_sharing_suspended(&self, guest_version: &Arc<GuestVersion>) -> bool {
+        let mut unshared = self.unshared.iter();
+        unshared.any(|(of, until)| is(of, guest_version) && Instant::now() < *until)
     }
-    Ok(whole)
-}
-
-/// Validates and stages the effects of one answer; the last effect on each key wins. On a failure,
-/// no effect is staged.
-///
-/// If `replaces` is set, earlier commands in the call may have staged writes to the same rows.
-/// Those writes are unstaged, because a write batch may not contain a row twice.
-///
-/// # Errors
-/// If converting the values to their schema runs out of time.
-fn stage_effects(
-    state: &mut VnodeState,
-    (spec, request): (Option<&CommandSpec>, &Request),
-    effects: Effects<'_>,
-    replaces: bool,
-    partition: PartitionId,
-) -> Result<Option<Failure>, GuestError> {
-    let words = request.words.len();
-    let key_of = |effect: &Effect<'_>| {
-        let position = spec?.key_positions(words).nth(effect.key)?;
-        Some(request.words.get(position))
-    };
-    for effect in effects {
-        let Some(key) = key_of(&effect) else {
-            let why = "guest broke the contract: write to a key that the command does not declare";
-            return Ok(Some(Failure::Trap {
-                partition,
-                why: why.into(),
-            }));
-        };
-        let hash = request.hash_of(effect.key, key, state.placement());
-        if let Err(refusal) = state.check_write(hash, key, effect.value) {
-            return Ok(Some(refusal.into()));
-        }
-    }
-    let mut last: SmallVec<[_; 2]> = effects
-        .with_lifetimes()
-        .filter_map(|(effect, lifetime)| Some((key_of(&effect)?, effect, lifetime)))
-        .collect();
-    if last.len() > 1 {
-        // The sort is stable, so after reversing, `dedup` keeps the last effect on each key.
-        last.sort_by_key(|(key, ..)| *key);
-        last.reverse();
-        last.dedup_by_key(|(key, ..)| *key);
-    }
-    let before = state.staged();
-    for (key, effect, lifetime) in &last {
-        let hash = request.hash_of(effect.key, key, state.placement());
-        if let Err(refusal) = state.stage_for(RowKey { hash, key }, effect.value, *lifetime) {
-            state.unstage(before);
-            return match refusal {
-                _ if refusal.is_overrun() => Err(GuestError::Deadline),
-                // Reported as a store failure, like a failed commit, so that the command is retried
-                // on another replica.
-                Refusal::Store(error) => Ok(Some(Failure::of_store(&error, partition))),
-                refusal => Ok(Some(refusal.into())),
-            };
-        }
-    }
-    if replaces {
-        let mut before = before;
-        for (key, effect, _) in last {
-            let hash = request.hash_of(effect.key, key, state.placement());
-            before = state.forget_staged(RowKey { hash, key }, before);
-        }
-    }
-    Ok(None)
-}
-
-fn refusal(code: &[u8], message: &[u8]) -> Failure {
-    let (code, message) = sanitize_refusal(
-        &String::from_utf8_lossy(code),
-        &String::from_utf8_lossy(message),
-    );
-    Failure::Refused { code, message }
 }

@@ -18,14 +18,12 @@ use tokio::time::Instant;
 use vnode_replica::Replica;
 use vnode_ring::strong::{self, Body};
 use vnode_store::{Changes, RowKey};
-use vnode_wasm::Placement;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::guest_version::GuestVersion;
-use crate::replica::pairs;
+use crate::op::codec::memo_of;
+use crate::op::{Op, ReplicaRead, ReplicaWrite};
 use crate::request::{Request, Work};
-use crate::strong::memo_of;
-use crate::{Vnode, tag};
+use crate::runner::{GuestRunner, Site};
 
 /// After an uncached row has interrupted a typed command, the vnode runs its typed commands on a
 /// disk thread for this long. This limits interruptions, each of which restarts the guest.
@@ -103,48 +101,48 @@ impl Need<'_> {
 /// the digest of the request's tag.
 fn visit_needs(
     request: &Request,
-    (version, placement): (&GuestVersion, &Placement),
+    site: Site<'_>,
     actor: Option<u64>,
     mut visit: impl FnMut(Need<'_>),
 ) {
-    let words = &request.words;
     if let Some(memo) = memo_of(request) {
         visit(Need::Row(memo.row()));
     }
     let mut visit_rows = |rows: &[u8]| Changes::new(rows).for_each(|one| visit(Need::Row(one.row)));
-    match request.work {
-        Work::Merge => visit_rows(words.get(0)),
-        Work::Replicate => {
-            let body = strong::decode::<strong::Request>(words.get(0)).map(|one| one.body);
+    match Op::of(request) {
+        Op::Write(ReplicaWrite::Merge(rows)) => visit_rows(rows.bytes()),
+        Op::Replicate(message) => {
+            let body = strong::decode::<strong::Request>(message).map(|one| one.body);
             if let Some(Body::Append { batches, .. }) = body {
                 batches.iter().for_each(|batch| visit_rows(&batch.rows));
             }
         }
-        Work::Fetch | Work::Forget | Work::Reap => {
-            let rows = pairs(words).flatten();
-            rows.for_each(|(row, _)| visit(Need::Row(row)));
-            tag::queried(words).for_each(|(hash, actor)| visit(Need::TagDigest { hash, actor }));
+        Op::Read(ReplicaRead::Fetch(digests))
+        | Op::Write(ReplicaWrite::Forget(digests) | ReplicaWrite::Reap(digests)) => {
+            digests
+                .rows()
+                .flatten()
+                .for_each(|(row, _)| visit(Need::Row(row)));
+            digests
+                .tags()
+                .for_each(|(hash, actor)| visit(Need::TagDigest { hash, actor }));
         }
-        work if work.is_named() => {
-            let spec = version.command(request.command).into_iter();
-            let positions = spec.flat_map(|spec| spec.key_positions(words.len()));
-            for (nth, key) in positions.map(|at| words.get(at)).enumerate() {
-                let hash = request.hash_of(nth, key, placement);
-                visit(Need::Row(RowKey { hash, key }));
-            }
+        Op::Invoke(_) | Op::Look(_) => {
+            site.declared_rows(request)
+                .for_each(|row| visit(Need::Row(row)));
             if let Some(actor) = actor {
                 let hash = request.hash;
                 visit(Need::TagDigest { hash, actor });
             }
         }
-        _ => {}
+        Op::Read(_) | Op::Serial(_) | Op::Event(_) => {}
     }
 }
 
 /// Decides which requests may overtake the requests that wait for rows to be loaded from disk.
 #[derive(Default)]
 struct Order {
-    /// The [atomic groups](Placement::atomic_group) of the rows that the waiting requests access.
+    /// The [atomic groups](vnode_wasm::Placement::atomic_group) of the rows that the waiting requests access.
     groups: BTreeSet<u64>,
     /// Whether all later requests must wait. Set when a waiting request does not name its rows, and
     /// so may conflict with any request.
@@ -175,31 +173,42 @@ impl Order {
     }
 }
 
-impl Vnode {
+impl Cold {
     /// Removes from a mailbox the requests that need rows from disk, and the later requests that
     /// must not overtake them. The first `checked` requests are known to be ready.
-    pub fn set_aside_cold(
+    pub(crate) fn set_aside(
         &mut self,
+        runner: &mut GuestRunner,
         mailbox: &mut VecDeque<Box<Request>>,
         checked: usize,
+        covers_tag: impl Fn(&GuestRunner, &Request) -> bool,
     ) -> Waiting {
         let mut waiting = Waiting::default();
-        if checked >= mailbox.len() || !self.replica().is_some_and(Replica::defer_misses) {
+        if checked >= mailbox.len() || !runner.replica().is_some_and(Replica::defer_misses) {
             return waiting;
         }
-        let earlier = std::mem::take(&mut self.cold.loads);
+        let earlier = std::mem::take(&mut self.loads);
         let (mut order, mut next) = (Order::default(), None);
         mailbox.rotate_left(checked);
         for _ in checked..mailbox.len() {
             let Some(request) = mailbox.pop_front() else {
                 break;
             };
-            match self.must_wait(&request, (&earlier, &mut next), &mut order) {
+            let covers_tag = request.work == Work::Look && covers_tag(runner, &request);
+            match self.must_wait(
+                runner,
+                (&request, covers_tag),
+                (&earlier, &mut next),
+                &mut order,
+            ) {
                 true => waiting.requests.push_back(request),
                 false => mailbox.push_back(request),
             }
         }
-        let reads = self.replica().map(Replica::take_misses).unwrap_or_default();
+        let reads = runner
+            .replica()
+            .map(Replica::take_misses)
+            .unwrap_or_default();
         waiting.load = next.map(|is_done| Load { reads, is_done });
         waiting
     }
@@ -208,23 +217,23 @@ impl Vnode {
     /// it needs are added to the `next` load, unless an `earlier` load already reads them.
     fn must_wait(
         &mut self,
-        request: &Request,
+        runner: &mut GuestRunner,
+        (request, covers_tag): (&Request, bool),
         (earlier, next): (&BTreeMap<u64, IsDone>, &mut Option<IsDone>),
         order: &mut Order,
     ) -> bool {
-        let covers_tag = request.work == Work::Look && self.covers_tag(request);
-        let Some(state) = self.guest.state() else {
+        let (site, Some(replica)) = runner.split() else {
             return false;
         };
-        let (replica, placement) = (state.replica_mut(), &self.service.placement);
+        let placement = &site.service.placement;
         let actor = covers_tag.then(|| replica.actor());
         let mut groups: SmallVec<[u64; 8]> = SmallVec::new();
         let mut loads: SmallVec<[(u64, IsDone); 2]> = SmallVec::new();
         let is_loading = !earlier.is_empty() || next.is_some();
-        visit_needs(request, (&self.guest_version, placement), actor, |need| {
+        visit_needs(request, site, actor, |need| {
             groups.push(placement.atomic_group(need.hash()));
             let id = is_loading.then(|| need.id());
-            let known = id.and_then(|id| earlier.get(&id).or(self.cold.loads.get(&id)));
+            let known = id.and_then(|id| earlier.get(&id).or(self.loads.get(&id)));
             let load = known.or_else(|| {
                 need.is_cold(replica)
                     .then(|| &*next.get_or_insert_default())
@@ -240,29 +249,22 @@ impl Vnode {
         let is_cold = loads.iter().any(|(_, load)| !load.load(Ordering::Acquire));
         let waits = order.holds(request.work, &groups, is_cold);
         if waits {
-            self.cold.loads.extend(loads);
+            self.loads.extend(loads);
         }
         waits
     }
 
-    /// Whether a request must run on a disk thread instead of an executor.
-    pub fn needs_disk_thread(&mut self, request: &Request) -> bool {
-        if request.work.scans() {
-            return self.replica().is_some_and(Replica::has_cold_rows);
-        }
-        let until = &mut self.cold.typed_on_disk_until;
+    /// Whether typed commands must run on a disk thread instead of an executor.
+    #[inline]
+    pub(crate) fn typed_needs_disk(&mut self) -> bool {
+        let until = &mut self.typed_on_disk_until;
         until.take_if(|until| *until <= Instant::now());
-        until.is_some() && request.work.runs() && self.runs_typed(request)
+        until.is_some()
     }
 
-    /// Stops the guest after a typed command needed a row that is only on disk, so that the command
-    /// can run again on a clean instance.
-    pub(crate) fn interrupt_for_disk(&mut self) {
-        self.cold.typed_on_disk_until = Some(Instant::now() + TYPED_ON_DISK_FOR);
-        self.rest();
-        if let Some(state) = self.state() {
-            state.roll_back();
-        }
+    /// Records that a typed command has needed a row that is only on disk.
+    pub(crate) fn note_interruption(&mut self) {
+        self.typed_on_disk_until = Some(Instant::now() + TYPED_ON_DISK_FOR);
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_ring::rollout::shadow::{Compared, Difference, Side, Tally};
 
-use super::guest_version::GuestVersion;
+use crate::guest_version::GuestVersion;
 
 /// The maximum number of example differences kept per command.
 const EXAMPLES_MAX: usize = 3;
@@ -68,22 +68,22 @@ pub struct Command {
 }
 
 /// The result of comparing one command that both guest versions ran to completion.
-pub(super) struct Verdict {
+pub(crate) struct Sample {
     /// The command's name.
-    pub(super) command: String,
+    pub(crate) command: String,
     /// The differences; empty if the versions agree.
-    pub(super) differences: Vec<Difference>,
+    pub(crate) differences: Vec<Difference>,
     /// The shadow refused the command.
-    pub(super) refused: bool,
+    pub(crate) refused: bool,
     /// How long the serving version took.
-    pub(super) running: Duration,
+    pub(crate) running: Duration,
     /// How long the shadow took.
-    pub(super) shadow: Duration,
+    pub(crate) shadow: Duration,
 }
 
 /// The reason that a call to the shadow instance failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failed {
+pub(crate) enum Failed {
     /// The shadow trapped, or violated the rules of the guest interface.
     Trap,
     /// The shadow exceeded its time budget.
@@ -122,31 +122,31 @@ impl Comparison {
         self.lock().vnodes.get(&partition).cloned()
     }
 
-    pub(super) fn set_standing(&self, partition: PartitionId, standing: Standing) {
+    pub(crate) fn set_standing(&self, partition: PartitionId, standing: Standing) {
         self.lock().vnodes.insert(partition, standing);
     }
 
     /// Records the results of commands that both guest versions completed, and updates the peak
     /// memory use of each version.
-    pub(super) fn add(
+    pub(crate) fn add(
         &self,
-        verdicts: impl IntoIterator<Item = Verdict>,
+        samples: impl IntoIterator<Item = Sample>,
         (running, shadow): (usize, usize),
     ) {
         let mut seen = self.lock();
         seen.running_memory_bytes = seen.running_memory_bytes.max(running);
         seen.shadow_memory_bytes = seen.shadow_memory_bytes.max(shadow);
-        for verdict in verdicts {
+        for sample in samples {
             seen.commands
-                .entry(verdict.command.clone())
+                .entry(sample.command.clone())
                 .or_default()
-                .add(verdict);
+                .add(sample);
         }
     }
 
     /// Records a failure of the shadow. `command` is `None` if the guest call had several different
     /// commands.
-    pub(super) fn fail(&self, command: Option<&str>, failed: Failed) {
+    pub(crate) fn fail(&self, command: Option<&str>, failed: Failed) {
         let mut seen = self.lock();
         let tally = match command {
             Some(command) => {
@@ -167,19 +167,19 @@ impl Comparison {
 }
 
 impl Command {
-    fn add(&mut self, verdict: Verdict) {
-        let differs = |side| verdict.differences.iter().any(|one| one.what == side);
+    fn add(&mut self, sample: Sample) {
+        let differs = |side| sample.differences.iter().any(|one| one.what == side);
         let tally = &mut self.compared.tally;
         tally.compared += 1;
-        tally.differ += u64::from(!verdict.differences.is_empty());
+        tally.differ += u64::from(!sample.differences.is_empty());
         tally.replies += u64::from(differs(Side::Reply));
         tally.effects += u64::from(differs(Side::Effects));
-        tally.errors += u64::from(verdict.refused);
-        self.compared.running.add(verdict.running);
-        self.compared.shadow.add(verdict.shadow);
+        tally.errors += u64::from(sample.refused);
+        self.compared.running.add(sample.running);
+        self.compared.shadow.add(sample.shadow);
         let room = EXAMPLES_MAX.saturating_sub(self.examples.len());
         self.examples
-            .extend(verdict.differences.into_iter().take(room));
+            .extend(sample.differences.into_iter().take(room));
         if self.compared.example.is_none() {
             self.compared.example = self.examples.first().cloned();
         }

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use crate::Vnode;
 use crate::guest_version::GuestVersion;
 use crate::service::Service;
+use crate::vnode::Vnode;
 
 #[deprecated(since = "0.1.1", note = "renamed to guest_version")]
 impl Vnode {

@@ -10,7 +10,7 @@ use vnode_ring::PartitionId;
 use vnode_store::StoreError;
 use vnode_wasm::{GuestError, Refusal};
 
-use super::service::Ended;
+use crate::stats::Ended;
 
 /// The reason that a command failed. `Display` gives the message that follows the error code.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -1,15 +1,12 @@
 //! Guarded rollouts: both guest versions run a command before anything is committed or answered.
 //!
 //! If the versions disagree, the old version's result must be used. So on a guarded vnode the **old
-//! version serves**, and the new version is a *candidate* that dry-runs every command: see `batch`
-//! and `typed`. The candidate serves only the commands that cannot be compared or are declared to
-//! differ, and [`undo`] records the writes of those commands.
+//! version serves**, and the new version is a *candidate* that dry-runs every command: see `trial`.
+//! The candidate serves only the commands that cannot be compared or are declared to differ, and
+//! [`undo`] records the writes of those commands.
 //!
 //! This file has the state that the vnodes of a node share for one rollout.
 
-mod batch;
-mod candidate;
-mod typed;
 pub mod undo;
 
 use std::collections::BTreeSet;
@@ -22,7 +19,6 @@ use vnode_ring::rollout::guard::{Distance, Findings};
 use vnode_ring::rollout::shadow::{Compared, Difference, Expected, Side};
 use vnode_wasm::GuestError;
 
-pub(crate) use self::candidate::Candidate;
 use self::undo::UndoLog;
 use crate::guest_version::GuestVersion;
 
@@ -63,7 +59,7 @@ impl Assignment {
 /// Which guest version serves a command during a guarded rollout. A transaction takes the highest
 /// role among its commands (`Compared < Declared < New`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Role {
+pub(crate) enum Role {
     /// The old version serves the command, and the new version must produce the same result.
     Compared,
     /// The new version serves the command, because the rollout declares that its result may differ.
@@ -173,12 +169,12 @@ impl Guard {
         self.undo.lock()
     }
 
-    fn role(&self, command: u16) -> Role {
+    pub(crate) fn role(&self, command: u16) -> Role {
         let role = self.roles.get(usize::from(command));
         role.copied().unwrap_or(Role::New)
     }
 
-    fn has_overrun(&self) -> bool {
+    pub(crate) fn has_overrun(&self) -> bool {
         self.overran.load(Ordering::Relaxed)
     }
 
@@ -192,7 +188,11 @@ impl Guard {
 
     /// Counts commands for which both versions gave the same result. `times` holds the run times of
     /// the new and the old version, which are recorded for the first command only.
-    fn agreed(&self, commands: impl IntoIterator<Item = u16>, mut times: Option<[Duration; 2]>) {
+    pub(crate) fn agreed(
+        &self,
+        commands: impl IntoIterator<Item = u16>,
+        mut times: Option<[Duration; 2]>,
+    ) {
         let mut seen = self.seen.lock();
         for command in commands {
             let Some(CommandRecord { compared, .. }) = seen.commands.get_mut(usize::from(command))
@@ -208,7 +208,7 @@ impl Guard {
     }
 
     /// Counts a command on which the versions differ.
-    fn differed(&self, command: u16, differences: Vec<Difference>) {
+    pub(crate) fn differed(&self, command: u16, differences: Vec<Difference>) {
         self.with_record(command, |CommandRecord { compared, .. }| {
             let on = |side| u64::from(differences.iter().any(|one| one.what == side));
             compared.tally.compared += 1;
@@ -220,7 +220,7 @@ impl Guard {
     }
 
     /// Counts a trap or a timeout of the new version.
-    fn failed(&self, command: u16, error: &GuestError) {
+    pub(crate) fn failed(&self, command: u16, error: &GuestError) {
         let overran = *error == GuestError::Deadline;
         self.overran.fetch_or(overran, Ordering::Relaxed);
         let name = self.with_record(command, |record| {
@@ -242,13 +242,13 @@ impl Guard {
     }
 
     /// Records that the old version is nondeterministic on a command.
-    fn tolerate(&self, command: u16, noise: Distance) {
+    pub(crate) fn tolerate(&self, command: u16, noise: Distance) {
         self.with_record(command, |record| record.noise = record.noise.max(noise));
     }
 
     /// Returns the largest difference seen between two runs of a command on the old version, and
     /// whether the two versions are known to differ on that command.
-    fn known(&self, command: u16) -> (Distance, bool) {
+    pub(crate) fn known(&self, command: u16) -> (Distance, bool) {
         let known = |record: &mut CommandRecord| (record.noise, record.compared.tally.differ > 0);
         self.with_record(command, known).unwrap_or_default()
     }

@@ -13,8 +13,8 @@ use vnode_protocol::descriptor::{CommandSpec, Details, Quorum};
 use vnode_ring::rollout::gate::Sample;
 use vnode_wasm::Guest;
 
-use super::request::Consistency;
-use super::service::CommandStats;
+use crate::request::Consistency;
+use crate::stats::CommandStats;
 
 /// A version of a guest.
 pub struct GuestVersion {

@@ -6,6 +6,8 @@
 //! executor, so the vnode restores the order. A command that returns before an earlier command goes
 //! back to its executor as [`Postponed`].
 //!
+//! A write that the local store has refused is away too, while another replica runs it.
+//!
 //! A command that is away carries a token in its reply address. Many code paths can fail or reroute
 //! the command. All of them drop the token, so none has to notify the vnode.
 
@@ -14,6 +16,8 @@ use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
 
+use crate::request::replies::Earlier;
+pub use crate::request::replies::Postponed;
 use crate::request::{ReplyTo, Request};
 
 /// The minimum size at which the table of waiting commands is swept to remove dropped commands.
@@ -26,7 +30,8 @@ const SWEEP_MIN: usize = 64;
 struct Lane {
     hash: u64,
     sender: Sender,
-    quorum: u8,
+    /// `None` for the lane of refused writes, which the commands of every quorum wait for.
+    quorum: Option<u8>,
 }
 
 /// The client connection or peer link that sent a command, identified by its executor and its id on
@@ -44,10 +49,6 @@ type Rank = (Instant, u64);
 /// A command's key in [`Order::away`]. A rank of `None` sorts before every command of the lane.
 type Place = (Lane, Option<Rank>);
 
-fn rank(request: &Request) -> Rank {
-    (request.arrived, request.id)
-}
-
 /// A command's position in its lane. Returns `None` for a command from an internal task: such a
 /// task awaits each reply before it sends a dependent command, so it needs no ordering.
 fn place(request: &Request) -> Option<Place> {
@@ -63,10 +64,10 @@ fn place(request: &Request) -> Option<Place> {
     let lane = Lane {
         hash: request.hash,
         sender,
-        quorum: request.consistency.read_quorum(),
+        quorum: Some(request.consistency.read_quorum()),
     };
     let is_command = request.work.is_named();
-    is_command.then_some((lane, Some(rank(request))))
+    is_command.then_some((lane, Some(request.rank())))
 }
 
 fn is_alive(token: &Weak<()>) -> bool {
@@ -88,7 +89,29 @@ impl Order {
     /// Reserves a command's place in the execution order when it leaves the vnode without having
     /// run, for example for a quorum read.
     pub(crate) fn leave(&mut self, request: &mut Request) {
-        let Some(place) = place(request) else { return };
+        if let Some(place) = place(request) {
+            self.reserve(place, request);
+        }
+    }
+
+    /// Makes the later commands of the same sender and tag wait for a write that the local store
+    /// has refused, until another replica has answered it.
+    pub(crate) fn leave_unstored(&mut self, request: &mut Request) {
+        if let Some((lane, rank)) = place(request) {
+            self.reserve(
+                (
+                    Lane {
+                        quorum: None,
+                        ..lane
+                    },
+                    rank,
+                ),
+                request,
+            );
+        }
+    }
+
+    fn reserve(&mut self, place: Place, request: &mut Request) {
         if self.away.len() >= self.sweep_at {
             self.away.retain(|_, token| is_alive(token));
             self.sweep_at = SWEEP_MIN.max(2 * self.away.len());
@@ -104,22 +127,44 @@ impl Order {
     /// Returns `Ok` if a command may run now. Otherwise returns the token of the earlier command
     /// that it must wait for.
     #[inline]
-    pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Weak<()>> {
+    pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Earlier> {
         match self.away.is_empty() {
             true => Ok(()),
             false => self.enter_lane(request),
         }
     }
 
-    fn enter_lane(&mut self, request: &mut Request) -> Result<(), Weak<()>> {
-        let Some(place @ (lane, _)) = place(request) else {
+    fn enter_lane(&mut self, request: &mut Request) -> Result<(), Earlier> {
+        let Some(place @ (lane, rank)) = place(request) else {
             return Ok(());
         };
+        let unstored = Lane {
+            quorum: None,
+            ..lane
+        };
+        while let Some((&last, token)) = self
+            .away
+            .range((unstored, None)..(unstored, rank))
+            .next_back()
+        {
+            if is_alive(token) {
+                let token = Weak::clone(token);
+                self.leave(request);
+                return Err(Earlier {
+                    token,
+                    is_unstored: true,
+                });
+            }
+            self.away.remove(&last);
+        }
         while let Some((&first, token)) = self.away.range((lane, None)..=place).next() {
             if first != place && is_alive(token) {
-                let earlier = Weak::clone(token);
+                let token = Weak::clone(token);
                 self.leave(request);
-                return Err(earlier);
+                return Err(Earlier {
+                    token,
+                    is_unstored: false,
+                });
             }
             if carries(request, token)
                 && let ReplyTo::Detour(own) = &mut request.reply_to
@@ -135,67 +180,17 @@ impl Order {
     }
 }
 
-/// Commands that were held back because they would have overtaken earlier commands.
-#[derive(Debug, Default)]
-pub struct Postponed(Vec<(Box<Request>, Weak<()>)>);
-
-impl Postponed {
-    pub(crate) fn push(&mut self, request: Box<Request>, earlier: Weak<()>) {
-        self.0.push((request, earlier));
-    }
-
-    /// Whether no command waits.
-    #[inline]
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Moves all commands of `other` into `self`.
-    #[inline]
-    pub fn append(&mut self, other: &mut Postponed) {
-        self.0.append(&mut other.0);
-    }
-
-    /// Removes and returns the commands that no longer wait for an earlier command, oldest first.
-    /// They must be sent to their vnodes again.
-    pub fn take_due(&mut self) -> Vec<Box<Request>> {
-        let due = self.0.extract_if(.., |(_, earlier)| !is_alive(earlier));
-        let mut due: Vec<_> = due.map(|(request, _)| request).collect();
-        due.sort_unstable_by_key(|request| rank(request));
-        due
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use proptest::prelude::*;
-    use vnode_ring::{PartitionId, Role};
 
     use super::*;
-    use crate::args::CommandArgs;
-    use crate::request::{Consistency, Work};
+    use crate::request::Work;
 
     fn command(id: u64, arrived: Instant) -> Box<Request> {
-        Box::new(Request {
-            service: 0,
-            work: Work::Command,
-            command: 0,
-            partition: PartitionId::from_id(0),
-            range: PartitionId::from_id(0),
-            hash: 0,
-            words: CommandArgs::copy([b"GET".as_slice()]),
-            now_ms: 0,
-            id,
-            alone: false,
-            role: Role::Primary,
-            consistency: Consistency::single(Duration::from_secs(1)),
-            trace: None,
-            tries: 0,
-            arrived,
-            reply_to: link(0),
-        })
+        let mut request = Request::sample(Work::Command, &["GET"]);
+        (request.id, request.arrived, request.reply_to) = (id, arrived, link(0));
+        request
     }
 
     fn link(link: u64) -> ReplyTo {
@@ -294,6 +289,23 @@ mod tests {
             change(&mut later);
             assert!(order.enter(&mut later).is_ok());
         }
+    }
+
+    #[test]
+    fn commands_of_any_quorum_wait_until_a_refused_write_is_answered_elsewhere() {
+        let (mut fixture, now) = (Fixture::default(), Instant::now());
+        let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
+        (read.consistency.r, other.hash) = (3, 1);
+        fixture.order.leave_unstored(&mut write);
+        fixture.offer(read);
+        fixture.offer(other);
+        fixture.pass();
+        assert_eq!(fixture.ran, [3]);
+        drop(write);
+        for request in fixture.postponed.take_behind_unstored() {
+            fixture.offer(request);
+        }
+        assert_eq!(fixture.ran, [3, 2]);
     }
 
     #[test]

@@ -10,9 +10,9 @@ use vnode_ring::rollout::guard::Distance;
 use vnode_ring::rollout::shadow::{Difference, Side};
 use vnode_ring::strong::encode;
 use vnode_store::RowKey;
-use vnode_wasm::{Answer, Lifetime, Lifetimes, VnodeState, sanitize_refusal};
+use vnode_wasm::{Answer, CoveragePage, Done, Lifetime, Lifetimes, VnodeState, sanitize_refusal};
 
-use super::request::Request;
+use crate::request::Request;
 
 /// The maximum number of characters that are displayed from an example of a difference.
 const SHOWN_MAX: usize = 100;
@@ -28,20 +28,20 @@ type Reply = Result<Vec<u8>, (String, String)>;
 
 /// One guest version's result for a command.
 #[derive(Debug, PartialEq)]
-pub(super) struct Outcome {
+pub(crate) struct Outcome {
     /// The reply to the client.
-    pub(super) reply: Reply,
+    pub(crate) reply: Reply,
     /// Maps each written key to its resulting values. A deleted key has an empty list.
-    pub(super) effects: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
+    pub(crate) effects: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// The lifetimes of the written values that expire.
-    pub(super) lifetimes: Lifetimes,
+    pub(crate) lifetimes: Lifetimes,
     /// The command's timers, messages and publications.
-    pub(super) deferred: Vec<Deferred>,
+    pub(crate) deferred: Vec<Deferred>,
 }
 
 impl Outcome {
     /// A reply without any effects.
-    pub(super) fn of_reply(reply: Reply) -> Outcome {
+    pub(crate) fn of_reply(reply: Reply) -> Outcome {
         Outcome {
             reply,
             effects: BTreeMap::new(),
@@ -51,7 +51,7 @@ impl Outcome {
     }
 
     /// The uncommitted outcome of a typed command. `None` if its writes cannot be read.
-    pub(super) fn of_pending(state: &VnodeState, reply: Reply) -> Option<Outcome> {
+    pub(crate) fn of_pending(state: &VnodeState, reply: Reply) -> Option<Outcome> {
         if reply.is_err() {
             return Some(Outcome::of_reply(reply));
         }
@@ -63,10 +63,29 @@ impl Outcome {
         })
     }
 
+    /// The outcome of a typed command that has just been committed or refused. `None` if the store
+    /// has rejected its writes, or they cannot be read.
+    pub(crate) fn of_done(state: &VnodeState, done: &Done<CoveragePage>) -> Option<Outcome> {
+        let (reply, commit) = match done {
+            Done::Ok(reply, commit) => (reply, commit),
+            Done::Refused { code, message } => {
+                return Some(Outcome::of_reply(Err((code.clone(), message.clone()))));
+            }
+            Done::Store(_) => return None,
+        };
+        let mut outcome = Outcome::of_reply(Ok(reply.items.clone()));
+        outcome.deferred = state.deferred();
+        if commit.is_some() {
+            outcome.effects = state.left().ok()?.into_iter().collect();
+            outcome.lifetimes = state.committed_lifetimes();
+        }
+        Some(outcome)
+    }
+
     /// The outcome of an answer from the batch interface. Values are converted to their stored
     /// form, because two versions may write different schemas and still store the same bytes.
     /// `None` if a conversion fails.
-    pub(super) fn of_answer(
+    pub(crate) fn of_answer(
         vnode: &mut VnodeState,
         spec: &CommandSpec,
         request: &Request,
@@ -104,7 +123,7 @@ impl Outcome {
 
     /// Normalizes the outcome to match the typed interface. Drops deletions of absent keys, and
     /// replaces each `Lifetime::Unchanged` with the row's current deadline.
-    pub(super) fn on_rows_of(mut self, vnode: &mut VnodeState) -> Outcome {
+    pub(crate) fn on_rows_of(mut self, vnode: &mut VnodeState) -> Outcome {
         self.effects.retain(|key, values| {
             let hash = vnode.placement().hash_of(key);
             let there = vnode.read_committed(hash, key, &mut Vec::new());
@@ -121,20 +140,8 @@ impl Outcome {
         self
     }
 
-    /// Lists how the shadow's outcome differs from this one.
-    pub(super) fn differences(
-        &self,
-        shadow: &Outcome,
-        spec: &CommandSpec,
-        request: &Request,
-    ) -> Vec<Difference> {
-        let key = spec.key_positions(request.words.len()).next();
-        let key = key.map_or(&b""[..], |at| request.words.get(at));
-        self.differences_at(shadow, &spec.name, key)
-    }
-
     /// Classifies how much another outcome differs from this outcome.
-    pub(super) fn distance(&self, other: &Outcome) -> Distance {
+    pub(crate) fn distance(&self, other: &Outcome) -> Distance {
         if self.lifetimes != other.lifetimes {
             return Distance::Different;
         }
@@ -162,9 +169,8 @@ impl Outcome {
         }
     }
 
-    /// Like [`differences`](Self::differences), but takes the command's name and first key
-    /// directly.
-    pub(super) fn differences_at(
+    /// Lists how the shadow's outcome of a command differs from this one. `key` is its first key.
+    pub(crate) fn differences(
         &self,
         shadow: &Outcome,
         command: &str,
@@ -214,6 +220,12 @@ impl Outcome {
     fn effect(&self, key: &[u8]) -> (Option<&Vec<Vec<u8>>>, Option<Lifetime>) {
         (self.effects.get(key), self.lifetimes.get(key).copied())
     }
+}
+
+/// A command's first key; empty if it has none.
+pub(crate) fn first_key<'a>(spec: &CommandSpec, request: &'a Request) -> &'a [u8] {
+    let position = spec.key_positions(request.words.len()).next();
+    position.map_or(&[], |at| request.words.get(at))
 }
 
 /// Whether both slices contain the same bytes, in any order.
@@ -352,7 +364,7 @@ mod tests {
         let mut expiring = writing("a");
         expiring.lifetimes.insert(b"k".to_vec(), Lifetime::Until(5));
         assert_eq!(writing("a").distance(&expiring), Distance::Different);
-        let found = writing("a").differences_at(&expiring, "SET", b"k");
+        let found = writing("a").differences(&expiring, "SET", b"k");
         assert_eq!(found[0].shadow, "with deadline 5: k = a");
     }
 

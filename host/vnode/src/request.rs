@@ -1,6 +1,6 @@
 //! Requests to a vnode, and their replies.
 
-mod replies;
+pub(crate) mod replies;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +14,10 @@ use vnode_ring::{PartitionId, Role};
 use vnode_store::Commit;
 use vnode_wasm::{CoveragePage, Placement};
 
-use super::args::CommandArgs;
-use crate::strong::Exchange;
+use crate::args::CommandArgs;
 use crate::trace::Trace;
+
+use self::replies::Exchange;
 
 pub use self::replies::{HeldReplies, Looked, Replies, Reply, Written};
 
@@ -137,26 +138,26 @@ pub enum Work {
     /// A digest read: reads the local digests of the command's keys, to start its quorum read.
     Look,
     /// Merges objects. Arguments: the rows of a [`Batch`](vnode_store::Batch), and optionally their
-    /// [checksum](super::replica::page_checksum).
+    /// [checksum](crate::replica::page_checksum).
     Merge,
     /// Returns the objects under some keys. Arguments: pairs of a key and the requester's digest
     /// ([`Held`]). If the number of arguments is odd, the last one is a [query](crate::tag::query)
     /// for tag digests.
     Fetch,
     /// Returns the next page of rows, from all ranges. Argument: the cursor, empty at first. See
-    /// [`page`](super::replica::page).
+    /// [`page`](crate::replica::page).
     Page,
     /// Removes rows that still have the given digests. Arguments: pairs as in [`Work::Fetch`].
     Forget,
     /// Returns the leaves of the range's hash tree. Optional argument: the requester's root. See
-    /// [`leaves`](super::replica::leaves).
+    /// [`leaves`](crate::replica::leaves).
     Leaves,
     /// Lists the next rows of one leaf of the range's hash tree. Arguments: the cursor, empty at
-    /// first, and the leaf number (u16). See [`listed`](super::replica::listed).
+    /// first, and the leaf number (u16). See [`listed`](crate::replica::listed).
     Leaf,
     /// Lists the range's next tombstones that were written before a given time. Arguments: the
     /// cursor, empty at first, and the wall-clock time (milliseconds, u64). See
-    /// [`listed`](super::replica::listed).
+    /// [`listed`](crate::replica::listed).
     Tombstones,
     /// Tombstone GC: removes tombstones that are no longer needed. Arguments: pairs as in
     /// [`Work::Fetch`].
@@ -170,15 +171,15 @@ pub enum Work {
     /// Serves a request from the primary of a strong range. Argument: a
     /// [`vnode_ring::strong::Request`].
     Replicate,
-    /// Delivers an event from the vnode's own node. Argument: an [`Event`](super::strong::Event).
+    /// Delivers an event from the vnode's own node. Argument: an [`Event`](crate::strong::Event).
     Notify,
-    /// Serves a task request. Argument: a [`TaskRequest`](super::tasks::TaskRequest).
+    /// Serves a task request. Argument: a [`TaskRequest`](crate::tasks::TaskRequest).
     Tasks,
-    /// Returns a key's watch version, for a [`Transaction`](super::transaction::Transaction).
+    /// Returns a key's watch version, for a [`Transaction`](crate::transaction::Transaction).
     /// Argument: the key.
     Watch,
     /// Serves a backup request for the range. Argument: a
-    /// [`BackupRequest`](super::backup::BackupRequest).
+    /// [`BackupRequest`](crate::backup::BackupRequest).
     Backup,
     /// Like [`Work::Backup`], but read-only, and served by the specific replica that it is sent to.
     Rows,
@@ -318,6 +319,47 @@ impl Request {
             trace: None,
             ..*self
         }
+    }
+
+    /// The sort key that orders the commands of one connection as they were sent.
+    pub(crate) fn rank(&self) -> (Instant, u64) {
+        (self.arrived, self.id)
+    }
+
+    /// A request without arguments that a task on this node makes now.
+    pub(crate) fn local(
+        work: Work,
+        range: PartitionId,
+        consistency: Consistency,
+        reply_to: ReplyTo,
+    ) -> Box<Request> {
+        Box::new(Request {
+            service: 0,
+            work,
+            command: 0,
+            partition: range,
+            range,
+            hash: 0,
+            words: CommandArgs::default(),
+            now_ms: 0,
+            id: 0,
+            alone: false,
+            role: Role::Primary,
+            consistency,
+            trace: None,
+            tries: 0,
+            arrived: Instant::now(),
+            reply_to,
+        })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn sample(work: Work, words: &[&str]) -> Box<Request> {
+        let consistency = Consistency::single(Duration::from_secs(3600));
+        let mut request =
+            Request::local(work, PartitionId::from_id(0), consistency, ReplyTo::Nobody);
+        request.words = CommandArgs::copy(words.iter().map(|word| word.as_bytes()));
+        request
     }
 
     /// The hash of the request's `nth` key. The first key's hash is precomputed.

@@ -2,7 +2,7 @@
 
 use vnode_wasm::random::seed;
 
-use super::request::{Request, Work};
+use crate::request::{Request, Work};
 
 /// A request's seed: unpredictable, but the same each time this node runs the request.
 pub(super) fn of(request: &Request) -> u64 {

@@ -6,7 +6,6 @@
 
 mod guest_stats;
 pub mod settings;
-mod stats;
 pub mod traffic;
 
 use std::collections::BTreeSet;
@@ -27,12 +26,12 @@ pub use vnode_replica::{RangeOperation, RangeTotals};
 
 pub(crate) use self::guest_stats::CallSampler;
 pub use self::guest_stats::GuestStats;
-pub use self::stats::{CommandStats, DURATION_BUCKETS_US, Ended, TaskCounters, TaskOutcome};
 use self::traffic::Traffic;
-use super::guard::Guard;
-use super::guest_version::{Counters, GuestVersion, consistency};
-use super::request::Consistency;
-use super::strong::coordination::Coordination;
+use crate::guard::Guard;
+use crate::guest_version::{Counters, GuestVersion, consistency};
+use crate::request::Consistency;
+pub use crate::stats::{CommandStats, DURATION_BUCKETS_US, Ended, TaskCounters, TaskOutcome};
+use crate::strong::coordination::Coordination;
 
 /// A service that this node serves. Shared by all its vnodes.
 pub struct Service {

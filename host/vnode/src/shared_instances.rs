@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_wasm::Instance;
 
-use super::guest_version::GuestVersion;
+use crate::guest_version::GuestVersion;
 
 /// The maximum number of shared instances. The least recently used instance is dropped first.
 const SHARED_INSTANCES_MAX: usize = 64;
@@ -35,19 +35,19 @@ impl SharedInstance {
 }
 
 /// Whether `left` points to `guest_version`.
-pub(super) fn is(left: &Weak<GuestVersion>, guest_version: &Arc<GuestVersion>) -> bool {
+pub(crate) fn is(left: &Weak<GuestVersion>, guest_version: &Arc<GuestVersion>) -> bool {
     std::ptr::eq(left.as_ptr(), Arc::as_ptr(guest_version))
 }
 
 /// One shared instance for each guest version that keeps no per-vnode state.
 #[derive(Default)]
-pub(super) struct SharedInstances(Vec<SharedInstance>);
+pub(crate) struct SharedInstances(Vec<SharedInstance>);
 
 impl SharedInstances {
     /// Returns the shared instance of a guest version, and starts it on first use. A new instance
     /// copies its key placement from `of_vnode`. Returns `None` if the instance did not start
     /// within `budget`.
-    pub(super) fn of(
+    pub(crate) fn of(
         &mut self,
         guest_version: &Arc<GuestVersion>,
         of_vnode: &mut Instance,
@@ -79,7 +79,7 @@ impl SharedInstances {
     }
 
     /// Drops the instance of a version after a failure.
-    pub(super) fn forget(&mut self, guest_version: &Arc<GuestVersion>) {
+    pub(crate) fn forget(&mut self, guest_version: &Arc<GuestVersion>) {
         self.0.retain(|shared| !shared.is_of(guest_version));
     }
 }

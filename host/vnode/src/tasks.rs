@@ -8,14 +8,14 @@ use bincode::{Decode, Encode};
 use vnode_replica::Replica;
 use vnode_replica::tasks::{Census, Kind, Listing, Settlement, TaskId, TaskVersion};
 use vnode_ring::strong::{decode, encode};
-use vnode_store::Commit;
 use vnode_wasm::Refusal;
 
-use crate::Vnode;
 use crate::failure::Failure;
+use crate::op::Tasks;
+#[doc(hidden)]
+pub use crate::op::codec::{CENSUS, IDENTITIES};
 use crate::replica::DONE;
-use crate::request::{Replies, Request};
-use crate::strong::ReplyDeadline;
+use crate::request::Request;
 
 /// The argument of a [`Work::Tasks`](crate::request::Work::Tasks). The reply is a [`Listing`].
 /// Variant order is wire format.
@@ -33,70 +33,15 @@ pub enum TaskRequest {
     Settle(TaskVersion, Settlement),
 }
 
-/// Sent instead of a [`TaskRequest`] to get the task counts ([`Census`]) of a range. Older hosts
-/// refuse it.
-#[doc(hidden)]
-pub const CENSUS: &[u8] = b"\xffcensus";
-
-/// Sent after a [`TaskRequest`] to have the identity of each task appended to the [`Listing`].
-/// Older hosts ignore it.
-#[doc(hidden)]
-pub const IDENTITIES: &[u8] = b"\xffidentities";
-
-impl Vnode {
-    /// Whether the vnode stores any task or private row. Also true if its rows cannot be read.
-    pub fn holds_uncounted(&mut self) -> bool {
-        self.replica()
-            .is_some_and(|replica| replica.holds_uncounted().unwrap_or(true))
-    }
-
-    pub(crate) fn serve_tasks(&mut self, request: Request, replies: &mut Replies) {
-        let (reply_deadline, mut answer) = (ReplyDeadline::of(&request, replies), DONE.to_vec());
-        let committed = self.commit_staged(|replica| {
-            answer.extend(match request.words.get(0) {
-                CENSUS => encode(&replica.census(request.range)?),
-                _ if request.words.get(1) == IDENTITIES => {
-                    let listing = serve(replica, &request)?;
-                    let ids = listing.tasks.iter().map(|task| task.version.id);
-                    let identities = ids.map(|id| replica.task_identity(id));
-                    encode(&(&listing, identities.collect::<Result<Vec<_>, _>>()?))
-                }
-                _ => encode(&serve(replica, &request)?),
-            });
-            Ok(())
-        });
-        self.answer_committed(request, committed, &answer, replies);
-        self.hold(reply_deadline, replies);
-    }
-
-    /// Replies to a request that ran no guest code, once its commit is replicated.
-    pub(crate) fn answer_committed(
-        &mut self,
-        request: Request,
-        committed: Result<Option<Commit>, Failure>,
-        answer: &[u8],
-        replies: &mut Replies,
-    ) {
-        match committed {
-            Ok(Some(commit)) if request.consistency.n > 1 => {
-                let of = (request.range, request.consistency, request.arrived);
-                let mut written = self.written(of, commit);
-                written.replies.add(request.reply_to, answer);
-                replies.written.push(written);
-            }
-            Ok(_) => {
-                replies.answer(request.reply_to, None, false, answer);
-                replies.rest_on(self.replica().and_then(|replica| replica.last_commit()));
-            }
-            Err(failure) => replies.fail(request.reply_to, &failure),
-        }
-    }
-}
-
-fn serve(replica: &mut Replica, request: &Request) -> Result<Listing, Refusal> {
+/// Stages the changes of an encoded [`TaskRequest`], and returns its reply.
+pub(crate) fn serve(
+    replica: &mut Replica,
+    request: &Request,
+    asked: Tasks<'_>,
+) -> Result<Vec<u8>, Refusal> {
     let (range, now_ms) = (request.range, request.now_ms);
     let mut listing = Listing::default();
-    match decode(request.words.get(0)).ok_or(Refusal::BadRows)? {
+    match decode(asked.request).ok_or(Refusal::BadRows)? {
         TaskRequest::Take(kind, lease_ms) => {
             listing = replica.take_tasks((range, kind), now_ms, lease_ms)?;
         }
@@ -105,11 +50,21 @@ fn serve(replica: &mut Replica, request: &Request) -> Result<Listing, Refusal> {
             .tasks
             .extend(replica.stored_task(id)?.map(|(task, _)| task)),
         TaskRequest::Settle(task, settlement) => {
-            let delay_min_ms = decode(request.words.get(1)).unwrap_or(0);
-            replica.stage_settlement_with_delay(task, settlement, (now_ms, delay_min_ms))?;
+            replica.stage_settlement_with_delay(task, settlement, (now_ms, asked.delay_min_ms))?;
         }
     }
-    Ok(listing)
+    let mut reply = [DONE, &encode(&listing)].concat();
+    if asked.with_identities {
+        let tasks = listing.tasks.iter();
+        let identities = tasks.map(|task| replica.task_identity(task.version.id));
+        reply.extend(encode(&identities.collect::<Result<Vec<_>, _>>()?));
+    }
+    Ok(reply)
+}
+
+/// The reply to a request for the task counts of a range.
+pub(crate) fn census(replica: &mut Replica, request: &Request) -> Result<Vec<u8>, Refusal> {
+    Ok([DONE, &encode(&replica.census(request.range)?)].concat())
 }
 
 /// Decodes the listing in a vnode's reply.

@@ -3,19 +3,19 @@
 
 use vnode_wasm::Placement;
 
-use super::guest_version::GuestVersion;
-use super::request::Request;
+use crate::guest_version::GuestVersion;
+use crate::request::Request;
 
 /// The hashes of the keys in a guest call. A hash collision only costs an extra call.
 #[derive(Default)]
-pub(super) struct Touched {
+pub(crate) struct Touched {
     read: Vec<u64>,
     written: Vec<u64>,
 }
 
 /// How a command conflicts with earlier commands in the guest call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Conflict {
+pub(crate) enum Conflict {
     /// No conflict.
     None,
     /// The command overwrites a key without reading it, so an earlier command's write to that key
@@ -27,13 +27,13 @@ pub(super) enum Conflict {
 }
 
 impl Touched {
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.read.clear();
         self.written.clear();
     }
 
     /// Adds a command's keys, unless it must wait for the next call.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         guest_version: &GuestVersion,
         placement: &Placement,

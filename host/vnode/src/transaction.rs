@@ -5,39 +5,19 @@
 
 use std::time::Duration;
 
-use bincode::{Decode, Encode};
 use tokio::time::Instant;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::{Protocol, write};
-use vnode_ring::strong::{decode, encode};
+use vnode_ring::strong::encode;
 use vnode_store::RowKey;
+use vnode_wasm::random::seed;
 use vnode_wasm::{GuestError, Instance, Refusal, Scope, TypedCommand, VnodeState};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::args::CommandArgs;
 use crate::failure::Failure;
+pub use crate::op::Transaction;
 use crate::request::Request;
-use crate::{Vnode, seed};
-
-/// Marks an encoded [`Transaction`]. No command name starts with this byte.
-const MARK: u8 = 0xfe;
-
-/// Commands that commit together.
-///
-/// If a watched key has changed, no command runs and the reply is nil. Otherwise the reply is an
-/// array with one element for each command: its error, or an array of the replies of its
-/// [calls](CommandSpec::calls). A command that fails has no effect, and the other commands still
-/// run.
-#[derive(Clone, Debug, Default, Encode, Decode)]
-pub struct Transaction {
-    /// The keys that must be unchanged, each with the watch version that [`Work::Watch`] returned
-    /// for it.
-    ///
-    /// [`Work::Watch`]: crate::request::Work::Watch
-    pub watched: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Each command's name, as declared in the descriptor, and its arguments.
-    pub commands: Vec<(String, Vec<Vec<u8>>)>,
-}
+use crate::runner::GuestRunner;
 
 /// One command of a transaction, split into its guest calls.
 pub(crate) struct Step {
@@ -46,80 +26,53 @@ pub(crate) struct Step {
     calls: Vec<TypedCommand>,
 }
 
-impl Transaction {
-    /// Builds the request's argument list: the encoded transaction, followed by the arguments of
-    /// `lead`. `lead` is the command that determines where the transaction is routed.
-    pub fn words(&self, lead: &CommandArgs) -> CommandArgs {
-        let name = [&[MARK], &*encode(self)].concat();
-        let mut words = vec![name.as_slice()];
-        words.extend(lead.args());
-        CommandArgs::copy(words)
+/// The steps of a transaction; `None` if a watched key has changed.
+pub(crate) fn steps(
+    runner: &mut GuestRunner,
+    transaction: Transaction,
+    request: &Request,
+) -> Result<Option<Vec<Step>>, Failure> {
+    for (key, stamp) in &transaction.watched {
+        if watch_version(runner.try_state()?, key, request.now_ms)? != *stamp {
+            return Ok(None);
+        }
     }
-
-    #[inline]
-    pub(crate) fn is_in(request: &Request) -> bool {
-        request.words.get(0).first() == Some(&MARK)
+    let mut ids = (0_u64..).map(|nth| xxh3_64_with_seed(&nth.to_le_bytes(), request.id));
+    let mut steps = Vec::with_capacity(transaction.commands.len());
+    for (name, args) in transaction.commands {
+        let number = runner.service().command_number(&name).unwrap_or(u16::MAX);
+        let spec = runner.version().command(number);
+        let spec = spec.filter(|spec| spec.takes(args.len() + 1) && !spec.covers());
+        let spec = spec.ok_or_else(|| runner.missing_command())?;
+        let call = |(args, request_id)| TypedCommand {
+            name: name.clone(),
+            args,
+            request_id,
+            fallback: false,
+            scope: Scope {
+                range: request.range,
+                writes: spec.writes(),
+                now_ms: request.now_ms,
+                seed: seed(request_id),
+            },
+        };
+        let calls = split(spec, args)
+            .into_iter()
+            .zip(&mut ids)
+            .map(call)
+            .collect();
+        steps.push(Step { number, calls });
     }
-
-    pub(crate) fn of(request: &Request) -> Result<Option<Transaction>, Failure> {
-        let unreadable = || Failure::Usage("the transaction cannot be decoded".into());
-        let bytes = request.words.get(0).strip_prefix(&[MARK]);
-        bytes
-            .map(|bytes| decode(bytes).ok_or_else(unreadable))
-            .transpose()
-    }
+    Ok(Some(steps))
 }
 
-impl Vnode {
-    /// Returns a key's watch version as a RESP value. If the key has no `{tag}`, the whole key acts
-    /// as a tag, and the version covers all rows with that tag.
-    pub(crate) fn stamp(&mut self, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Failure> {
-        let state = self.state().ok_or(Failure::Draining)?;
-        Ok(stamp(state, key, now_ms)?)
-    }
-
-    /// The steps of a transaction; `None` if a watched key has changed.
-    pub(crate) fn steps(
-        &mut self,
-        transaction: Transaction,
-        request: &Request,
-    ) -> Result<Option<Vec<Step>>, Failure> {
-        for (key, stamp) in &transaction.watched {
-            if self.stamp(key, request.now_ms)? != *stamp {
-                return Ok(None);
-            }
-        }
-        let mut ids = (0_u64..).map(|nth| xxh3_64_with_seed(&nth.to_le_bytes(), request.id));
-        let mut steps = Vec::with_capacity(transaction.commands.len());
-        for (name, args) in transaction.commands {
-            let number = self.service.command_number(&name).unwrap_or(u16::MAX);
-            let spec = self.guest_version.command(number);
-            let spec = spec.filter(|spec| spec.takes(args.len() + 1) && !spec.covers());
-            let spec = spec.ok_or_else(|| self.missing_command())?;
-            let call = |(args, request_id)| TypedCommand {
-                name: name.clone(),
-                args,
-                request_id,
-                fallback: false,
-                scope: Scope {
-                    range: request.range,
-                    writes: spec.writes(),
-                    now_ms: request.now_ms,
-                    seed: seed(request_id),
-                },
-            };
-            let calls = split(spec, args)
-                .into_iter()
-                .zip(&mut ids)
-                .map(call)
-                .collect();
-            steps.push(Step { number, calls });
-        }
-        Ok(Some(steps))
-    }
-}
-
-fn stamp(state: &mut VnodeState, key: &[u8], now_ms: u64) -> Result<Vec<u8>, Refusal> {
+/// Returns a key's watch version as a RESP value. If the key has no `{tag}`, the whole key acts as a
+/// tag, and the version covers all rows with that tag.
+pub(crate) fn watch_version(
+    state: &mut VnodeState,
+    key: &[u8],
+    now_ms: u64,
+) -> Result<Vec<u8>, Refusal> {
     let placement = state.placement();
     let (hash, whole_tag) = (placement.hash_of(key), !placement.has_tag(key));
     let row = RowKey { hash, key };

@@ -1,151 +1,203 @@
-//! Runs one command through the typed interface, and answers it.
+//! Runs an invocation through the typed interface with a commit of its own, and runs coverage
+//! pages. [`turn`](crate::turn) is the faster way for plain commands.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-use vnode_store::Commit;
-use vnode_wasm::Done;
+use vnode_store::{Commit, StoreError};
+use vnode_wasm::{CommandRef, CoveragePage, Done, TypedCommand};
 
+use crate::commit::Outbox;
 use crate::failure::Failure;
-use crate::job::{Job, Stopped};
-use crate::origin::Origin;
-use crate::replica::DONE;
-use crate::request::{Replies, ReplyTo, Request};
-use crate::service::{CommandStats, Ended};
-use crate::transaction::{self, Transaction};
-use crate::{Vnode, count, finish, strong, typed_command};
+use crate::job::{Args, Job, command_of};
+use crate::op::codec::{self, memo_of};
+use crate::op::{Body, Invocation, Origin};
+use crate::origin::encode_receipt;
+use crate::request::Request;
+use crate::runner::{GuestRunner, Stopped};
+use crate::stats::Ended;
+use crate::trial::Trial;
+use crate::{serial, transaction};
+
+/// Why a command must run again on the blocking pool. It has had no effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Retry {
+    /// The command needs a row from disk.
+    Cold,
+    /// The command needs more time than an executor allows.
+    Slow,
+}
 
 /// A command's reply and commit.
-type CommandResult = Result<(Vec<u8>, Option<Commit>), Failure>;
+type Reply = Result<(Vec<u8>, Option<Commit>), Failure>;
 
-impl Vnode {
-    /// Runs a typed command and replies. Returns the request if it must run again on the blocking
-    /// pool.
-    pub(crate) fn run_typed(
-        &mut self,
-        mut request: Box<Request>,
-        replies: &mut Replies,
-        stats: &[CommandStats],
-        budget: Duration,
-    ) -> Option<Box<Request>> {
-        self.note_version(&mut request);
-        let result = match self.earlier_receipt(&request).transpose() {
-            Some(receipt) => receipt.map(|receipt| (receipt, None)),
-            None => match self.call_typed(&request, budget) {
-                Some(result) => result,
-                None => return Some(request),
-            },
-        };
-        match result {
-            Ok(done) => self.answer_typed(request, done, replies, stats),
-            Err(failure) => {
-                count(stats, &request, failure.ended());
-                if let Some(request) = self.reject_task(request, &failure, replies) {
-                    crate::fail(&self.guest_version, replies, request, &failure);
+/// The result of an invocation, and the outcome under which it is counted.
+pub(crate) struct Invoked(Reply, Option<Ended>);
+
+impl Invoked {
+    pub(crate) fn conclude(
+        self,
+        runner: &mut GuestRunner,
+        request: Box<Request>,
+        out: &mut Outbox<'_>,
+    ) {
+        out.conclude_one(runner, request, self.0, self.1);
+    }
+}
+
+/// Runs an invocation and commits its writes, unless it has already run.
+pub(crate) fn invoke(
+    (runner, trial): (&mut GuestRunner, &mut Trial),
+    request: &Request,
+    invocation: Invocation<'_>,
+    budget: Duration,
+) -> Result<Invoked, Retry> {
+    let memo = memo_of(request);
+    if let Some(first) = serial::recall(runner, memo.as_ref()).transpose() {
+        return Ok(Invoked(first.map(|reply| (reply, None)), None));
+    }
+    let origin = invocation.origin.and_then(|origin| origin.decode());
+    let version = Arc::clone(runner.version());
+    let args: Args<'_> = request.words.args().collect();
+    let mut run = || {
+        if let (Some((origin, _)), Some(replica)) = (origin, runner.replica())
+            && let Some(receipt) = origin.earlier_receipt(replica, request.hash)?
+        {
+            return Ok(Ok((encode_receipt(&receipt), None)));
+        }
+        let steps = match invocation.body {
+            Body::Command => None,
+            Body::Transaction(encoded) => {
+                match transaction::steps(runner, encoded.decode()?, request)? {
+                    None => return Ok(Ok((transaction::aborted(), None))),
+                    steps => steps,
                 }
             }
-        }
-        None
-    }
-
-    /// Calls the guest and commits its writes. Returns `None` if the command must run again on the
-    /// blocking pool.
-    fn call_typed(&mut self, request: &Request, budget: Duration) -> Option<CommandResult> {
-        let steps = Transaction::of(request).and_then(|transaction| {
-            transaction
-                .map(|transaction| self.steps(transaction, request))
-                .transpose()
-        });
-        let steps = match steps {
-            Ok(Some(None)) => return Some(Ok((transaction::aborted(), None))),
-            Ok(steps) => steps.flatten(),
-            Err(failure) => return Some(Err(failure)),
         };
-        let Some(spec) = self.guest_version.command(request.command) else {
-            return Some(Err(self.missing_command()));
-        };
-        let (command, origin) = (typed_command(spec, request), Origin::with_cause(request));
-        let (partition, full) = (self.partition, self.budget());
-        // Transactions and commands with an `Origin` are not shadowed, because the shadow would run
-        // them as plain commands.
-        let dry_run = match (&self.shadow, origin, &steps) {
-            (Some(_), None, None) => self.dry_run_one(request, budget),
-            _ => None,
-        };
-        let begun = dry_run.is_some().then(Instant::now);
+        let command =
+            command_of(&version, request, &args).ok_or_else(|| runner.missing_command())?;
         let job = Job {
-            number: request.command,
-            command: &command,
-            caller: request.words.caller(),
-            page: None,
-            memo: strong::memo_of(request),
+            memo: memo_of(request),
             origin: origin.map(|(origin, cause)| (origin, cause, request.hash)),
             steps: steps.as_deref(),
+            ..Job::plain(request.command, command, request.words.caller())
         };
-        let result = match self.execute(&job, budget) {
-            Ok(Done::Ok(reply, commit)) => Ok((reply.items, commit)),
+        match trial.execute(runner, &job, budget) {
+            Ok(Done::Ok(reply, commit)) => Ok(Ok((reply.items, commit))),
             Ok(Done::Refused { code, message }) => {
                 let (refusal, mut reply) = (Failure::Refused { code, message }, Vec::new());
                 refusal.write(&mut reply);
-                self.remember(request, &reply).and(Err(refusal))
+                serial::remember(runner, memo.as_ref(), &reply).and(Err(refusal))
             }
             Ok(Done::Store(error)) => {
                 // The instance may have cached writes that were not applied.
-                self.stop_instance();
-                Err(Failure::of_store(&error, partition))
+                runner.stop();
+                Err(Failure::of_store(&error, runner.partition()))
             }
-            Err(Stopped::Down(failure)) => Err(failure),
-            Err(Stopped::Cold) => return None,
-            Err(Stopped::Guest(error)) => {
-                self.drop_instance(&error, budget);
-                if self.needs_more_time(&error, budget) {
-                    return None;
-                }
-                Err(Failure::of_guest(error, partition, &command.name, full))
+            Err(stopped) => {
+                recover(runner, stopped, request, budget).map_or_else(|retry| Ok(Err(retry)), Err)
             }
-        };
-        if let (Some(dry_run), Some(begun)) = (dry_run, begun) {
-            self.compare(dry_run, request, &result, begun.elapsed());
         }
-        Some(result)
-    }
+    };
+    Ok(match run() {
+        Ok(done) => Invoked(Ok(done?), Some(Ended::Ok)),
+        Err(failure) => {
+            let ended = Some(failure.ended());
+            Invoked(
+                reject(runner, request, origin.map(|(origin, _)| origin), failure),
+                ended,
+            )
+        }
+    })
+}
 
-    /// Sends the reply of a successful command. Its publications wait for the same commit and
-    /// quorum.
-    fn answer_typed(
-        &mut self,
-        request: Box<Request>,
-        (reply, commit): (Vec<u8>, Option<Commit>),
-        replies: &mut Replies,
-        stats: &[CommandStats],
-    ) {
-        let Some(replica) = self.replica() else {
-            return replies.fail(request.reply_to, &Failure::Draining);
-        };
-        let (published, seen) = (replica.take_published(), replica.last_commit());
-        let subscribers = (!published.is_empty()).then(|| ReplyTo::Subscribers(published.into()));
-        if let Some(commit) = commit.filter(|_| request.replicates()) {
-            count(stats, &request, Ended::Ok);
-            let of = (request.range, request.consistency, request.arrived);
-            let mut written = self.written(of, commit);
-            written.replies.add(request.reply_to, &reply);
-            if let Some(subscribers) = subscribers {
-                written.replies.add(subscribers, DONE);
+/// Stops the instance after a call without a result. Returns the command's failure, unless the
+/// command can be retried.
+pub(crate) fn recover(
+    runner: &mut GuestRunner,
+    stopped: Stopped,
+    request: &Request,
+    budget: Duration,
+) -> Result<Failure, Retry> {
+    match stopped {
+        Stopped::Down(failure) => Ok(failure),
+        Stopped::Cold => {
+            runner.rest();
+            if let Some(state) = runner.state() {
+                state.roll_back();
             }
-            written.trace = request.trace;
-            return replies.push_written(written);
+            Err(Retry::Cold)
         }
-        finish(
-            &self.guest_version,
-            replies,
-            stats,
-            request,
-            Ok((reply, commit)),
-        );
-        replies.rest_on(seen);
-        if let Some(subscribers) = subscribers {
-            replies.answer(subscribers, commit, false, DONE);
-            replies.rest_on(seen);
+        Stopped::Guest(error) => {
+            runner.drop_instance(&error, budget);
+            if runner.needs_more_time(&error, budget) {
+                return Err(Retry::Slow);
+            }
+            let name = runner
+                .version()
+                .command(request.command)
+                .map_or("", |spec| &spec.name);
+            Ok(Failure::of_guest(
+                error,
+                runner.partition(),
+                name,
+                runner.budget(),
+            ))
+        }
+    }
+}
+
+/// The reply to a failed command. If the guest refused or failed a task, that is an error receipt.
+fn reject(
+    runner: &mut GuestRunner,
+    request: &Request,
+    origin: Option<Origin>,
+    failure: Failure,
+) -> Reply {
+    let ticket = match origin.filter(|_| failure.is_of_guest()) {
+        None | Some(Origin::Waiter) => return Err(failure),
+        Some(Origin::Task(_)) => None,
+        Some(Origin::Message(ticket)) => ticket,
+    };
+    let receipt = Err(format!("{} {failure}", failure.code()));
+    if let Some(ticket) = &ticket {
+        let of = (request.hash, ticket);
+        runner
+            .commit_staged(|replica| Ok(replica.stage_receipt(of, &receipt, request.now_ms)?))?;
+    }
+    Ok((encode_receipt(&receipt), None))
+}
+
+/// Runs one page of a coverage command and commits its writes. Also returns the command's number.
+pub(crate) fn cover(
+    (runner, trial): (&mut GuestRunner, &mut Trial),
+    command: &TypedCommand,
+    cursor: Option<&[u8]>,
+    budget: Duration,
+) -> Result<(CoveragePage, Option<Commit>, u16), Failure> {
+    let ((name, caller), partition) = (codec::detach(&command.name), runner.partition());
+    let number = runner.service().command_number(name).unwrap_or(u16::MAX);
+    let done = command.with_ref(|command| {
+        let job = Job {
+            page: Some(cursor),
+            ..Job::plain(number, CommandRef { name, ..command }, caller.as_ref())
+        };
+        trial.execute(runner, &job, budget)
+    });
+    match done {
+        Ok(Done::Ok(mut page, commit)) => {
+            if runner.has_candidate() {
+                page.version = runner.version().version().to_string();
+            }
+            Ok((page, commit, number))
+        }
+        Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
+        Ok(Done::Store(error)) => Err(Failure::of_store(&error, partition)),
+        Err(Stopped::Down(failure)) => Err(failure),
+        Err(Stopped::Cold) => Err(Failure::of_store(&StoreError::WouldBlock, partition)),
+        Err(Stopped::Guest(error)) => {
+            runner.drop_instance(&error, budget);
+            Err(Failure::of_guest(error, partition, name, budget))
         }
     }
 }

@@ -12,24 +12,10 @@ use wasmtime::Store;
 
 use super::bindings::exports::vnode::host::vnode as exported;
 use super::bindings::vnode::host::types as contract;
+use super::command::{CommandRef, Handlers, Lowered, TypedCommand};
 use super::engine::ticks;
 use super::state::{Scope, VnodeState};
 use super::{GuestBacktrace, GuestError, bindings, optional_exports, reply};
-
-/// One command for the typed interface.
-#[derive(Clone, Debug)]
-pub struct TypedCommand {
-    /// The command's name, as spelled in the descriptor.
-    pub name: String,
-    /// Arguments after the name.
-    pub args: Vec<Vec<u8>>,
-    /// The command's cluster-wide id.
-    pub request_id: u64,
-    /// Whether the vnode is a fallback.
-    pub fallback: bool,
-    /// The command's range, write permission, timestamp and random seed.
-    pub scope: Scope,
-}
 
 /// The result of a command that did not trap.
 #[derive(Debug)]
@@ -82,6 +68,10 @@ pub enum Hook {
 pub struct Instance {
     store: Store<VnodeState>,
     guest: Bound,
+    handlers: Handlers,
+    /// The node's name, which a call cannot borrow from the store that it runs in.
+    node: String,
+    uses_effects: bool,
 }
 
 /// The exports of one instance.
@@ -131,12 +121,13 @@ impl Instance {
         store.data_mut().memory.reset();
         store.data_mut().output.begin(1);
         store.set_epoch_deadline(ticks(budget));
-        let mut start = || -> wasmtime::Result<Result<Bound, String>> {
+        let mut start = || -> wasmtime::Result<Result<(Bound, Handlers), String>> {
             let instance = guest.pre().instantiate(&mut store)?;
             let bound = guest.bind(&mut store, &instance)?;
             let vnode = bound.vnode.vnode_host_vnode();
+            let handlers = Handlers::of(vnode, &store)?;
             let answer = vnode.call_init(&mut store, &identity)?;
-            Ok(answer.map(|()| bound))
+            Ok(answer.map(|()| (bound, handlers)))
         };
         let started = start();
         let output = &mut store.data_mut().output;
@@ -144,7 +135,13 @@ impl Instance {
             started.map_err(|error| GuestError::from_wasmtime(&error, output.take_stderr()));
         output.end();
         match started {
-            Ok(Ok(guest)) => Ok(Instance { store, guest }),
+            Ok(Ok((bound, handlers))) => Ok(Instance {
+                store,
+                guest: bound,
+                handlers,
+                node: identity.node,
+                uses_effects: guest.uses_effects(),
+            }),
             Ok(Err(refused)) => {
                 let error = GuestError::Trap {
                     why: format!("init refused: {}", super::one_line(&refused)),
@@ -160,6 +157,13 @@ impl Instance {
     #[inline]
     pub fn state(&mut self) -> &mut VnodeState {
         self.store.data_mut()
+    }
+
+    /// Like [`state`](Self::state), for inspection.
+    #[doc(hidden)]
+    #[inline]
+    pub fn peek(&self) -> &VnodeState {
+        self.store.data()
     }
 
     /// The vnode's store.
@@ -310,10 +314,21 @@ impl Instance {
         budget: Duration,
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
-        let request = self.begin(command, budget);
-        let exports = self.guest.vnode.vnode_host_vnode();
-        let answer = call(&mut self.store, budget, 1, |store| {
-            exports.call_handle(store, &request)
+        command.with_ref(|command| self.run(&command, (Instant::now(), budget), out))
+    }
+
+    /// [`prepare_next`](Self::prepare_next) for a borrowed command, whose budget starts at `begun`.
+    #[doc(hidden)]
+    pub fn run(
+        &mut self,
+        command: &CommandRef<'_>,
+        (begun, budget): (Instant, Duration),
+        out: &mut Vec<u8>,
+    ) -> Result<Prepared<()>, GuestError> {
+        self.begin(command, begun + budget);
+        let command = Lowered::new(command, self.store.data(), &self.node);
+        let (answer,) = call(&mut self.store, budget, 1, |store| {
+            self.handlers.command.call(store, (command,))
         })?;
         let nodes = match answer {
             Ok(nodes) => nodes,
@@ -330,12 +345,23 @@ impl Instance {
         cursor: Option<&[u8]>,
         budget: Duration,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
+        command.with_ref(|command| self.run_page(&command, cursor, budget))
+    }
+
+    /// [`prepare_page`](Self::prepare_page) for a borrowed command.
+    #[doc(hidden)]
+    pub fn run_page(
+        &mut self,
+        command: &CommandRef<'_>,
+        cursor: Option<&[u8]>,
+        budget: Duration,
+    ) -> Result<Prepared<CoveragePage>, GuestError> {
         self.state().roll_back();
-        let request = self.begin(command, budget);
+        self.begin(command, Instant::now() + budget);
         self.store.data_mut().random.begin_page(cursor);
-        let exports = self.guest.vnode.vnode_host_vnode();
-        let answer = call(&mut self.store, budget, 1, |store| {
-            exports.call_handle_coverage(store, &request, cursor)
+        let command = Lowered::new(command, self.store.data(), &self.node);
+        let (answer,) = call(&mut self.store, budget, 1, |store| {
+            self.handlers.page.call(store, (command, cursor))
         })?;
         let state = self.store.data_mut();
         let page = match answer {
@@ -376,33 +402,17 @@ impl Instance {
         result
     }
 
-    fn begin(&mut self, command: &TypedCommand, budget: Duration) -> contract::Command {
+    fn begin(&mut self, command: &CommandRef<'_>, deadline: Instant) {
         let state = self.store.data_mut();
-        state.allow(budget);
+        state.allow_until(deadline);
         // Seeds `wasi:random` with the request id. The command then gets the same random bytes as
         // if it ran first in a batch.
         state.begin_next(Scope {
             seed: command.request_id,
             ..command.scope
         });
-        if state.guest().uses_effects() {
+        if self.uses_effects {
             state.allow_effects(command);
-        }
-        contract::Command {
-            name: command.name.clone(),
-            args: command.args.clone(),
-            context: contract::Context {
-                now_ms: command.scope.now_ms,
-                seed: command.scope.seed,
-                request_id: command.request_id,
-                partition: u32::from(state.partition().number()),
-                node: state.node().to_owned(),
-                replica: if command.fallback {
-                    contract::ReplicaKind::Fallback
-                } else {
-                    contract::ReplicaKind::Primary
-                },
-            },
         }
     }
 }

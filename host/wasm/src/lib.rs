@@ -10,6 +10,7 @@
 mod backtrace;
 mod batch;
 mod cache;
+mod command;
 mod compat;
 pub mod component_store;
 mod declared;
@@ -34,10 +35,13 @@ mod wasi;
 pub use backtrace::GuestBacktrace;
 pub use batch::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};
 pub use cache::CompileCache;
+#[doc(hidden)]
+pub use command::CommandRef;
+pub use command::TypedCommand;
 pub use engine::{Engine, Limits};
 pub use guest::{Guest, LoadError, digest_of, interface};
 pub use guest_log::{GuestLog, LogEntry, LogPage};
-pub use instance::{CoveragePage, Done, Hook, Instance, Prepared, TypedCommand};
+pub use instance::{CoveragePage, Done, Hook, Instance, Prepared};
 pub use refusal::Refusal;
 pub use state::{EffectError, Lifetime, Lifetimes, Placement, Scope, VnodeState, Written};
 pub use values::{Schemas, Values};

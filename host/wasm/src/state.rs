@@ -2,8 +2,9 @@
 //!
 //! The state outlives the guest's instances: a trap discards the guest's memory but not this state.
 //! Nothing reaches the store before [`VnodeState::commit`]. The typed interface buffers its writes
-//! in [`transaction`], while the batch interface stages them directly in the replica.
+//! in [`writes`], while the batch interface stages them directly in the replica.
 //!
+//! - [`transaction`] has the store operations of the typed interface.
 //! - [`dry_run`] lets a second guest run on the same rows without changing them.
 //! - [`expiry`] implements deadlines.
 //! - [`range`] implements ordered reads within a tag.
@@ -15,12 +16,14 @@ mod dry_run;
 mod expiry;
 mod range;
 mod savepoint;
+mod tag_hash;
 mod transaction;
+mod writes;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use vnode_replica::{Replica, Update, cursor};
 use vnode_ring::{HashId, PartitionId, RingSize, is_private, private_hash};
 use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
@@ -34,13 +37,15 @@ use super::refusal::Refusal;
 use super::values::Values;
 
 pub(crate) use self::range::KeyRange;
-pub(crate) use self::transaction::Write;
+pub(crate) use self::writes::Write;
 
 use self::deferred::Deferrals;
 pub use self::deferred::EffectError;
 pub use self::dry_run::Written;
 pub use self::expiry::{Lifetime, Lifetimes};
-use self::savepoint::Savepoint;
+use self::savepoint::Uncommitted;
+use self::tag_hash::TagHash;
+use self::writes::Writes;
 
 /// How one service's keys map to the ring. The same on every node of a cluster.
 #[derive(Clone, Debug)]
@@ -108,13 +113,13 @@ pub struct VnodeState {
     calls: u32,
     /// Size of the largest set of siblings that the running command has read.
     sibling_bytes: usize,
-    /// The running command's buffered writes. They are keyed by scan cursor, so they sort in scan
-    /// order.
-    writes: BTreeMap<Vec<u8>, Write>,
-    /// Total size of the keys and objects put into `writes`, overwritten ones included.
+    writes: Writes,
+    /// Total size of the keys and objects that the running command or transaction has put into
+    /// `writes`, overwritten ones included.
     written_bytes: usize,
+    last_tag: TagHash,
     deferrals: Deferrals,
-    savepoint: Option<Savepoint>,
+    uncommitted: Uncommitted,
     pub(super) memory: MemoryLimiter,
     pub(super) output: GuestOutput,
     /// The buffer for `host logs`, which gets the guest's lines in addition to the node's log.
@@ -150,10 +155,11 @@ impl VnodeState {
             caller: None,
             calls: 0,
             sibling_bytes: 0,
-            writes: BTreeMap::new(),
+            writes: Writes::default(),
+            last_tag: TagHash::default(),
             written_bytes: 0,
             deferrals: Deferrals::default(),
-            savepoint: None,
+            uncommitted: Uncommitted::default(),
             output: GuestOutput::new(),
             log: None,
         })
@@ -265,6 +271,17 @@ impl VnodeState {
         self.values.allow(budget);
     }
 
+    pub(super) fn allow_until(&mut self, deadline: Instant) {
+        self.values.allow_until(deadline);
+    }
+
+    /// Records the hash of a key, so that rows with the same tag need no hashing.
+    #[doc(hidden)]
+    #[inline]
+    pub fn learn_hash(&mut self, key: &[u8], hash: u64) {
+        self.last_tag.learn(&self.placement, key, hash);
+    }
+
     /// Sets the time budget for merging and migrating the values of a batch.
     pub fn allow_values(&mut self, budget: Duration) {
         self.values.allow_values(budget);
@@ -304,7 +321,7 @@ impl VnodeState {
         self.writes.clear();
         self.written_bytes = 0;
         self.deferrals.clear();
-        self.savepoint = None;
+        self.uncommitted = Uncommitted::default();
         self.replica.roll_back();
     }
 
@@ -397,11 +414,12 @@ impl VnodeState {
         if self.replica.is_dry_run() {
             return Ok(None);
         }
-        let writes = std::mem::take(&mut self.writes);
-        let writes = writes.iter();
-        self.replica.stage_objects(
+        let writes = self.writes.rows().iter();
+        let staged = self.replica.stage_objects(
             writes.map(|(at, write)| (cursor::row(at), write.object.as_slice(), write.live)),
-        )?;
+        );
+        self.writes.clear();
+        staged?;
         self.commit_with_deferred()
     }
 

@@ -125,7 +125,11 @@ impl Values {
     /// Sets the next call's time budget, which includes the merges and migrations of its reads and
     /// writes.
     pub(super) fn allow(&mut self, budget: Duration) {
-        self.deadline = Instant::now() + budget;
+        self.allow_until(Instant::now() + budget);
+    }
+
+    pub(super) fn allow_until(&mut self, deadline: Instant) {
+        self.deadline = deadline;
         self.waited = Duration::ZERO;
     }
 

@@ -366,7 +366,7 @@ fn backup_pauses_message_delivery_and_cannot_renew_the_pause_after_delivery_resu
 #[test]
 fn command_that_runs_twice_sends_messages_with_one_identity_and_different_nonces() {
     let mut replica = primary();
-    replica.tasks.agenda.allow_identities(true);
+    replica.indexes().tasks().agenda().allow_identities(true);
     let [first, second] = [(); 2].map(|()| {
         let (of, cause) = ((row(1).hash, None), Some(Cause(7)));
         replica

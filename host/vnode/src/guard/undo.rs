@@ -8,15 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use vnode_replica::Replica;
 use vnode_ring::ObjectRef;
-use vnode_ring::strong::Admission;
 use vnode_store::RowKey;
 use vnode_wasm::{Done, Instance, Placement, Prepared, Refusal};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Guard;
-use crate::Vnode;
-use crate::failure::Failure;
 
 /// The maximum number of keys that one node records for a rollout.
 const KEYS_MAX: usize = 100_000;
@@ -163,7 +161,7 @@ fn group_of(placement: &Placement, is_strong: bool, row: RowKey<'_>) -> u64 {
 }
 
 /// Commits a prepared command and records its writes in the undo log.
-pub(super) fn commit<T>(
+pub(crate) fn commit<T>(
     (guard, is_strong): (&Guard, bool),
     instance: &mut Instance,
     prepared: Prepared<T>,
@@ -204,51 +202,38 @@ pub(super) fn commit<T>(
     done
 }
 
-impl Vnode {
-    /// Restores the earlier values of these keys, skipping each group in which a row has been
-    /// written again. Returns the restored rows, packed as in a [`Batch`](vnode_store::Batch).
-    pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
-        if self.service.is_strong() && !matches!(self.admission(), Admission::Run(_)) {
-            return Err(Failure::Moving {
-                partition: self.partition,
-            });
+/// Stages the earlier values of these keys, skipping each group in which a row has been written
+/// again.
+pub(crate) fn stage_restore(
+    replica: &mut Replica,
+    (placement, is_strong): (&Placement, bool),
+    keys: &[(Vec<u8>, Undo)],
+    now_ms: u64,
+) -> Result<(), Refusal> {
+    let undoable = keys.iter().filter(|(_, undo)| !undo.is_final);
+    let rows = undoable.map(|(key, undo)| {
+        (
+            RowKey {
+                hash: placement.hash_of(key),
+                key,
+            },
+            undo,
+        )
+    });
+    let mut changed = BTreeSet::new();
+    for (row, undo) in rows.clone() {
+        if replica.digest(row)? != undo.after
+            || replica.private_deletions() != undo.private_deletions
+        {
+            changed.insert(group_of(placement, is_strong, row));
         }
-        let placement = self.service.placement.clone();
-        let is_strong = self.service.is_strong();
-        let keys = || keys.iter().filter(|(_, undo)| !undo.is_final);
-        let commit = self.commit_staged(|replica| {
-            let mut changed = BTreeSet::new();
-            for (key, undo) in keys() {
-                let row = RowKey {
-                    hash: placement.hash_of(key),
-                    key,
-                };
-                if replica.digest(row)? != undo.after
-                    || replica.private_deletions() != undo.private_deletions
-                {
-                    changed.insert(group_of(&placement, is_strong, row));
-                }
-            }
-            keys().try_for_each(|(key, undo)| {
-                let row = RowKey {
-                    hash: placement.hash_of(key),
-                    key,
-                };
-                if changed.contains(&group_of(&placement, is_strong, row)) {
-                    return Ok(());
-                }
-                let before = undo.before.as_deref();
-                replica.restore(row, undo.after, before, now_ms)?;
-                Ok::<(), Refusal>(())
-            })
-        })?;
-        // The guest may have cached what it wrote.
-        self.stop_instance();
-        let rows = commit
-            .and(self.replica())
-            .map(|replica| replica.committed().as_bytes());
-        Ok(rows.unwrap_or_default().to_vec())
     }
+    for (row, undo) in
+        rows.filter(|(row, _)| !changed.contains(&group_of(placement, is_strong, *row)))
+    {
+        replica.restore(row, undo.after, undo.before.as_deref(), now_ms)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

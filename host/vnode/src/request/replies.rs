@@ -1,18 +1,17 @@
 //! The output of a vnode's commands: replies, and requests for other replicas.
 
 use std::ops::Range;
+use std::sync::Weak;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode_ring::PartitionId;
+use vnode_ring::strong::MemberId;
 use vnode_store::{Batch, Changes, Commit};
 
 use super::{Consistency, Entrusted, Held, LinkEnd, ReplyTo, Request};
 use crate::failure::Failure;
-use crate::order::Postponed;
-use crate::strong::Exchange;
-use crate::tag::TagDigest;
 use crate::trace::Trace;
 
 /// The output from running commands: RESP3 replies in one buffer, and requests for other replicas.
@@ -189,6 +188,83 @@ pub struct Looked {
     pub held: SmallVec<[Held; 1]>,
 }
 
+/// The coordinating replica's digest of a command's tag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TagDigest {
+    /// The hash that the tag's rows share.
+    pub hash: u64,
+    /// The coordinating replica's actor id. Writes by this actor are left out of the digest.
+    pub actor: u64,
+    /// The digest of the tag's rows; 0 if only the coordinating replica has written to the tag.
+    pub digest: u64,
+}
+
+/// Identifies a replication request of a strong vnode, so that the reply can be matched to it.
+#[derive(Clone, Copy, Debug)]
+pub struct Exchange {
+    /// The vnode's service.
+    pub service: u16,
+    /// The vnode's range.
+    pub range: PartitionId,
+    /// The member that the request was sent to.
+    pub member: MemberId,
+    /// The term of the request.
+    pub term: u64,
+    /// The sequence number of the request.
+    pub seq: u64,
+}
+
+/// The earlier command that a postponed command waits for. That command holds the token.
+#[derive(Debug)]
+pub(crate) struct Earlier {
+    pub(crate) token: Weak<()>,
+    /// Whether it is a write that the local store has refused, and that another replica runs.
+    pub(crate) is_unstored: bool,
+}
+
+/// Commands that were held back because they would have overtaken earlier commands.
+#[derive(Debug, Default)]
+pub struct Postponed(Vec<(Box<Request>, Earlier)>);
+
+impl Postponed {
+    pub(crate) fn push(&mut self, request: Box<Request>, earlier: Earlier) {
+        self.0.push((request, earlier));
+    }
+
+    /// Whether no command waits.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Moves all commands of `other` into `self`.
+    #[inline]
+    pub fn append(&mut self, other: &mut Postponed) {
+        self.0.append(&mut other.0);
+    }
+
+    /// Removes and returns the commands that no longer wait for an earlier command, oldest first.
+    /// They must be sent to their vnodes again.
+    pub fn take_due(&mut self) -> Vec<Box<Request>> {
+        self.take(|_| true)
+    }
+
+    /// Like [`take_due`](Self::take_due), but only the commands that waited for a write in
+    /// [`Replies::unstored`]. The local replica may lack that write, so they must be coordinated
+    /// again, like new commands.
+    pub fn take_behind_unstored(&mut self) -> Vec<Box<Request>> {
+        self.take(|earlier| earlier.is_unstored)
+    }
+
+    fn take(&mut self, is_wanted: impl Fn(&Earlier) -> bool) -> Vec<Box<Request>> {
+        let is_due = |earlier: &Earlier| is_wanted(earlier) && earlier.token.strong_count() == 0;
+        let due = self.0.extract_if(.., |(_, earlier)| is_due(earlier));
+        let mut due: Vec<_> = due.map(|(request, _)| request).collect();
+        due.sort_unstable_by_key(|request| request.rank());
+        due
+    }
+}
+
 /// One reply in `Replies`.
 #[derive(Debug)]
 pub struct Reply {
@@ -244,6 +320,16 @@ impl Replies {
         self.push(to, None, |out| failure.write(out));
     }
 
+    /// Adds the error reply of a command, with the guest version if the command is traced.
+    pub(crate) fn refuse(&mut self, request: Request, failure: &Failure) {
+        self.push(request.reply_to, None, |out| {
+            if let Some(trace) = &request.trace {
+                trace.sign(out);
+            }
+            failure.write(out);
+        });
+    }
+
     /// Queues a commit for replication. If possible, it shares a request with the vnode's previous
     /// commit.
     pub(crate) fn push_written(&mut self, written: Written) {
@@ -281,22 +367,6 @@ impl Replies {
     /// replication.
     pub fn bytes(&self) -> usize {
         self.bytes.len()
-    }
-
-    /// The number of replies.
-    pub(crate) fn count(&self) -> usize {
-        self.entries.len()
-    }
-
-    /// Removes and returns all replies except the first `count`.
-    pub(crate) fn take_since(&mut self, count: usize) -> HeldReplies {
-        let (mut held, mut end) = (HeldReplies::default(), self.bytes.len());
-        for reply in self.entries.drain(count..) {
-            end = end.min(reply.range.start);
-            held.add(reply.to, self.bytes.get(reply.range).unwrap_or_default());
-        }
-        self.bytes.truncate(end);
-        held
     }
 
     /// Passes each reply with its bytes to `each`, and keeps the buffer for reuse.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use vnode_store::Histogram;
 use vnode_wasm::GuestError;
+use vnode_wasm::random::seed;
 
 /// Failure and timing counters of a service's guest. They are kept when vnodes or guest versions
 /// are replaced.
@@ -73,6 +74,6 @@ pub(crate) struct CallSampler(u64);
 impl CallSampler {
     pub(crate) fn is_due(&mut self) -> bool {
         self.0 += 1;
-        self.0 == 1 || crate::seed(self.0).is_multiple_of(32)
+        self.0 == 1 || seed(self.0).is_multiple_of(32)
     }
 }

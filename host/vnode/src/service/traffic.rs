@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::Ended;
+use crate::stats::Ended;
 
 /// The maximum ratio between the size of a stored value and the output buffer space reserved for
 /// its reply.

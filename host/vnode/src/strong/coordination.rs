@@ -70,13 +70,13 @@ impl Layout {
     }
 
     /// Whether a range has lost its only copy, and its rows are being collected again.
-    pub(super) fn awaits_rows(&self, range: PartitionId) -> bool {
+    pub(crate) fn awaits_rows(&self, range: PartitionId) -> bool {
         self.group(range).is_some_and(Group::awaits_rows)
     }
 
     /// The input for a range's state machine. `None` if the range belongs to another ring, or its
     /// rows are still being collected.
-    pub(super) fn context(&self, range: PartitionId) -> Option<Context> {
+    pub(crate) fn context(&self, range: PartitionId) -> Option<Context> {
         let group = self.group(range).filter(|group| !group.awaits_rows())?;
         Some(Context {
             me: self.identity.me,
@@ -92,7 +92,7 @@ impl Layout {
     }
 
     /// The in-sync set of a range, primary first.
-    pub(super) fn members(&self, range: PartitionId) -> impl Iterator<Item = &NodeName> {
+    pub(crate) fn members(&self, range: PartitionId) -> impl Iterator<Item = &NodeName> {
         let members = self
             .groups
             .of(range)
@@ -142,11 +142,11 @@ impl Coordination {
         self.is_restored.store(is_restored, Ordering::Relaxed);
     }
 
-    pub(super) fn is_restored(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         self.is_restored.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_current(&self, layout: &Arc<Layout>) -> bool {
+    pub(crate) fn is_current(&self, layout: &Arc<Layout>) -> bool {
         self.layout
             .read()
             .as_ref()
@@ -168,7 +168,7 @@ impl Coordination {
         !is_same
     }
 
-    pub(super) fn propose(&self, range: PartitionId, change: Option<&Reconfiguration>) {
+    pub(crate) fn propose(&self, range: PartitionId, change: Option<&Reconfiguration>) {
         let mut proposals = self.proposals.lock();
         if proposals.get(&range) != change {
             match change {
@@ -213,7 +213,7 @@ impl Coordination {
         self.wants_ticks.swap(false, Ordering::AcqRel)
     }
 
-    pub(super) fn await_disk(&self, commit: Commit) {
+    pub(crate) fn await_disk(&self, commit: Commit) {
         self.awaited.fetch_max(commit.0, Ordering::Relaxed);
         // Requests timer ticks during the wait, because a slow disk is detected by counting ticks.
         self.request_ticks();

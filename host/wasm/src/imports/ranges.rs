@@ -24,7 +24,8 @@ impl wit::Host for VnodeState {
 
     fn delete(&mut self, range: Range, limit: u32) -> Answer<(u32, Option<Range>)> {
         self.answer(|state| {
-            let (count, rest) = state.delete_range(&range.check(state)?, limit as usize)?;
+            let keys = range.check(state)?;
+            let (count, rest) = state.delete_range(&keys, limit as usize)?;
             let count = u32::try_from(count).unwrap_or(limit);
             Ok((count, rest.map(|rest| range.narrowed(rest))))
         })
@@ -32,7 +33,7 @@ impl wit::Host for VnodeState {
 }
 
 impl Range {
-    fn check(&self, state: &VnodeState) -> Result<KeyRange, Refusal> {
+    fn check(&self, state: &mut VnodeState) -> Result<KeyRange, Refusal> {
         let bounds = (self.start.as_deref(), self.end.as_deref());
         state.key_range(&self.prefix, bounds, self.reverse)
     }

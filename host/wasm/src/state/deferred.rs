@@ -13,7 +13,7 @@ use vnode_replica::tasks::{
 use vnode_store::StoreError;
 
 use super::VnodeState;
-use crate::{Refusal, TypedCommand};
+use crate::{CommandRef, Refusal};
 
 /// The maximum number of effects per command.
 const EFFECTS_MAX: usize = 1024;
@@ -147,19 +147,24 @@ fn check_request(request: &HttpRequest) -> Result<(), EffectError> {
 impl VnodeState {
     /// Records the tags of a command that has just begun. They determine where its effects are
     /// stored and which tags it may block on.
-    pub(crate) fn allow_effects(&mut self, command: &TypedCommand) {
+    pub(crate) fn allow_effects(&mut self, command: &CommandRef<'_>) {
         self.deferrals.owner = None;
         self.deferrals.awaitable.clear();
         let guest = self.values.guest();
-        let Some((_, spec)) = guest.descriptor().command(&command.name) else {
+        let descriptor = guest.descriptor();
+        let likely = command
+            .position
+            .and_then(|at| descriptor.commands.get(usize::from(at)));
+        let likely = likely.filter(|spec| spec.name == command.name);
+        let Some(spec) = likely.or_else(|| Some(descriptor.command(command.name)?.1)) else {
             return;
         };
         let words = command.args.len() + 1;
-        let word = |position: usize| Some(command.args.get(position.checked_sub(1)?)?.as_slice());
-        let hash = |position| Some(self.placement.hash_of(word(position)?));
+        let word = |position: usize| command.args.get(position.checked_sub(1)?).copied();
+        let mut hash = |position| Some(self.last_tag.of(&self.placement, word(position)?));
         let is_write = spec.kind == CommandKind::Write;
         if is_write {
-            self.deferrals.owner = spec.key_positions(words).next().and_then(hash);
+            self.deferrals.owner = spec.key_positions(words).next().and_then(&mut hash);
         }
         if (is_write || spec.kind == CommandKind::Read) && guest.may_wait(&spec.name) {
             let keys = guest.details(&spec.name).key_positions(spec, words, word);

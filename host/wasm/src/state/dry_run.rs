@@ -66,7 +66,7 @@ impl VnodeState {
 
     /// The keys that the last command of the typed interface has written and not committed.
     pub fn pending_keys(&self) -> Vec<Vec<u8>> {
-        let rows = self.writes.keys();
+        let rows = self.writes.rows().keys();
         rows.map(|at| cursor::row(at).key.to_vec()).collect()
     }
 
@@ -82,7 +82,7 @@ impl VnodeState {
 
     /// The uncommitted writes of the last command that used the typed interface.
     pub fn pending_writes(&self) -> Result<Written, Refusal> {
-        let writes = self.writes.iter();
+        let writes = self.writes.rows().iter();
         let written =
             writes.map(|(at, write)| Ok((cursor::row(at).key.to_vec(), values(&write.object)?)));
         written.collect()

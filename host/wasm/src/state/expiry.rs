@@ -58,8 +58,8 @@ impl VnodeState {
 
     /// Whether a row is live, expired or absent for the running command, without reading its value.
     fn life(&mut self, row: RowKey<'_>) -> Result<Life, Refusal> {
-        let object = match self.writes.get(&cursor::encode(row.hash, row.key)) {
-            Some(write) => Some(write.object.as_slice()),
+        let object = match self.writes.get(row) {
+            Some(object) => Some(object),
             None => self.replica.get_staged(row)?,
         };
         let life = match object {
@@ -74,6 +74,7 @@ impl VnodeState {
     #[inline]
     pub(super) fn observe(&mut self, row: RowKey<'_>, life: Life) -> Result<bool, Refusal> {
         if life == Life::Expired {
+            self.uncommitted.note_expired();
             self.replica.saw_expired(row)?;
         }
         Ok(matches!(life, Life::Until(_)))
@@ -97,8 +98,9 @@ impl VnodeState {
         };
         let value = value.filter(|_| deadline_ms.is_none_or(|ms| ms > self.scope.now_ms));
         let (schema, value) = self.values.stored(row.key, value)?;
-        if deadline_ms.is_none() || value.is_none() {
-            return Ok((schema, value));
+        match deadline_ms.filter(|_| value.is_some()) {
+            Some(deadline_ms) => self.uncommitted.note_deadline(deadline_ms),
+            None => return Ok((schema, value)),
         }
         let content = Content {
             schema,
@@ -111,7 +113,7 @@ impl VnodeState {
 
     /// The lifetimes of the [pending writes](Self::pending_writes) that have a deadline.
     pub fn pending_lifetimes(&self) -> Lifetimes {
-        let writes = self.writes.iter();
+        let writes = self.writes.rows().iter();
         lifetimes(writes.map(|(at, write)| (cursor::row(at).key, write.object.as_slice())))
     }
 

@@ -60,7 +60,7 @@ fn after_prefix(prefix: &[u8]) -> Vec<u8> {
 impl VnodeState {
     /// Checks a guest's range, and narrows its bounds to the prefix.
     pub(crate) fn key_range(
-        &self,
+        &mut self,
         prefix: &[u8],
         (start, end): (Option<&[u8]>, Option<&[u8]>),
         reverse: bool,
@@ -84,7 +84,7 @@ impl VnodeState {
     }
 
     /// The prefix of the private rows of a key's tag.
-    pub(crate) fn private_prefix(&self, key: &[u8]) -> Result<Vec<u8>, Refusal> {
+    pub(crate) fn private_prefix(&mut self, key: &[u8]) -> Result<Vec<u8>, Refusal> {
         self.check_key_size(key.len())?;
         Ok(vnode_ring::private_prefix(self.row(key)?.hash))
     }
@@ -126,7 +126,7 @@ impl VnodeState {
             None => (range.clone(), None),
         };
         let [start, end] = [&window.start, &window.end].map(|key| cursor::encode(range.hash, key));
-        let written = self.writes.range(start..end);
+        let written = self.writes.rows().range(start..end);
         let mut objects: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
         objects.extend(stored.iter().map(|(key, object)| (&**key, &**object)));
         objects.extend(written.map(|(at, write)| (cursor::row(at).key, &*write.object)));
@@ -143,7 +143,10 @@ impl VnodeState {
             };
             match life {
                 Life::Absent => {}
-                Life::Expired => self.replica.saw_expired(range.row(key))?,
+                Life::Expired => {
+                    self.uncommitted.note_expired();
+                    self.replica.saw_expired(range.row(key))?;
+                }
                 Life::Until(_) => {
                     bytes += key.len() + value.len();
                     rows.push((key.to_vec(), value));
@@ -195,7 +198,8 @@ impl VnodeState {
             // is read.
             let life = values.life(object, now_ms).unwrap_or(Life::Until(None));
             if life != Life::Absent && !vnode_replica::is_internal(row.key, object) {
-                live += usize::from(life != Life::Expired);
+                // An uncommitted write may have deleted the row, which must not shorten the page.
+                live += usize::from(life != Life::Expired && self.writes.get(row).is_none());
                 bytes += row.key.len() + object.len();
                 rows.push((row.key.to_vec(), object.to_vec()));
             }

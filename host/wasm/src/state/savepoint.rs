@@ -1,35 +1,74 @@
-//! Savepoints: roll back a single command when several commands share a commit.
+//! Lets several commands share one commit. A savepoint rolls back a single command.
+//!
+//! The commands of a transaction also share their limits. Those of a *turn* stay independent: each
+//! must behave as if the earlier ones were already committed.
 
-use super::{VnodeState, Write};
+use super::VnodeState;
 
-/// The uncommitted state before a command.
-pub(super) struct Savepoint {
-    /// The undo log, oldest first: the previous write buffer entry for each write since the
-    /// savepoint.
-    pub(super) replaced: Vec<(Vec<u8>, Option<Write>)>,
-    effects: usize,
+/// The size of the writes after which a turn takes no further command.
+const TURN_BYTES_MAX: usize = 256 * 1024;
+
+/// What the uncommitted commands have done that limits which command may follow them.
+#[derive(Default)]
+pub(super) struct Uncommitted {
+    /// The number of deferred effects at the savepoint, if there is one.
+    effects_at_savepoint: Option<usize>,
+    /// The bytes that the turn's commands have written, except the running one.
+    earlier_bytes: usize,
+    /// The earliest deadline of a written value.
+    deadline_ms: Option<u64>,
+    saw_expired: bool,
+}
+
+impl Uncommitted {
+    pub(super) fn note_deadline(&mut self, deadline_ms: u64) {
+        let earliest = self.deadline_ms.get_or_insert(deadline_ms);
+        *earliest = deadline_ms.min(*earliest);
+    }
+
+    pub(super) fn note_expired(&mut self) {
+        self.saw_expired = true;
+    }
 }
 
 impl VnodeState {
     /// Sets a savepoint at the current writes and effects, replacing any earlier one.
     pub fn set_savepoint(&mut self) {
-        self.savepoint = Some(Savepoint {
-            replaced: Vec::new(),
-            effects: self.deferrals.pending.len(),
-        });
+        self.writes.set_savepoint();
+        self.uncommitted.effects_at_savepoint = Some(self.deferrals.pending.len());
     }
 
     /// Discards the writes and effects since the savepoint.
     pub fn roll_back_to_savepoint(&mut self) {
-        let Some(savepoint) = self.savepoint.take() else {
-            return;
-        };
-        self.deferrals.pending.truncate(savepoint.effects);
-        for (at, write) in savepoint.replaced.into_iter().rev() {
-            match write {
-                Some(write) => self.writes.insert(at, write),
-                None => self.writes.remove(&at),
-            };
+        if let Some(effects) = self.uncommitted.effects_at_savepoint.take() {
+            self.deferrals.pending.truncate(effects);
+            self.writes.roll_back_to_savepoint();
         }
+    }
+
+    /// Sets a savepoint for the next command of a turn, and gives that command its own limits.
+    #[doc(hidden)]
+    pub fn begin_in_turn(&mut self) {
+        self.uncommitted.earlier_bytes += std::mem::take(&mut self.written_bytes);
+        self.set_savepoint();
+    }
+
+    /// Whether the running command of a turn has written a row or deferred an effect.
+    #[doc(hidden)]
+    pub fn has_changes_in_turn(&self) -> bool {
+        self.writes.changed_since_savepoint() || !self.deferrals.pending.is_empty()
+    }
+
+    /// Whether a command with the timestamp `now_ms` may join the uncommitted ones.
+    ///
+    /// Effects get their ids and times from the last command of their commit. An expired row must
+    /// be removed before the next command reads it, and only a committed row can be removed.
+    #[doc(hidden)]
+    pub fn can_extend_turn(&self, now_ms: u64) -> bool {
+        let turn = &self.uncommitted;
+        self.deferrals.pending.is_empty()
+            && !turn.saw_expired
+            && turn.deadline_ms.is_none_or(|ms| now_ms < ms)
+            && turn.earlier_bytes + self.written_bytes <= TURN_BYTES_MAX
     }
 }

@@ -10,18 +10,10 @@ use vnode_replica::{Update, cursor};
 use vnode_ring::{ClientContext, Context, Dot, Life, Object, is_private};
 use vnode_store::{KEY_BYTES_MAX, Liveness, RowKey};
 
-use super::{Lifetime, VnodeState};
+use super::{Lifetime, VnodeState, Write};
 use crate::Refusal;
 use crate::scan::Rows;
 use crate::siblings::{self, SiblingsTooBig};
-
-/// A buffered write of the running command.
-pub(crate) struct Write {
-    /// The encoded object as it will be stored.
-    pub(crate) object: Vec<u8>,
-    /// Whether the row is live in the store, and whether it will be after the commit.
-    pub(super) live: Liveness,
-}
 
 impl VnodeState {
     /// The value of `key`.
@@ -32,8 +24,8 @@ impl VnodeState {
         }
         let row = self.row(key)?;
         let mut value = Vec::new();
-        let object = match self.writes.get(&cursor::encode(row.hash, key)) {
-            Some(write) => Some(write.object.as_slice()),
+        let object = match self.writes.get(row) {
+            Some(object) => Some(object),
             None => self.replica.get(row)?,
         };
         let Some(object) = object else {
@@ -64,8 +56,7 @@ impl VnodeState {
             schema,
             now_ms: self.scope.now_ms,
         };
-        let pending = self.writes.get(&cursor::encode(row.hash, key));
-        let pending = pending.map(|write| write.object.as_slice());
+        let pending = self.writes.get(row);
         let Some((object, live)) = self.replica.successor(row, pending, update)? else {
             return Ok(false);
         };
@@ -79,7 +70,8 @@ impl VnodeState {
         self.sibling_bytes = self.sibling_bytes.max(siblings::bytes(&object));
         let values = self.values.read_all(key, &object, self.scope.now_ms)?;
         if values.is_empty() && !object.is_deleted() {
-            self.observe(self.row(key)?, Life::Expired)?;
+            let row = self.row(key)?;
+            self.observe(row, Life::Expired)?;
         }
         Ok((object.context().clone(), values))
     }
@@ -143,6 +135,7 @@ impl VnodeState {
             .unwrap_or(&start);
         let written = self
             .writes
+            .rows()
             .range::<[u8], _>((Bound::Excluded(from), Bound::Unbounded))
             .take_while(|(at, _)| cursor::row(at).hash <= last);
         let mut rows = Rows {
@@ -159,6 +152,7 @@ impl VnodeState {
         };
         let next = rows.page(&mut self.replica, last, limit)?;
         for at in &rows.expired {
+            self.uncommitted.note_expired();
             self.replica.saw_expired(cursor::row(at))?;
         }
         match rows.failed {
@@ -170,7 +164,7 @@ impl VnodeState {
     /// The number of live rows in the command's range.
     pub(crate) fn count(&mut self) -> Result<u64, Refusal> {
         if let Some(committed) = self.replica.live_rows(self.scope.range) {
-            let writes = self.writes.iter();
+            let writes = self.writes.rows().iter();
             let keys = writes.filter(|(at, _)| !is_private(cursor::row(at).key));
             let added = keys.map(|(_, write)| write.live.delta()).sum();
             return Ok(committed.saturating_add_signed(added));
@@ -189,8 +183,8 @@ impl VnodeState {
     }
 
     /// The row of `key`, which must lie in the command's range.
-    pub(super) fn row<'a>(&self, key: &'a [u8]) -> Result<RowKey<'a>, Refusal> {
-        let hash = self.placement.hash_of(key);
+    pub(super) fn row<'a>(&mut self, key: &'a [u8]) -> Result<RowKey<'a>, Refusal> {
+        let hash = self.last_tag.of(&self.placement, key);
         self.check_place(hash, key)?;
         Ok(RowKey { hash, key })
     }
@@ -200,8 +194,8 @@ impl VnodeState {
             return Ok(Object::default());
         }
         let row = self.row(key)?;
-        let object = match self.writes.get(&cursor::encode(row.hash, key)) {
-            Some(write) => Some(write.object.as_slice()),
+        let object = match self.writes.get(row) {
+            Some(object) => Some(object),
             None => self.replica.get(row)?,
         };
         Ok(object.map(Object::decode).transpose()?.unwrap_or_default())
@@ -218,17 +212,9 @@ impl VnodeState {
         }
     }
 
-    fn buffer(&mut self, row: RowKey<'_>, mut write: Write) -> Result<(), Refusal> {
+    fn buffer(&mut self, row: RowKey<'_>, write: Write) -> Result<(), Refusal> {
         self.count_written(row.key.len() + write.object.len())?;
-        let at = cursor::encode(row.hash, row.key);
-        let earlier = self.writes.remove(&at);
-        if let Some(earlier) = &earlier {
-            write.live.before = earlier.live.before;
-        }
-        if let Some(savepoint) = &mut self.savepoint {
-            savepoint.replaced.push((at.clone(), earlier));
-        }
-        self.writes.insert(at, write);
+        self.writes.put(row, write);
         Ok(())
     }
 }

@@ -1,0 +1,152 @@
+//! Decides what a vnode does with the request at the head of its mailbox. No I/O.
+
+use crate::op::{Op, Serial};
+use crate::runner::Readiness;
+
+/// What the decision needs to know about the vnode.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Status {
+    /// Whether the vnode is on an executor, which must neither start a guest nor wait for the disk.
+    pub(crate) is_inline: bool,
+    pub(crate) guest: Readiness,
+    /// Whether a guard or a shadow compares guest versions.
+    pub(crate) is_compared: bool,
+    /// Whether only strong replication may change the rows.
+    pub(crate) is_strong: bool,
+    pub(crate) scans_need_disk: bool,
+    pub(crate) typed_needs_disk: bool,
+}
+
+/// What the decision needs to know about the request.
+#[derive(Clone, Copy)]
+pub(crate) struct Head<'a> {
+    pub(crate) op: Op<'a>,
+    /// Whether the request is an invocation that needs the typed interface.
+    pub(crate) is_typed: bool,
+    /// Whether the request has a read quorum, and no quorum read has covered its whole tag yet.
+    pub(crate) lacks_tag_read: bool,
+    pub(crate) is_traced: bool,
+}
+
+/// How a request is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Next {
+    /// At once, without the guest: a request of a replica or of the strong protocol, or the start
+    /// of a quorum read.
+    Serve,
+    /// A causal request has reached a strong copy.
+    RefuseCausal,
+    /// Without the guest, but replicated like a command.
+    Serial,
+    /// On a disk thread.
+    Offload,
+    /// On the blocking pool, which starts the guest first.
+    Start,
+    /// After a quorum read of the whole tag. The earlier read covered only the declared keys,
+    /// because the command was expected to use the batch interface.
+    ReadTag,
+    /// Through the typed interface, with a commit of its own.
+    Alone,
+    /// Through the typed interface, sharing a commit with the commands behind it.
+    Turn,
+    /// Through the batch interface.
+    Batch,
+    /// With the error of a guest that does not start.
+    RefuseDown,
+}
+
+#[inline]
+pub(crate) fn next_step(status: &Status, head: &Head<'_>) -> Next {
+    let needs_disk = match head.op {
+        Op::Invoke(_) => head.is_typed && status.typed_needs_disk,
+        Op::Serial(Serial::Claim { .. } | Serial::Watch { .. }) => status.typed_needs_disk,
+        op => op.scans() && status.scans_need_disk,
+    };
+    let is_inline = status.is_inline;
+    match head.op {
+        _ if is_inline && needs_disk => Next::Offload,
+        Op::Write(_) | Op::Look(_) if status.is_strong => Next::RefuseCausal,
+        // The blocking pool runs every command through the typed interface.
+        Op::Look(_) if !is_inline && head.lacks_tag_read => Next::ReadTag,
+        Op::Look(_) | Op::Read(_) | Op::Write(_) | Op::Replicate(_) | Op::Event(_) => Next::Serve,
+        Op::Serial(_) => Next::Serial,
+        Op::Invoke(invocation) => match status.guest {
+            Readiness::Stopped if is_inline => Next::Start,
+            Readiness::Down if is_inline && !head.is_typed => Next::RefuseDown,
+            _ if is_inline && !head.is_typed => Next::Batch,
+            _ if head.lacks_tag_read => Next::ReadTag,
+            _ if status.is_compared || head.is_traced || !invocation.is_plain() => Next::Alone,
+            Readiness::Running if is_inline => Next::Turn,
+            _ => Next::Alone,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Next::*;
+    use super::*;
+    use crate::request::{Request, Work};
+
+    #[test]
+    fn next_step_follows_from_the_kind_of_request_and_the_status() {
+        let table = [
+            (Work::Command, "", Batch),
+            (
+                Work::Command,
+                "compared untagged typed-cold scan-cold",
+                Batch,
+            ),
+            (Work::Command, "down", RefuseDown),
+            (Work::Command, "stopped", Start),
+            (Work::Command, "pool stopped", Alone),
+            (Work::Command, "pool untagged", ReadTag),
+            (Work::Command, "typed strong scan-cold", Turn),
+            (Work::Each, "typed", Turn),
+            (Work::Once, "typed", Alone),
+            (Work::Command, "typed traced", Alone),
+            (Work::Command, "typed compared", Alone),
+            (Work::Command, "typed down", Alone),
+            (Work::Command, "typed untagged", ReadTag),
+            (Work::Command, "typed typed-cold stopped", Offload),
+            (Work::Command, "typed typed-cold pool", Alone),
+            (Work::Look, "untagged stopped typed-cold", Serve),
+            (Work::Look, "untagged pool", ReadTag),
+            (Work::Look, "strong", RefuseCausal),
+            (Work::Merge, "down scan-cold", Serve),
+            (Work::Merge, "strong", RefuseCausal),
+            (Work::Fetch, "strong scan-cold", Serve),
+            (Work::Page, "scan-cold", Offload),
+            (Work::Page, "scan-cold pool", Serve),
+            (Work::Tasks, "stopped typed-cold", Serial),
+            (Work::Backup, "scan-cold", Offload),
+            (Work::Watch, "scan-cold", Serial),
+            (Work::Claim, "typed-cold", Offload),
+            (Work::Replicate, "strong", Serve),
+            (Work::Notify, "strong", Serve),
+        ];
+        for (work, flags, expected) in table {
+            let has = |flag| flags.split(' ').any(|one| one == flag);
+            let status = Status {
+                is_inline: !has("pool"),
+                guest: match (has("stopped"), has("down")) {
+                    (true, _) => Readiness::Stopped,
+                    (_, true) => Readiness::Down,
+                    _ => Readiness::Running,
+                },
+                is_compared: has("compared"),
+                is_strong: has("strong"),
+                scans_need_disk: has("scan-cold"),
+                typed_needs_disk: has("typed-cold"),
+            };
+            let request = Request::sample(work, &["GET", "k"]);
+            let head = Head {
+                op: Op::of(&request),
+                is_typed: has("typed"),
+                lacks_tag_read: has("untagged"),
+                is_traced: has("traced"),
+            };
+            assert_eq!(next_step(&status, &head), expected, "{work:?} {flags}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The typed view of a [`Request`](crate::request::Request): what it asks of a vnode, with its
+//! arguments still in the read buffer. Only [`codec`] knows how a request encodes that.
+
+pub(crate) mod codec;
+
+use bincode::{Decode, Encode};
+use vnode_replica::tasks::{TaskVersion, Ticket};
+
+use self::codec::{Digests, EncodedOrigin, EncodedTransaction, Rows};
+
+/// What a request asks of a vnode.
+#[derive(Clone, Copy)]
+pub(crate) enum Op<'a> {
+    /// Runs guest code.
+    Invoke(Invocation<'a>),
+    /// Starts the quorum read of an invocation, which then returns as [`Op::Invoke`].
+    Look(Invocation<'a>),
+    Read(ReplicaRead<'a>),
+    Write(ReplicaWrite<'a>),
+    Serial(Serial<'a>),
+    /// An encoded request from the primary of a strong range.
+    Replicate(&'a [u8]),
+    /// An encoded [`Event`](crate::strong::Event) from the vnode's own node.
+    Event(&'a [u8]),
+}
+
+/// A call of the guest on behalf of a client or a task.
+#[derive(Clone, Copy)]
+pub(crate) struct Invocation<'a> {
+    pub(crate) body: Body<'a>,
+    pub(crate) origin: Option<EncodedOrigin<'a>>,
+    /// Whether the request's id is derived from an idempotency token.
+    pub(crate) has_token: bool,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Body<'a> {
+    /// The command that the request names, with the request's arguments.
+    Command,
+    Transaction(EncodedTransaction<'a>),
+}
+
+/// A read by another replica. Cursors are empty for the first page.
+#[derive(Clone, Copy)]
+pub(crate) enum ReplicaRead<'a> {
+    Fetch(Digests<'a>),
+    Page {
+        cursor: &'a [u8],
+    },
+    /// `root` is the requester's, if it has sent one.
+    Leaves {
+        root: Option<u64>,
+    },
+    /// `leaf` is `None` if it is malformed.
+    Leaf {
+        cursor: &'a [u8],
+        leaf: Option<u16>,
+    },
+    /// `before_ms` is `None` if it is malformed.
+    Tombstones {
+        cursor: &'a [u8],
+        before_ms: Option<u64>,
+    },
+    /// An encoded, read-only [`BackupRequest`](crate::backup::BackupRequest).
+    Backup(&'a [u8]),
+}
+
+/// A write by causal replication, handoff or tombstone GC.
+#[derive(Clone, Copy)]
+pub(crate) enum ReplicaWrite<'a> {
+    Merge(Rows<'a>),
+    Forget(Digests<'a>),
+    Reap(Digests<'a>),
+}
+
+/// A request that runs no guest code, but is ordered and replicated like a command.
+#[derive(Clone, Copy)]
+pub(crate) enum Serial<'a> {
+    /// Reserves an idempotency token, with this reply.
+    Claim {
+        reply: &'a [u8],
+    },
+    Watch {
+        key: &'a [u8],
+    },
+    Tasks(Tasks<'a>),
+    /// Counts the range's tasks.
+    Census,
+    /// An encoded [`BackupRequest`](crate::backup::BackupRequest).
+    Backup(&'a [u8]),
+}
+
+/// An encoded [`TaskRequest`](crate::tasks::TaskRequest), with its options.
+#[derive(Clone, Copy)]
+pub(crate) struct Tasks<'a> {
+    pub(crate) request: &'a [u8],
+    /// The minimum delay until the next attempt of a failed task.
+    pub(crate) delay_min_ms: u64,
+    /// Whether the identity of each task is appended to the listing.
+    pub(crate) with_identities: bool,
+}
+
+impl Op<'_> {
+    /// Whether the request reads many rows without naming them.
+    pub(crate) fn scans(&self) -> bool {
+        match self {
+            Op::Read(read) => !matches!(read, ReplicaRead::Fetch(_)),
+            Op::Serial(serial) => !matches!(serial, Serial::Claim { .. } | Serial::Watch { .. }),
+            _ => false,
+        }
+    }
+}
+
+impl Invocation<'_> {
+    /// Whether this is a single command without an origin or a token.
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        matches!(self.body, Body::Command) && self.origin.is_none() && !self.has_token
+    }
+}
+
+/// Why a command runs. Variant order is wire format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum Origin {
+    /// A client sent the command, and the client can be blocked if the command has to wait.
+    Waiter,
+    /// The command runs a task that is stored under the command's own tag, so one commit applies
+    /// the writes and completes the task. The reply is a [`Receipt`].
+    Task(TaskVersion),
+    /// The command delivers a message. The [`Ticket`] deduplicates deliveries; without it the
+    /// command may run more than once. The reply is a [`Receipt`].
+    Message(Option<Ticket>),
+}
+
+/// Commands that commit together.
+///
+/// If a watched key has changed, no command runs and the reply is nil. Otherwise the reply is an
+/// array with one element for each command: its error, or an array of the replies of its
+/// [calls](CommandSpec::calls). A command that fails has no effect, and the other commands still
+/// run.
+#[derive(Clone, Debug, Default, Encode, Decode)]
+pub struct Transaction {
+    /// The keys that must be unchanged, each with the watch version that [`Work::Watch`] returned
+    /// for it.
+    ///
+    /// [`Work::Watch`]: crate::request::Work::Watch
+    pub watched: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Each command's name, as declared in the descriptor, and its arguments.
+    pub commands: Vec<(String, Vec<Vec<u8>>)>,
+}

@@ -1,0 +1,366 @@
+//! How a [`Request`] encodes an [`Op`]: the wire numbers of [`Work`], the arguments of each kind,
+//! and the markers. All of it is wire format.
+//!
+//! | Place | Bytes | Meaning |
+//! |---|---|---|
+//! | a command's name | `0xff`, then bincode | an [`Origin`] |
+//! | a command's name | `0xfe`, then bincode | a [`Transaction`] |
+//! | a coverage command's name | a space, then text | the user who sent the command |
+//! | a reply | `+\r`, then a `u64` | the command waits, for at most that many milliseconds |
+//!
+//! A marker can replace a command's name, because the request also carries the command's number. No
+//! name contains a marker, and no valid RESP reply starts with `+\r`.
+
+use std::sync::Arc;
+
+use vnode_replica::Memo;
+use vnode_replica::tasks::{Cause, Ticket};
+use vnode_ring::strong::{decode, encode};
+use vnode_store::{Changes, RowKey};
+use vnode_wasm::Refusal;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::{Body, Invocation, Op, Origin, ReplicaRead, ReplicaWrite, Serial, Tasks, Transaction};
+use crate::args::CommandArgs;
+use crate::failure::Failure;
+use crate::request::replies::TagDigest;
+use crate::request::{Held, Request, Work};
+
+const ORIGIN: u8 = 0xff;
+const TRANSACTION: u8 = 0xfe;
+const CALLER: char = ' ';
+const WAITS: &[u8] = b"+\r";
+
+/// Sent instead of a [`TaskRequest`](crate::tasks::TaskRequest) to get the task counts of a range.
+/// Older hosts refuse it.
+pub const CENSUS: &[u8] = b"\xffcensus";
+
+/// Sent after a [`TaskRequest`](crate::tasks::TaskRequest) to have the identity of each task
+/// appended to the listing. Older hosts ignore it.
+pub const IDENTITIES: &[u8] = b"\xffidentities";
+
+macro_rules! wire_numbers {
+    ($($number:literal => $work:ident,)*) => {
+        impl Work {
+            /// The number that stands for this kind in a frame. [`Work::Notify`] is never sent to
+            /// another node, and gets a number that no node accepts.
+            #[doc(hidden)]
+            #[inline]
+            pub fn to_wire(self) -> u8 {
+                match self {
+                    $(Work::$work => $number,)*
+                    Work::Notify => u8::MAX,
+                }
+            }
+
+            /// The inverse of [`to_wire`](Self::to_wire).
+            #[doc(hidden)]
+            #[inline]
+            pub fn from_wire(number: u8) -> Option<Work> {
+                match number {
+                    $($number => Some(Work::$work),)*
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+wire_numbers! {
+    0 => Command,
+    1 => Look,
+    2 => Merge,
+    3 => Fetch,
+    4 => Each,
+    5 => Page,
+    6 => Forget,
+    7 => Leaves,
+    8 => Leaf,
+    9 => Tombstones,
+    10 => Reap,
+    11 => Once,
+    12 => Claim,
+    13 => Replicate,
+    14 => Tasks,
+    15 => Watch,
+    16 => Backup,
+    17 => Rows,
+}
+
+impl<'a> Op<'a> {
+    /// The typed view of a request. It copies and allocates nothing.
+    #[inline]
+    pub(crate) fn of(request: &'a Request) -> Op<'a> {
+        let words = &request.words;
+        let (first, second) = (words.get(0), || words.get(1));
+        match request.work {
+            Work::Command | Work::Each => Op::Invoke(invocation(first, false)),
+            Work::Once => Op::Invoke(invocation(first, true)),
+            Work::Look => Op::Look(invocation(first, false)),
+            Work::Fetch => Op::Read(ReplicaRead::Fetch(Digests(words))),
+            Work::Page => Op::Read(ReplicaRead::Page { cursor: first }),
+            Work::Leaves => Op::Read(ReplicaRead::Leaves {
+                root: first.try_into().ok().map(u64::from_le_bytes),
+            }),
+            Work::Leaf => Op::Read(ReplicaRead::Leaf {
+                cursor: first,
+                leaf: second().try_into().ok().map(u16::from_le_bytes),
+            }),
+            Work::Tombstones => Op::Read(ReplicaRead::Tombstones {
+                cursor: first,
+                before_ms: second().try_into().ok().map(u64::from_le_bytes),
+            }),
+            Work::Rows => Op::Read(ReplicaRead::Backup(first)),
+            Work::Merge => Op::Write(ReplicaWrite::Merge(Rows(words))),
+            Work::Forget => Op::Write(ReplicaWrite::Forget(Digests(words))),
+            Work::Reap => Op::Write(ReplicaWrite::Reap(Digests(words))),
+            Work::Claim => Op::Serial(Serial::Claim { reply: first }),
+            Work::Watch => Op::Serial(Serial::Watch { key: first }),
+            Work::Tasks if first == CENSUS => Op::Serial(Serial::Census),
+            Work::Tasks => Op::Serial(Serial::Tasks(Tasks {
+                request: first,
+                delay_min_ms: decode(second()).unwrap_or(0),
+                with_identities: second() == IDENTITIES,
+            })),
+            Work::Backup => Op::Serial(Serial::Backup(first)),
+            Work::Replicate => Op::Replicate(first),
+            Work::Notify => Op::Event(first),
+        }
+    }
+}
+
+#[inline]
+fn invocation(name: &[u8], has_token: bool) -> Invocation<'_> {
+    let (body, origin) = match name {
+        [ORIGIN, origin @ ..] => (Body::Command, Some(EncodedOrigin(origin))),
+        [TRANSACTION, rest @ ..] => (Body::Transaction(EncodedTransaction(rest)), None),
+        _ => (Body::Command, None),
+    };
+    Invocation {
+        body,
+        origin,
+        has_token,
+    }
+}
+
+/// The location of a request's stored reply; `None` if the request has no idempotency token. The
+/// location depends on the request's id, which is derived from the token.
+pub(crate) fn memo_of(request: &Request) -> Option<Memo> {
+    let digest = |digest, word| xxh3_64_with_seed(word, digest);
+    let arguments = match request.work {
+        Work::Once => request.words.args().fold(1, digest),
+        Work::Claim => 0,
+        _ => return None,
+    };
+    let id = u128::from(request.id) << 64 | u128::from(arguments);
+    Some(Memo::new(request.hash, id))
+}
+
+fn marked<'a>(marker: u8, encoded: &[u8], args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
+    let name = [&[marker], encoded].concat();
+    let mut words = vec![name.as_slice()];
+    for arg in args {
+        words.push(arg);
+    }
+    CommandArgs::copy(words)
+}
+
+impl Origin {
+    /// Builds the argument list of a command with this origin.
+    pub fn words<'a>(self, args: impl Iterator<Item = &'a [u8]>) -> CommandArgs {
+        marked(ORIGIN, &encode(&self), args)
+    }
+
+    /// Like [`words`](Self::words), and appends a message's `cause` to the origin. Needs feature
+    /// level 3.
+    #[doc(hidden)]
+    pub fn caused_words<'a>(
+        self,
+        cause: Cause,
+        args: impl Iterator<Item = &'a [u8]>,
+    ) -> CommandArgs {
+        marked(ORIGIN, &encode(&(self, cause.0)), args)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct EncodedOrigin<'a>(&'a [u8]);
+
+impl EncodedOrigin<'_> {
+    /// For a message, also returns the [`Cause`] that is recorded with the command's effects.
+    pub(crate) fn decode(self) -> Option<(Origin, Option<Cause>)> {
+        match decode(self.0) {
+            Some(origin @ Origin::Message(Some(Ticket { stream, nonce, .. }))) => {
+                Some((origin, Some(Cause::of_message(stream, nonce))))
+            }
+            Some(origin) => Some((origin, None)),
+            None => decode(self.0).map(|(origin, id)| (origin, Some(Cause(id)))),
+        }
+    }
+}
+
+impl Transaction {
+    /// Builds the request's argument list: the encoded transaction, followed by the arguments of
+    /// `lead`. `lead` is the command that determines where the transaction is routed.
+    pub fn words(&self, lead: &CommandArgs) -> CommandArgs {
+        marked(TRANSACTION, &encode(self), lead.args())
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct EncodedTransaction<'a>(&'a [u8]);
+
+impl EncodedTransaction<'_> {
+    pub(crate) fn decode(self) -> Result<Transaction, Failure> {
+        decode(self.0).ok_or_else(|| Failure::Usage("the transaction cannot be decoded".into()))
+    }
+}
+
+/// Appends the calling user, if any, to a command's name.
+pub fn attach(name: &str, caller: Option<&Arc<str>>) -> String {
+    caller.map_or_else(
+        || name.to_owned(),
+        |caller| format!("{name}{CALLER}{caller}"),
+    )
+}
+
+/// Splits the result of [`attach`] into the command's name and the calling user.
+pub(crate) fn detach(name: &str) -> (&str, Option<Arc<str>>) {
+    let parts = name.split_once(CALLER);
+    parts.map_or((name, None), |(name, caller)| (name, Some(caller.into())))
+}
+
+/// The reply to a blocking command that must wait.
+pub(crate) fn wait_reply(timeout_ms: u64) -> Vec<u8> {
+    [WAITS, &timeout_ms.to_le_bytes()].concat()
+}
+
+/// Returns the timeout if `reply` indicates that a blocking command must wait.
+pub fn timeout_of_wait(reply: &[u8]) -> Option<u64> {
+    let timeout_ms = reply.strip_prefix(WAITS)?.try_into().ok()?;
+    Some(u64::from_le_bytes(timeout_ms))
+}
+
+/// The arguments of a merge: rows, and in a bulk transfer their checksum.
+#[derive(Clone, Copy)]
+pub(crate) struct Rows<'a>(&'a CommandArgs);
+
+impl<'a> Rows<'a> {
+    pub(crate) fn bytes(self) -> &'a [u8] {
+        self.0.get(0)
+    }
+
+    pub(crate) fn changes(self) -> Changes<'a> {
+        Changes::new(self.bytes())
+    }
+
+    pub(crate) fn is_bulk(self) -> bool {
+        self.0.len() > 1
+    }
+
+    pub(crate) fn is_intact(self) -> bool {
+        let checksum = self.0.get(1);
+        checksum.is_empty() || *checksum == page_checksum(self.bytes()).to_le_bytes()
+    }
+}
+
+/// The checksum of rows in a bulk transfer. It is the optional second argument of a
+/// [`Work::Merge`], little-endian.
+pub fn page_checksum(rows: &[u8]) -> u64 {
+    xxh3_64(rows)
+}
+
+/// Whether the rows of a merge match their checksum, if the sender included one.
+pub fn checksum_matches(words: &CommandArgs) -> bool {
+    Rows(words).is_intact()
+}
+
+/// Pairs of a key and its [`Held`] digest, optionally followed by a tag [`query`].
+#[derive(Clone, Copy)]
+pub(crate) struct Digests<'a>(&'a CommandArgs);
+
+impl<'a> Digests<'a> {
+    /// Each row with the requester's digest of it.
+    pub(crate) fn rows(self) -> impl Iterator<Item = Result<(RowKey<'a>, u64), Refusal>> {
+        (0..self.0.len() / 2).map(move |nth| {
+            let (key, held) = (self.0.get(2 * nth), self.0.get(2 * nth + 1));
+            let Held { hash, digest } = Held::from_bytes(held).ok_or(Refusal::BadRows)?;
+            Ok((RowKey { hash, key }, digest))
+        })
+    }
+
+    /// The hash and the actor of each queried tag.
+    pub(crate) fn tags(self) -> impl Iterator<Item = (u64, u64)> {
+        let mut fields = numbers(match self.0.len() % 2 {
+            1 => self.0.get(self.0.len() - 1),
+            _ => &[],
+        });
+        std::iter::from_fn(move || fields.next().zip(fields.next()))
+    }
+}
+
+/// Encodes a request for these tag digests, which is sent as the last argument of a
+/// [`Work::Fetch`]. Release 0.1.0 ignores that argument.
+pub fn query(tags: &[TagDigest]) -> Vec<u8> {
+    let fields = tags.iter().flat_map(|tag| [tag.hash, tag.actor]);
+    fields.flat_map(u64::to_le_bytes).collect()
+}
+
+/// Decodes little-endian `u64`s: the fields of a tag query, or the digests in its reply.
+pub(crate) fn numbers(bytes: &[u8]) -> impl Iterator<Item = u64> {
+    bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_identity_is_appended_so_that_older_releases_can_decode_the_origin() {
+        let (origin, words) = (
+            Origin::Message(None),
+            Origin::Message(None).caused_words(Cause(7), [].into_iter()),
+        );
+        assert_eq!(words.get(0), [0xff, 2, 0, 7]);
+        assert_eq!(EncodedOrigin(&[2, 0]).decode(), Some((origin, None)));
+        let cause = Some(Cause(7));
+        assert_eq!(EncodedOrigin(&[2, 0, 7]).decode(), Some((origin, cause)));
+    }
+
+    #[test]
+    fn wire_numbers_of_the_request_kinds_are_the_released_ones() {
+        let kinds: Vec<Work> = (0..=u8::MAX).filter_map(Work::from_wire).collect();
+        let released = "[Command, Look, Merge, Fetch, Each, Page, Forget, Leaves, Leaf, Tombstones, \
+                        Reap, Once, Claim, Replicate, Tasks, Watch, Backup, Rows]";
+        assert_eq!(format!("{kinds:?}"), released);
+        assert!(kinds.iter().map(|work| work.to_wire()).eq(0..18));
+    }
+
+    #[test]
+    fn predicates_of_a_request_kind_agree_with_its_typed_view() {
+        for work in (0..=u8::MAX)
+            .filter_map(Work::from_wire)
+            .chain([Work::Notify])
+        {
+            let request = Request::sample(work, &["x"]);
+            let op = Op::of(&request);
+            assert_eq!(work.scans(), op.scans(), "{work:?}");
+            assert_eq!(work.only_shows(), matches!(op, Op::Read(_)));
+            assert_eq!(work.runs(), matches!(op, Op::Invoke(_) | Op::Serial(_)));
+            assert_eq!(work.is_named(), matches!(op, Op::Invoke(_) | Op::Look(_)));
+        }
+    }
+
+    #[test]
+    fn markers_round_trip_and_have_their_released_bytes() {
+        let words = Transaction::default().words(&CommandArgs::copy([&b"GET"[..], b"k"]));
+        assert!(words.iter().eq([&[0xfe, 0, 0][..], b"k"]));
+        let body = invocation(words.get(0), false).body;
+        assert!(matches!(body, Body::Transaction(encoded) if encoded.decode().is_ok()));
+        assert!(invocation(b"GET", false).is_plain());
+        assert_eq!(attach("KEYS", Some(&"ann".into())), "KEYS ann");
+        assert_eq!(detach("KEYS ann"), ("KEYS", Some("ann".into())));
+        assert_eq!(wait_reply(5), b"+\r\x05\0\0\0\0\0\0\0");
+        assert_eq!(timeout_of_wait(&wait_reply(5)), Some(5));
+    }
+}

@@ -1,0 +1,293 @@
+//! Replicates a vnode's commits, and decides when their replies may leave.
+//!
+//! A causal write goes to the runtime as a [`Written`], with the replies that wait for its quorum.
+//! A strong vnode holds its replies itself, until the range's in-sync set has confirmed them.
+
+mod held;
+mod strong;
+
+use vnode_ring::service::Mode;
+use vnode_ring::strong::Admission;
+use vnode_store::Commit;
+
+use self::strong::Strong;
+use crate::failure::Failure;
+use crate::order::Order;
+use crate::replica::DONE;
+use crate::request::{HeldReplies, Replies, ReplyTo, Request, Written};
+use crate::runner::GuestRunner;
+use crate::strong::{Event, Status};
+
+/// How a vnode's commits reach the other replicas.
+pub(crate) enum Replication {
+    /// The vnode does not take part in strong replication. If it once did, its replica `has_log`
+    /// until the service is causal again.
+    Causal {
+        has_log: bool,
+    },
+    Strong(Box<Strong>),
+}
+
+/// A request's reply, on its way to the sender.
+pub(crate) struct Answered<'a> {
+    pub(crate) request: Box<Request>,
+    pub(crate) result: Result<&'a [u8], Failure>,
+    /// Whether the commit may contain writes of this request.
+    pub(crate) wrote: bool,
+}
+
+/// The upkeep that a series of events has asked for, which is done once for all of them.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Upkeep {
+    is_notified: bool,
+    is_tick: bool,
+}
+
+impl Replication {
+    /// Takes over the replies of requests that share a `commit`, a range and a consistency.
+    #[inline]
+    pub(crate) fn submit<'a>(
+        &mut self,
+        (runner, order): (&mut GuestRunner, &mut Order),
+        commit: Option<Commit>,
+        answers: impl Iterator<Item = Answered<'a>>,
+        replies: &mut Replies,
+    ) {
+        let published = runner.replica().map(|replica| replica.take_published());
+        let published = published.filter(|published| !published.is_empty());
+        // Publications wait for the same commit and quorum as their command's reply.
+        let subscribers = published.map(|published| ReplyTo::Subscribers(published.into()));
+        match self {
+            Replication::Causal { .. } => {
+                submit_causal((runner, order), commit, answers, subscribers, replies)
+            }
+            Replication::Strong(strong) => strong.submit(runner, answers, subscribers, replies),
+        }
+    }
+
+    /// Whether the vnode has no strong state to maintain.
+    #[inline]
+    pub(crate) fn is_plain(&self) -> bool {
+        matches!(self, Replication::Causal { has_log: false })
+    }
+
+    pub(crate) fn is_strong(&self) -> bool {
+        matches!(self, Replication::Strong(_))
+    }
+
+    /// Whether a vnode of a service that is not causal may run commands.
+    pub(crate) fn admission(&self, mode: Mode) -> Admission {
+        match (self, mode) {
+            (Replication::Strong(strong), Mode::Strong) => strong.admission(),
+            // The vnode has no state machine yet, because the node has not reached the Raft leader
+            // since it started.
+            (Replication::Causal { .. }, Mode::Strong) => Admission::Wait,
+            _ => Admission::Redirect,
+        }
+    }
+
+    /// The status of a vnode whose service is strong.
+    pub(crate) fn status(&self) -> Status {
+        match self {
+            Replication::Strong(strong) => strong.status(),
+            Replication::Causal { .. } => Status {
+                is_paused: true,
+                is_busy: true,
+                ..Status::default()
+            },
+        }
+    }
+
+    /// Whether the vnode of a strong service refuses causal writes. It accepts them while its range
+    /// is being rebuilt from the rows of other replicas.
+    pub(crate) fn refuses_causal(&self, runner: &GuestRunner) -> bool {
+        self.is_strong() || !awaits_rows(runner)
+    }
+
+    /// Passes the service's newest layout to the replication state machine. Returns whether the
+    /// layout has changed.
+    pub(crate) fn follow_layout(
+        &mut self,
+        runner: &mut GuestRunner,
+        mode: Mode,
+        replies: &mut Replies,
+    ) -> bool {
+        let (coordination, range) = (&runner.service().coordination, runner.partition());
+        if let (Replication::Strong(strong), Mode::Strong) = (&*self, mode)
+            && coordination.is_current(strong.layout())
+        {
+            return false;
+        }
+        let layout = coordination.layout().filter(|_| mode == Mode::Strong);
+        let next = layout.and_then(|layout| Some((layout.context(range)?, layout)));
+        match (next, &mut *self) {
+            (Some((context, layout)), Replication::Strong(strong))
+                if layout.identity == strong.layout().identity =>
+            {
+                strong.configure(context, layout, range, replies);
+            }
+            (next, _) => {
+                self.retire(runner, replies);
+                if !self.is_plain() && (mode == Mode::Causal || awaits_rows(runner)) {
+                    *self = Replication::Causal { has_log: false };
+                    drop(runner.replica().map(|replica| replica.close_log()));
+                }
+                if let Some(strong) =
+                    next.and_then(|(context, layout)| Strong::open(runner, context, layout))
+                {
+                    *self = Replication::Strong(Box::new(strong));
+                }
+            }
+        }
+        true
+    }
+
+    /// Stops taking part in strong replication, and fails the replies that still wait for
+    /// confirmation.
+    pub(crate) fn retire(&mut self, runner: &mut GuestRunner, replies: &mut Replies) {
+        if let Replication::Strong(strong) = self {
+            strong.close(runner, replies);
+            *self = Replication::Causal { has_log: true };
+        }
+    }
+
+    /// Serves an encoded request from the range's primary.
+    pub(crate) fn on_request(
+        &mut self,
+        runner: &mut GuestRunner,
+        message: Option<vnode_ring::strong::Request>,
+        to: ReplyTo,
+        replies: &mut Replies,
+    ) {
+        match (self, message, runner.split()) {
+            (Replication::Strong(strong), Some(message), (site, Some(replica))) => {
+                strong.on_request((site, replica), message, to, replies);
+            }
+            (_, _, (site, _)) => replies.fail(
+                to,
+                &Failure::Moving {
+                    partition: site.partition,
+                },
+            ),
+        }
+    }
+
+    /// Applies an event. The caller must [`advance`](Self::advance) after the last one.
+    pub(crate) fn on_event(&mut self, runner: &mut GuestRunner, event: Event, upkeep: &mut Upkeep) {
+        match event {
+            Event::Answered(member, id, answer) => {
+                if let (Replication::Strong(strong), Some(replica)) = (self, runner.replica()) {
+                    strong.on_answer(member, id, answer, replica);
+                }
+            }
+            Event::Changed => upkeep.is_notified = true,
+            Event::Tick => (upkeep.is_notified, upkeep.is_tick) = (true, true),
+        }
+    }
+
+    /// Does the upkeep, and then sends what the state machine has to send.
+    pub(crate) fn advance(
+        &mut self,
+        runner: &mut GuestRunner,
+        upkeep: Upkeep,
+        replies: &mut Replies,
+    ) {
+        match self {
+            Replication::Strong(strong) => {
+                if upkeep.is_tick {
+                    strong.tick(runner.partition(), replies);
+                }
+                if let Some(replica) = runner.replica().filter(|_| upkeep.is_notified) {
+                    strong.discard_rows(replica);
+                }
+                strong.advance(runner, replies);
+            }
+            Replication::Causal { .. } if runner.service().is_strong() => {
+                runner.service().coordination.request_ticks();
+            }
+            Replication::Causal { .. } => {}
+        }
+    }
+}
+
+fn awaits_rows(runner: &GuestRunner) -> bool {
+    let layout = runner.service().coordination.layout();
+    layout.is_some_and(|layout| layout.awaits_rows(runner.partition()))
+}
+
+fn submit_causal<'a>(
+    (runner, order): (&mut GuestRunner, &mut Order),
+    commit: Option<Commit>,
+    answers: impl Iterator<Item = Answered<'a>>,
+    subscribers: Option<ReplyTo>,
+    replies: &mut Replies,
+) {
+    // A command may have read the writes of earlier commits. Its reply therefore also waits until
+    // the vnode's last commit is durable.
+    let seen = runner.last_commit();
+    let (mut written, mut is_command) = (None, true);
+    for Answered {
+        mut request,
+        result,
+        wrote,
+    } in answers
+    {
+        is_command = request.work.is_named();
+        let replicates = request.replicates() || !is_command && request.consistency.n > 1;
+        match (result, commit.filter(|_| wrote)) {
+            (Ok(reply), Some(commit)) if replicates => {
+                let written: &mut Written =
+                    written.get_or_insert_with(|| begin_written(runner, &request, commit));
+                written.arrived = written.arrived.max(request.arrived);
+                written.replies.add(request.reply_to, reply);
+                written.trace = request.trace;
+            }
+            (Ok(reply), after) => {
+                let (partition, trace) = (request.partition.number(), request.trace);
+                replies.push(request.reply_to, after, |out| match trace {
+                    Some(trace) => trace.answer(partition, reply, out),
+                    None => out.extend_from_slice(reply),
+                });
+                replies.rest_on(seen);
+            }
+            // Only the local store has failed, so another replica may run the command. A traced
+            // command stays, because its trace must show this replica's failure.
+            (Err(failure @ Failure::Store { .. }), _)
+                if request.replicates() && request.trace.is_none() =>
+            {
+                order.leave_unstored(&mut request);
+                replies.unstored.push((request, failure));
+            }
+            (Err(failure), _) => replies.refuse(*request, &failure),
+        }
+    }
+    match (&mut written, subscribers) {
+        (Some(written), Some(subscribers)) => written.replies.add(subscribers, DONE),
+        (None, Some(subscribers)) => {
+            replies.answer(subscribers, commit, false, DONE);
+            replies.rest_on(seen);
+        }
+        (_, None) => {}
+    }
+    match written {
+        Some(written) if is_command => replies.push_written(written),
+        written => replies.written.extend(written),
+    }
+}
+
+/// Builds the replication request that sends the last commit to the range's other replicas.
+fn begin_written(runner: &mut GuestRunner, request: &Request, commit: Commit) -> Written {
+    let (site, replica) = runner.split();
+    let rows = replica.map(|replica| replica.committed().as_bytes().to_vec());
+    Written {
+        service: site.service.index,
+        partition: site.partition,
+        range: request.range,
+        consistency: request.consistency,
+        rows: rows.unwrap_or_default(),
+        commit,
+        arrived: request.arrived,
+        replies: HeldReplies::default(),
+        trace: None,
+    }
+}

@@ -1,0 +1,64 @@
+//! Serves the requests that run no guest code, but are ordered and replicated like commands. Also
+//! stores the replies of commands with an idempotency token.
+
+use tokio::time::Instant;
+use vnode_replica::Memo;
+use vnode_store::Commit;
+
+use crate::failure::Failure;
+use crate::op::Serial;
+use crate::op::codec::memo_of;
+use crate::request::Request;
+use crate::runner::GuestRunner;
+use crate::{backup, tasks, transaction};
+
+/// Commits the request's changes, and returns its reply and commit.
+pub(crate) fn serve(
+    runner: &mut GuestRunner,
+    request: &Request,
+    op: Serial<'_>,
+) -> Result<(Vec<u8>, Option<Commit>), Failure> {
+    match op {
+        Serial::Claim { reply } => {
+            let memo = memo_of(request);
+            let first = recall(runner, memo.as_ref())?;
+            let store = || remember(runner, memo.as_ref(), reply).map(|()| reply.to_vec());
+            Ok((first.map_or_else(store, Ok)?, None))
+        }
+        Serial::Watch { key } => Ok((
+            transaction::watch_version(runner.try_state()?, key, request.now_ms)?,
+            None,
+        )),
+        Serial::Tasks(asked) => {
+            runner.commit_staged(|replica| tasks::serve(replica, request, asked))
+        }
+        Serial::Census => runner.commit_staged(|replica| tasks::census(replica, request)),
+        Serial::Backup(encoded) => backup::serve(runner, request, encoded, true),
+    }
+}
+
+/// The stored reply for a request's idempotency token, if any.
+pub(crate) fn recall(
+    runner: &mut GuestRunner,
+    memo: Option<&Memo>,
+) -> Result<Option<Vec<u8>>, Failure> {
+    let (Some(memo), partition) = (memo, runner.partition()) else {
+        return Ok(None);
+    };
+    let recalled = runner.try_replica()?.recall(memo);
+    let recalled = recalled.map_err(|error| Failure::of_store(&error, partition))?;
+    Ok(recalled.map(<[u8]>::to_vec))
+}
+
+/// Stores the reply of a request that wrote no rows under its idempotency token, if it has one.
+pub(crate) fn remember(
+    runner: &mut GuestRunner,
+    memo: Option<&Memo>,
+    reply: &[u8],
+) -> Result<(), Failure> {
+    if let Some(memo) = memo {
+        let now = Instant::now().into_std();
+        runner.commit_staged(|replica| Ok(replica.stage_memo(memo, reply, now)?))?;
+    }
+    Ok(())
+}

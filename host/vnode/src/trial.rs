@@ -1,0 +1,137 @@
+//! Runs a second guest version beside the serving one, and compares their results.
+//!
+//! A guard and a shadow share the dry runs and the comparer in `compare`. They differ in policy:
+//!
+//! | | Who serves | What is compared | A mismatch |
+//! |---|---|---|---|
+//! | `guarded` | the old version, unless the command cannot be compared | every command | is diagnosed, and rolls the rollout back |
+//! | `shadow` | the assigned version | a rate-limited sample | is counted |
+
+mod compare;
+mod guarded;
+mod shadow;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use vnode_wasm::{Answer, CoveragePage, Done, GuestError};
+
+use self::shadow::Shadow;
+use crate::comparison::Comparison;
+use crate::frames::GuestCall;
+use crate::guard::{Guard, GuardState, Role};
+use crate::job::Job;
+use crate::runner::{GuestRunner, Stopped};
+
+/// The comparisons that run on one vnode.
+#[derive(Default)]
+pub(crate) struct Trial {
+    /// The guard of the rollout that deployed the assigned version, until the rollout finishes.
+    guard: Option<Arc<Guard>>,
+    shadow: Option<Box<Shadow>>,
+}
+
+impl Trial {
+    #[inline]
+    pub(crate) fn is_active(&self) -> bool {
+        self.guard.is_some() || self.shadow.is_some()
+    }
+
+    pub(crate) fn has_shadow(&self) -> bool {
+        self.shadow.is_some()
+    }
+
+    pub(crate) fn set_guard(&mut self, guard: Option<Arc<Guard>>) {
+        self.guard = guard;
+    }
+
+    pub(crate) fn guard_state(&self, runner: &GuestRunner) -> GuardState {
+        Some((self.guard.as_ref()?.rollout(), runner.has_candidate()))
+    }
+
+    /// Starts the shadow of `comparison`, or restarts it after a failure.
+    pub(crate) fn start_shadow(&mut self, runner: &mut GuestRunner, comparison: &Arc<Comparison>) {
+        let kept = self.shadow.take().filter(|shadow| shadow.is_of(comparison));
+        let new = || {
+            Box::new(Shadow::new(
+                runner.version(),
+                comparison,
+                runner.partition(),
+            ))
+        };
+        let (mut shadow, budget) = (kept.unwrap_or_else(new), runner.budget() / 2);
+        if let Some(rows) = runner.state() {
+            shadow.start(rows, budget);
+        }
+        self.shadow = Some(shadow);
+    }
+
+    pub(crate) fn end_shadow(&mut self) {
+        self.shadow = None;
+    }
+
+    /// Whether the guard requires a command to run through the typed interface.
+    #[inline]
+    pub(crate) fn needs_typed(&self, runner: &GuestRunner, command: u16) -> bool {
+        self.guard.as_ref().is_some_and(|guard| {
+            runner.has_candidate() && !runner.runs_both()
+                || guard.role(command) != Role::Compared
+                || runner.serving().is_typed(command)
+        })
+    }
+
+    /// Runs a job and commits the writes of the version that serves it.
+    pub(crate) fn execute(
+        &mut self,
+        runner: &mut GuestRunner,
+        job: &Job<'_>,
+        budget: Duration,
+    ) -> Result<Done<CoveragePage>, Stopped> {
+        runner.note_use();
+        // While versions are compared, a command is not interrupted for a disk read, because the
+        // interruption would be mistaken for a guest failure.
+        let may_block = budget >= runner.budget() || job.page.is_some() || self.is_active();
+        let execute = |runner: &mut GuestRunner| match &self.guard {
+            Some(guard) => guarded::execute(runner, guard, job, budget),
+            None => serve(runner, job, may_block, budget),
+        };
+        match &mut self.shadow {
+            Some(shadow) => shadow.precede(runner, job, budget / 2, execute),
+            None => execute(runner),
+        }
+    }
+
+    /// Repeats a batch call on the other version, before the serving version's `answers` are
+    /// applied. `took` is the serving version's run time.
+    ///
+    /// # Errors
+    /// If the commands must run again one by one.
+    pub(crate) fn follow(
+        &mut self,
+        runner: &mut GuestRunner,
+        mut call: GuestCall<'_>,
+        (answers, took): (&[Answer<'_>], Duration),
+        budget: Duration,
+    ) -> Result<(), GuestError> {
+        if let Some(guard) = &self.guard {
+            guarded::follow(runner, guard, &mut call, (answers, took), budget)?;
+        }
+        if let Some(shadow) = &mut self.shadow {
+            shadow.follow(runner, call.requests, (answers, took), budget / 2);
+        }
+        Ok(())
+    }
+}
+
+/// Runs a job on the serving instance only, and commits it.
+fn serve(
+    runner: &mut GuestRunner,
+    job: &Job<'_>,
+    may_block: bool,
+    budget: Duration,
+) -> Result<Done<CoveragePage>, Stopped> {
+    let prepared = runner.call(job.number, may_block, |instance| {
+        job.prepare(instance, budget)
+    })?;
+    Ok(runner.instance()?.commit(prepared))
+}

@@ -1,0 +1,113 @@
+//! The dry runs and the comparer that guards and shadows share.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_protocol::resp::write;
+use vnode_ring::rollout::guard::Distance;
+use vnode_wasm::{CoveragePage, GuestError, Instance, Prepared, VnodeState};
+
+use crate::frames::scope;
+use crate::job::Job;
+use crate::outcome::Outcome;
+use crate::request::Request;
+
+/// How two versions' results for one command relate.
+pub(super) enum Verdict {
+    Same,
+    Differs(Box<Mismatch>),
+    /// A result could not be read or normalized.
+    Unknown,
+}
+
+/// The results of the version that serves (`old`) and of the one that is tried (`new`).
+pub(super) struct Mismatch {
+    pub(super) old: Outcome,
+    pub(super) new: Outcome,
+}
+
+pub(super) fn compare(old: Option<Outcome>, new: Option<Outcome>) -> Verdict {
+    match old.zip(new) {
+        None => Verdict::Unknown,
+        Some((old, new)) if old.distance(&new) == Distance::Same => Verdict::Same,
+        Some((old, new)) => Verdict::Differs(Box::new(Mismatch { old, new })),
+    }
+}
+
+/// Like [`compare`], for answers of the batch interface. If they write different keys or lifetimes,
+/// they are first normalized against the vnode's `rows`.
+pub(super) fn compare_answers(
+    old: Option<Outcome>,
+    new: Option<Outcome>,
+    rows: Option<&mut VnodeState>,
+) -> Verdict {
+    let is_alike = |(old, new): (&Outcome, &Outcome)| {
+        old.effects.keys().eq(new.effects.keys()) && old.lifetimes == new.lifetimes
+    };
+    match rows {
+        _ if old.as_ref().zip(new.as_ref()).is_none_or(is_alike) => compare(old, new),
+        Some(rows) => compare(
+            old.map(|old| old.on_rows_of(rows)),
+            new.map(|new| new.on_rows_of(rows)),
+        ),
+        None => Verdict::Unknown,
+    }
+}
+
+/// One version's result for a job.
+pub(super) struct Attempt {
+    /// The job's reply and effects; `None` if its writes cannot be read.
+    pub(super) outcome: Option<Outcome>,
+    /// The cursor of the next page.
+    pub(super) next: Option<Vec<u8>>,
+    /// The run time, without conversions between schemas: those end with the rollout.
+    pub(super) took: Duration,
+}
+
+/// Runs a job without committing it.
+pub(super) fn attempt(
+    instance: &mut Instance,
+    job: &Job<'_>,
+    budget: Duration,
+) -> Result<(Prepared<CoveragePage>, Attempt), GuestError> {
+    let begun = Instant::now();
+    let prepared = job.prepare(instance, budget)?;
+    let took = begun.elapsed().saturating_sub(instance.state().waited());
+    let (reply, next) = match &prepared {
+        Ok(page) => {
+            let mut reply = Vec::new();
+            if job.page.is_some() {
+                write::array(&mut reply, page.count);
+            }
+            reply.extend_from_slice(&page.items);
+            (Ok(reply), page.next.clone())
+        }
+        Err(refusal) => (Err(refusal.clone()), None),
+    };
+    let outcome = Outcome::of_pending(instance.state(), reply);
+    Ok((
+        prepared,
+        Attempt {
+            outcome,
+            next,
+            took,
+        },
+    ))
+}
+
+/// Runs encoded commands on `instance`, with the same clock and random seed that the serving
+/// instance had.
+pub(super) fn repeat_batch(
+    instance: &mut Instance,
+    first: &Request,
+    frames: (&[u8], usize),
+    shared: bool,
+    budget: Duration,
+) -> Result<Vec<u8>, GuestError> {
+    instance.state().allow(budget);
+    instance.state().begin(scope(first));
+    instance.state().set_shared(shared);
+    let answered = instance.handle_batch(frames, budget);
+    instance.state().set_shared(false);
+    answered
+}

@@ -1,0 +1,393 @@
+//! The policy of a guarded rollout: the old version serves, and the new one (the *candidate*) must
+//! agree with it before anything is committed or answered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
+use vnode_store::RowKey;
+use vnode_wasm::{Answer, CoveragePage, Done, GuestError, Instance, VnodeState, answers};
+
+use super::compare::{Attempt, Mismatch, Verdict, attempt, compare, compare_answers, repeat_batch};
+use super::serve;
+use crate::dry_run;
+use crate::frames::GuestCall;
+use crate::guard::{Guard, Role, undo};
+use crate::job::Job;
+use crate::outcome::{Outcome, first_key};
+use crate::runner::{GuestRunner, Stopped};
+
+/// The new version's time limit is the request timeout divided by this number. The new version may
+/// run twice, and the old version must still reply before the timeout.
+const TIMEOUT_SHARE: u32 = 4;
+
+/// Runs a job, and commits the result of the guest version that serves it.
+pub(super) fn execute(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    job: &Job<'_>,
+    budget: Duration,
+) -> Result<Done<CoveragePage>, Stopped> {
+    let roles = || job.numbers().map(|number| guard.role(number));
+    let role = roles().fold(Role::Compared, Role::max);
+    let is_strong = runner.service().is_strong();
+    if !runner.has_candidate() {
+        // The versions are no longer compared, but a rollback is still possible, so writes that
+        // were never compared are recorded for undo.
+        let instance = runner.instance()?;
+        let prepared = job.prepare(instance, budget)?;
+        return Ok(match role {
+            Role::Compared => instance.commit(prepared),
+            _ => undo::commit((guard, is_strong), instance, prepared),
+        });
+    }
+    // If the old version does not start, there is nothing to compare with.
+    let alone = runner.instance().is_err() || role == Role::New;
+    // A transaction may mix commands that are declared to differ with commands that must be
+    // compared. The old version serves it, so that no unverified result of a compared command
+    // is committed.
+    let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
+    if !alone && (guard.has_overrun() || is_mixed) {
+        return serve(runner, job, true, budget);
+    }
+    if !alone && role == Role::Compared {
+        return compare_job(runner, guard, job, budget);
+    }
+    let served = try_candidate(
+        (runner, guard),
+        budget,
+        VnodeState::trade_replicas,
+        |instance| {
+            let prepared = job.prepare(instance, budget)?;
+            Ok(undo::commit((guard, is_strong), instance, prepared))
+        },
+    );
+    match served {
+        Ok(done) => Ok(done),
+        Err(error) if runner.needs_more_time(&error, budget) => Err(error.into()),
+        Err(error) => {
+            guard.failed(job.number, &error);
+            if !alone {
+                // The failure is reported here only if the old version takes over. Otherwise
+                // the error is returned, and the caller reports it.
+                runner.report_failure(runner.version(), &error);
+            }
+            let done = match alone {
+                true => Err(error.into()),
+                false => serve(runner, job, true, budget),
+            };
+            runner.stop();
+            done
+        }
+    }
+}
+
+/// Dry-runs a job on the new version, runs it on the old version, compares the results, and commits
+/// the old version's writes.
+fn compare_job(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    job: &Job<'_>,
+    budget: Duration,
+) -> Result<Done<CoveragePage>, Stopped> {
+    if job.page.is_some() && guard.known(job.number).0 == Distance::Different {
+        // The two versions split results into pages differently, so the new version may not
+        // understand the old version's cursor. Only the old version runs.
+        return serve(runner, job, true, budget);
+    }
+    let key = job.first_key(runner.version());
+    if let Some(state) = runner.state() {
+        // Preloads the row, so that the disk read does not add to the run time of the version
+        // that runs first.
+        let hash = state.placement().hash_of(key);
+        drop(state.replica_mut().get(RowKey { hash, key }));
+    }
+    let patience = runner.service().request_timeout() / TIMEOUT_SHARE;
+    let limit = if job.page.is_some() {
+        budget
+    } else {
+        budget.min(patience)
+    };
+    let new = try_candidate(
+        (runner, guard),
+        budget,
+        VnodeState::trade_rows,
+        |instance| attempt(instance, job, limit).map(|(_, attempt)| attempt),
+    );
+    if new
+        .as_ref()
+        .is_err_and(|error| runner.needs_more_time(error, budget))
+    {
+        return Err(GuestError::Deadline.into());
+    }
+    let (prepared, old) = attempt(runner.instance()?, job, budget)?;
+    let failed = new.is_err();
+    match new {
+        // This timeout is not counted as a failure: the new version had a shortened time limit,
+        // which the old version would probably have exceeded too.
+        Err(GuestError::Deadline) if limit < budget && old.took > limit / 2 => {}
+        Err(error) => {
+            guard.failed(job.number, &error);
+            runner.report_failure(runner.version(), &error);
+        }
+        Ok(new) => compare_attempts(runner, guard, (job, key), (old, new), (limit, budget))?,
+    }
+    let done = runner.instance()?.commit(prepared);
+    if failed {
+        runner.stop();
+    }
+    Ok(done)
+}
+
+fn compare_attempts(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    (job, key): (&Job<'_>, &[u8]),
+    (old, new): (Attempt, Attempt),
+    (limit, budget): (Duration, Duration),
+) -> Result<(), GuestError> {
+    let times = job.page.is_none().then_some([new.took, old.took]);
+    let succeeded = |one: &Attempt| one.outcome.as_ref().is_some_and(|one| one.reply.is_ok());
+    if old.next != new.next && succeeded(&old) && succeeded(&new) {
+        // The two versions may split their results into pages differently, which does not count as
+        // a difference.
+        guard.tolerate(job.number, Distance::Different);
+        return Ok(());
+    }
+    match compare(old.outcome, new.outcome) {
+        Verdict::Unknown => {}
+        Verdict::Same => guard.agreed([job.number], times),
+        Verdict::Differs(mismatch) => {
+            let command = (job.number, job.command.name, key);
+            let repeat =
+                |instance: &mut Instance, _, budget| attempt(instance, job, budget).ok()?.1.outcome;
+            if !judge(
+                runner,
+                guard,
+                (command, &mismatch),
+                Instant::now() + limit,
+                repeat,
+            ) {
+                if runner.needs_more_time(&GuestError::Deadline, budget) {
+                    return Err(GuestError::Deadline);
+                }
+                record(guard, command, &mismatch);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Calls `run` on the new version's instance, after `trade` has swapped in the serving instance's
+/// state. If the call times out despite a full time budget, it is retried once, because a brief
+/// stall of the machine must not cause a rollback.
+fn try_candidate<T>(
+    (runner, guard): (&mut GuestRunner, &Guard),
+    budget: Duration,
+    trade: fn(&mut VnodeState, &mut VnodeState),
+    run: impl Fn(&mut Instance) -> Result<T, GuestError>,
+) -> Result<T, GuestError> {
+    let once = |runner: &mut GuestRunner| {
+        let (_, instance, rows) = runner.both()?;
+        trade(instance.state(), rows);
+        let result = run(instance);
+        trade(instance.state(), rows);
+        result
+    };
+    let first = once(runner);
+    if !matches!(first, Err(GuestError::Deadline))
+        || guard.has_overrun()
+        || budget < runner.budget()
+    {
+        return first;
+    }
+    runner.stop();
+    drop(runner.instance());
+    once(runner)
+}
+
+/// Runs a batch call on the new version, and compares its answers with the `old` version's.
+///
+/// # Errors
+/// If the commands must run again one by one, because a failure of the candidate cannot be
+/// attributed to one of them.
+pub(super) fn follow(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    call: &mut GuestCall<'_>,
+    (old, took): (&[Answer<'_>], Duration),
+    budget: Duration,
+) -> Result<(), GuestError> {
+    if !runner.has_candidate() || guard.has_overrun() {
+        return Ok(());
+    }
+    let begun = Instant::now();
+    let bytes = call_candidate(runner, call, budget)?;
+    let count = u32::try_from(old.len()).unwrap_or(u32::MAX).max(1);
+    let times = [begun.elapsed() / count, took / count];
+    let new = answers(&bytes, old.len())?;
+    let schemas = [runner.serving(), runner.version()];
+    let [from, to] = schemas.map(|version| version.guest.descriptor().schema_writes);
+    let until = Instant::now() + budget;
+    let mut agreed = Vec::with_capacity(old.len());
+    for (nth, (request, pair)) in call.requests.iter().zip(old.iter().zip(&new)).enumerate() {
+        let converts =
+            from != to && matches!(pair.1, Answer::Ok { effects, .. } if !effects.is_empty());
+        match pair {
+            (Answer::Deferred, _) => {}
+            (_, Answer::Deferred) => {
+                if call.mirror.is_whole() {
+                    runner.version().set_typed(request.command);
+                }
+                return Err(rerun());
+            }
+            (old, new) if old == new && !converts => agreed.push(request.command),
+            _ => examine(runner, guard, (call, nth), pair, until).ok_or_else(rerun)?,
+        }
+    }
+    guard.agreed(agreed, Some(times));
+    Ok(())
+}
+
+fn call_candidate(
+    runner: &mut GuestRunner,
+    call: &mut GuestCall<'_>,
+    budget: Duration,
+) -> Result<Vec<u8>, GuestError> {
+    let (Ok((site, own, rows)), Some(first)) = (runner.both(), call.requests.first()) else {
+        return Err(rerun());
+    };
+    let frames = call.mirror.frames();
+    if frames.1 != call.requests.len() {
+        return Err(rerun());
+    }
+    let repeat =
+        |instance: &mut Instance| repeat_batch(instance, first, frames, call.is_shared, budget);
+    if own.serves_any()
+        && let Some(instance) = call.shared_instances.of(site.version, own, budget)
+    {
+        instance.state().set_quiet(true);
+        let answered = repeat(instance);
+        instance.state().set_quiet(false);
+        return answered.inspect_err(|_| call.shared_instances.forget(site.version));
+    }
+    let answered = dry_run::with_rows(own, rows, |own, _| repeat(own));
+    answered.inspect_err(|_| runner.stop())
+}
+
+/// Compares two answers to the `nth` command of a call, which may be equivalent although their bytes
+/// differ. Returns `None` if that cannot be decided within the call.
+fn examine(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    (call, nth): (&GuestCall<'_>, usize),
+    (old, new): (&Answer<'_>, &Answer<'_>),
+    until: Instant,
+) -> Option<()> {
+    let (first, request) = (call.requests.first()?, call.requests.get(nth)?);
+    let version = Arc::clone(runner.version());
+    let spec = version.command(request.command)?;
+    let (_, candidate, serving) = runner.both().ok()?;
+    candidate
+        .state()
+        .allow(until.saturating_duration_since(Instant::now()));
+    let new = Outcome::of_answer(candidate.state(), spec, request, new);
+    let old = Outcome::of_answer(serving, spec, request, old);
+    // A call that several vnodes share does not have the rows of the command's own vnode.
+    let mismatch = match compare_answers(old, new, (!call.is_shared).then_some(serving)) {
+        Verdict::Unknown => return None,
+        Verdict::Same => {
+            guard.agreed([request.command], None);
+            return Some(());
+        }
+        Verdict::Differs(mismatch) => mismatch,
+    };
+    let repeat = |instance: &mut Instance, new: bool, budget| {
+        let frames = if new {
+            call.mirror.frames()
+        } else {
+            (call.frames, call.requests.len())
+        };
+        let bytes = repeat_batch(instance, first, frames, call.is_shared, budget).ok()?;
+        let answers = answers(&bytes, call.requests.len()).ok()?;
+        let outcome = Outcome::of_answer(instance.state(), spec, request, answers.get(nth)?)?;
+        Some(match call.is_shared {
+            true => outcome,
+            false => outcome.on_rows_of(instance.state()),
+        })
+    };
+    let command = (request.command, &*spec.name, first_key(spec, request));
+    judge(runner, guard, (command, &mismatch), until, repeat).then_some(())
+}
+
+fn rerun() -> GuestError {
+    GuestError::Contract("the guest versions cannot be compared in a batch".into())
+}
+
+/// A command's number, name and first key.
+type Command<'a> = (u16, &'a str, &'a [u8]);
+
+/// Decides whether a mismatch is a real difference between the versions or the guest's own
+/// nondeterminism, and records it.
+///
+/// `run` repeats the command on a throw-away instance; its `bool` argument is true for the new
+/// version. Returns false, and records nothing, if these reruns did not decide the cause before
+/// `until`.
+fn judge(
+    runner: &mut GuestRunner,
+    guard: &Guard,
+    (command, mismatch): (Command<'_>, &Mismatch),
+    until: Instant,
+    run: impl Fn(&mut Instance, bool, Duration) -> Option<Outcome>,
+) -> bool {
+    let (Mismatch { old, new }, number) = (mismatch, command.0);
+    let cause = match guard.known(number) {
+        (noise, _) if old.distance(new) <= noise => Some(Cause::Nondeterminism(noise)),
+        (_, true) => Some(Cause::Versions),
+        _ => diagnose((old, new), Outcome::distance, |one| {
+            probe(runner, one, until, &run)
+        }),
+    };
+    match cause {
+        Some(Cause::Versions) => record(guard, command, mismatch),
+        Some(Cause::Nondeterminism(noise)) => {
+            guard.tolerate(number, noise);
+            if noise < Distance::Different {
+                guard.agreed([number], None);
+            }
+        }
+        None => return false,
+    }
+    true
+}
+
+fn probe(
+    runner: &mut GuestRunner,
+    probe: Probe,
+    until: Instant,
+    run: impl Fn(&mut Instance, bool, Duration) -> Option<Outcome>,
+) -> Option<Outcome> {
+    let left = || until.checked_duration_since(Instant::now());
+    let version = Arc::clone(if probe.new {
+        runner.version()
+    } else {
+        runner.serving()
+    });
+    let rows = runner.state()?;
+    let mut instance = dry_run::start(rows, &version, probe.hash_seed, left()?).ok()?;
+    let mut once = || {
+        dry_run::with_rows(&mut instance, rows, |instance, _| {
+            run(instance, probe.new, left()?)
+        })
+    };
+    if probe.warm {
+        once()?;
+    }
+    once()
+}
+
+/// Records a mismatch as a difference between the versions.
+fn record(guard: &Guard, (number, name, key): Command<'_>, mismatch: &Mismatch) {
+    guard.differed(number, mismatch.new.differences(&mismatch.old, name, key));
+}

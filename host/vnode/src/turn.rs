@@ -1,0 +1,176 @@
+//! A *turn*: consecutive plain commands that run through the typed interface and share one commit.
+//!
+//! Each command is still its own transaction. A savepoint undoes a command that is refused or
+//! stopped, and the earlier ones are committed. No command is answered before the commit. If the
+//! commit fails, all of them run again one by one.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vnode_wasm::Instance;
+
+use crate::commit::{Finished, Outbox};
+use crate::failure::Failure;
+use crate::guest_version::GuestVersion;
+use crate::job::{Args, command_of};
+use crate::request::Request;
+use crate::runner::{GuestRunner, Stopped};
+use crate::typed::{self, Retry};
+
+/// A turn takes no further command after this many commands, this long, or this many bytes of
+/// replies.
+const COMMANDS_MAX: usize = 32;
+const TURN_FOR: Duration = Duration::from_millis(1);
+const REPLY_BYTES_MAX: usize = 64 * 1024;
+
+/// The commands of the turn in progress. The buffers are reused.
+#[derive(Default)]
+pub(crate) struct Turn {
+    ran: Vec<Step>,
+    replies: Vec<u8>,
+}
+
+struct Step {
+    request: Box<Request>,
+    /// The reply's place in the buffer.
+    result: Result<Range<usize>, Failure>,
+    wrote: bool,
+}
+
+/// The commands that a turn leaves to the blocking pool.
+pub(crate) enum Unfinished {
+    One(Box<Request>, Retry),
+    /// The commit has failed.
+    All(Vec<Box<Request>>),
+}
+
+impl Turn {
+    /// Runs `first` and the commands that follow it, and commits. `next` takes the head of the
+    /// mailbox if that can run in a turn and passes the given test.
+    pub(crate) fn run(
+        &mut self,
+        runner: &mut GuestRunner,
+        first: Box<Request>,
+        mut next: impl FnMut(&GuestRunner, &dyn Fn(&Request) -> bool) -> Option<Box<Request>>,
+        out: &mut Outbox<'_>,
+        budget: Duration,
+    ) -> Option<Unfinished> {
+        let (version, begun) = (Arc::clone(runner.version()), Instant::now());
+        let shared = |request: &Request| (request.range, request.consistency, request.work);
+        let (of_turn, mut now, mut head) = (shared(&first), begun, Some(first));
+        runner.state()?.roll_back();
+        let mut stopped = None;
+        while let Some(request) = head.take() {
+            if let Some(request) = out.in_order(request) {
+                stopped = self.step((runner, &version), request, (now, budget));
+            }
+            if stopped.is_some()
+                || self.ran.len() >= COMMANDS_MAX
+                || self.replies.len() > REPLY_BYTES_MAX
+            {
+                break;
+            }
+            let Some(state) = runner.peek().map(Instance::peek) else {
+                break;
+            };
+            // The clock is read only if there is a next command.
+            let clock = std::cell::Cell::new(now);
+            head = next(runner, &|next| {
+                clock.set(Instant::now());
+                shared(next) == of_turn
+                    && clock.get() < begun + TURN_FOR
+                    && !next.is_late(clock.get())
+                    && state.can_extend_turn(next.now_ms)
+            });
+            now = clock.get();
+        }
+        let unfinished = self.finish(runner, stopped, out, budget);
+        self.replies.clear();
+        self.replies.shrink_to(REPLY_BYTES_MAX);
+        unfinished
+    }
+
+    /// Runs one command on top of the earlier ones. Returns it if its call had no result.
+    fn step(
+        &mut self,
+        (runner, version): (&mut GuestRunner, &GuestVersion),
+        request: Box<Request>,
+        (now, budget): (Instant, Duration),
+    ) -> Option<(Box<Request>, Stopped)> {
+        let (start, may_block) = (self.replies.len(), budget >= runner.budget());
+        runner.state()?.begin_in_turn();
+        let args: Args<'_> = request.words.args().collect();
+        let prepared = match command_of(version, &request, &args) {
+            None => Ok(Err(runner.missing_command())),
+            Some(command) => runner.call(request.command, may_block, |instance| {
+                let spec = version.command(request.command);
+                if let Some(first) = spec.and_then(|spec| spec.key_positions(args.len() + 1).next())
+                {
+                    instance
+                        .state()
+                        .learn_hash(request.words.get(first), request.hash);
+                }
+                let run = |instance: &mut Instance| {
+                    instance.run(&command, (now, budget), &mut self.replies)
+                };
+                let prepared = instance.with_caller(request.words.caller(), run)?;
+                Ok(prepared.map_err(|(code, message)| Failure::Refused { code, message }))
+            }),
+        };
+        drop(args);
+        let state = runner.state()?;
+        if !matches!(prepared, Ok(Ok(()))) {
+            state.roll_back_to_savepoint();
+        }
+        match prepared {
+            Ok(result) => self.ran.push(Step {
+                request,
+                result: result.map(|()| start..self.replies.len()),
+                wrote: state.has_changes_in_turn(),
+            }),
+            Err(stopped) => return Some((request, stopped)),
+        }
+        None
+    }
+
+    fn finish(
+        &mut self,
+        runner: &mut GuestRunner,
+        stopped: Option<(Box<Request>, Stopped)>,
+        out: &mut Outbox<'_>,
+        budget: Duration,
+    ) -> Option<Unfinished> {
+        let mut committed = runner.commit();
+        if let Err(failure) = committed {
+            // The instance may have cached writes that were not applied.
+            runner.stop();
+            let ([only], None) = (&mut *self.ran, &stopped) else {
+                let ran = self.ran.drain(..).map(|step| step.request);
+                return Some(Unfinished::All(
+                    ran.chain(stopped.map(|(request, _)| request)).collect(),
+                ));
+            };
+            (only.result, committed) = (Err(failure), Ok(None));
+        }
+        let mut unfinished = None;
+        if let Some((request, stopped)) = stopped {
+            match typed::recover(runner, stopped, &request, budget) {
+                Ok(failure) => self.ran.push(Step {
+                    request,
+                    result: Err(failure),
+                    wrote: false,
+                }),
+                Err(retry) => unfinished = Some(Unfinished::One(request, retry)),
+            }
+        }
+        let reply = |at| self.replies.get(at).unwrap_or_default();
+        let finished = self
+            .ran
+            .drain(..)
+            .map(|step| Finished::new(step.request, step.result.map(reply), step.wrote));
+        out.conclude(runner, committed, finished);
+        unfinished
+    }
+}

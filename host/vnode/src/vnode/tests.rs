@@ -1,0 +1,329 @@
+//! Runs the `wallet` guest on a vnode. The clock is paused, so no turn ends for lack of time.
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use vnode_ring::service::{Mode, Settings};
+use vnode_ring::strong::{Answer, Position, Report};
+use vnode_ring::{Card, ClusterId, ClusterMap, HashId, NodeName, RingSize};
+use vnode_store::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit};
+use vnode_wasm::{Engine, Guest, Limits, Values};
+
+use super::*;
+use crate::batch::Call;
+use crate::request::{Replies, ReplyTo, Request, Work};
+use crate::service::ServiceSpec;
+use crate::strong::Event;
+use crate::strong::coordination::{Conditions, Identity, Layout};
+
+const BUDGET: Duration = Duration::from_secs(60);
+
+static WALLET: LazyLock<Arc<Guest>> = LazyLock::new(|| {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/guests/wallet.wasm");
+    let bytes = std::fs::read(file).expect("wallet.wasm; run `make guests`");
+    let limits = Limits {
+        memory_bytes_max: 16 << 20,
+        table_elements_max: 10_000,
+        stack_bytes_max: 512 << 10,
+        command_budget: BUDGET,
+        // Enough for any one update, but a statement of eight entries traps.
+        host_calls_max: 8,
+        reply_bytes_max: 1 << 20,
+        component_bytes_max: 64 << 20,
+        key_bytes_max: 1024,
+        value_bytes_max: 1024,
+    };
+    Arc::new(Guest::load(&Engine::new(limits, 16).unwrap(), None, &bytes).unwrap())
+});
+
+/// A store that counts its commits, and has no room for the wallet `full`.
+struct Disk(Box<dyn Store>, Arc<AtomicUsize>);
+
+impl Store for Disk {
+    fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError> {
+        if batch
+            .changes()
+            .any(|one| one.row.key.starts_with(b"{full}"))
+        {
+            return Err(StoreError::DiskFull {
+                free: 0,
+                headroom: 1,
+            });
+        }
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.apply(batch)
+    }
+    fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
+        self.0.get(row)
+    }
+    fn expect(&self, _: u64, _: Ahead) {}
+    fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
+        self.0.scan(scan, visit)
+    }
+    fn next_dot(&mut self) -> Result<Dot, StoreError> {
+        self.0.next_dot()
+    }
+    fn change_actor(&mut self) -> Result<u64, StoreError> {
+        self.0.change_actor()
+    }
+    fn stats(&self) -> Stats {
+        self.0.stats()
+    }
+    fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError> {
+        self.0.drop_rows(max_rows)
+    }
+}
+
+struct Fixture {
+    vnode: Vnode,
+    replies: Replies,
+    commits: Arc<AtomicUsize>,
+    ids: u64,
+}
+
+impl Fixture {
+    /// A vnode with `n` causal replicas, whose range has all keys.
+    fn new(mode: Mode, n: u32) -> Fixture {
+        let spec = ServiceSpec {
+            name: "wallet".into(),
+            generation: 0,
+            hash: HashId::Single,
+            settings: Settings {
+                mode,
+                n,
+                r: 1,
+                w: 1,
+                ..Settings::default()
+            },
+            flags: None,
+            request_timeout: BUDGET,
+            executors: 1,
+        };
+        let service = Arc::new(Service::from_spec(0, &WALLET, spec));
+        let (version, size) = (service.base_version(), RingSize::new(8).unwrap());
+        (0..service.command_count()).for_each(|command| version.set_typed(command));
+        let commits = Arc::default();
+        let rows = vnode_store::Engine::memory().open("wallet", 0).unwrap();
+        let state = VnodeState::new(
+            Values::new(Arc::clone(&version.guest), Arc::default()),
+            service.placement.clone(),
+            (size, size.range_of(service.placement.hash_of(b""))),
+            "a@test".into(),
+            Box::new(Disk(rows, Arc::clone(&commits))),
+        );
+        let vnode = Vnode::start(service, version, state.unwrap());
+        Fixture {
+            vnode,
+            replies: Replies::default(),
+            commits,
+            ids: 0,
+        }
+    }
+
+    fn request(&mut self, line: &str) -> Box<Request> {
+        let words: Vec<&str> = line.split(' ').collect();
+        let (mut request, service) = (Request::sample(Work::Command, &words), self.vnode.service());
+        self.ids += 1;
+        request.command = service.command_number(words[0]).unwrap();
+        request.consistency = self.vnode.guest_version().consistency(request.command);
+        (request.id, request.hash) = (self.ids, service.placement.hash_of(words[1].as_bytes()));
+        (request.partition, request.range) =
+            (self.vnode.runner.partition(), self.vnode.runner.partition());
+        request.reply_to = ReplyTo::Connection {
+            executor: 0,
+            connection: 0,
+            seq: 0,
+        };
+        request
+    }
+
+    /// Runs the commands as the scheduler would. Returns the number of commits.
+    fn run(&mut self, lines: &[&str]) -> usize {
+        let mut mailbox: VecDeque<_> = lines.iter().map(|line| self.request(line)).collect();
+        let (mut call, replies) = (Call::default(), &mut self.replies);
+        self.commits.store(0, Ordering::Relaxed);
+        while !mailbox.is_empty() {
+            assert!(self.vnode.admit(&mut mailbox, replies));
+            if let Ran::Left(left) | Ran::Overran(left) =
+                self.vnode
+                    .run(&mut call, &mut mailbox, replies, &[], BUDGET)
+            {
+                for request in left {
+                    assert!(self.vnode.run_one(request, replies, &[], BUDGET).is_none());
+                }
+            }
+        }
+        self.commits.load(Ordering::Relaxed)
+    }
+
+    /// Takes the replies to the client, with only the code of each error.
+    fn answers(&mut self) -> Vec<String> {
+        let mut answers = Vec::new();
+        self.replies.drain(|reply, bytes| {
+            if matches!(reply.to.sender(), ReplyTo::Connection { .. }) {
+                let text = String::from_utf8_lossy(bytes);
+                answers.push(text.split(' ').next().unwrap().replace("\r\n", ""));
+            }
+        });
+        answers
+    }
+
+    /// Makes the vnode the primary of an in-sync set with one follower.
+    fn lead(&mut self) {
+        let group = serde_json::json!({ "term": 2, "members": [1, 2], "min": 2, "sealed": null, "is_provisional": false });
+        let groups = serde_json::json!({ "ranges": vec![group; 8], "resized": null });
+        let card = Card {
+            number: 1,
+            addresses: Default::default(),
+            guests: Default::default(),
+        };
+        let (size, node) = (RingSize::new(8).unwrap(), NodeName::new("a@test").unwrap());
+        let map = ClusterMap::new(ClusterId([7; 16]), 2, size, HashId::V1, node, card, None);
+        let layout = Layout {
+            identity: Identity {
+                cluster: 7,
+                me: 1,
+                started: 1,
+            },
+            map: Arc::new(map),
+            groups: Arc::new(serde_json::from_value(groups).unwrap()),
+            placement: Arc::new(vec![vec![1, 2]; 8]),
+            is_replicated: true,
+            conditions: Conditions {
+                down: Vec::new(),
+                can_reconfigure: true,
+                is_resigning: false,
+                is_sealing: false,
+            },
+        };
+        let position = Position { term: 1, number: 0 };
+        self.vnode.inherit_position(7, Some(position)).unwrap();
+        self.vnode
+            .service()
+            .coordination
+            .set_layout(Some(layout), &Arc::default());
+        self.vnode
+            .on_events([Event::Changed].into_iter(), &mut self.replies);
+        self.acknowledge(0);
+    }
+
+    /// Answers for the disk, and for a follower whose log has `number` entries of the new term.
+    fn acknowledge(&mut self, number: u64) {
+        let term = if number == 0 { 1 } else { 2 };
+        let report = || {
+            Answer::Report(Report {
+                position: Some(Position { term, number }),
+                trusted: true,
+            })
+        };
+        let mut events = Vec::new();
+        for (to, _) in self.replies.to_followers.drain(..) {
+            events.push(Event::Answered(to.member, (to.term, to.seq), report()));
+        }
+        self.replies.drain(|reply, _| match reply.to {
+            ReplyTo::Primary(to) => events.push(Event::Answered(
+                to.member,
+                (to.term, to.seq),
+                Answer::Installed,
+            )),
+            to => panic!("a reply to {to:?} has left before its confirmation"),
+        });
+        self.vnode.on_events(events.into_iter(), &mut self.replies);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn turn_commits_once_and_a_refusal_undoes_only_its_own_writes() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    // The refused SAVE has written the savings before it finds the balance too low.
+    let lines = [
+        "DEPOSIT a 5",
+        "SAVE a 2",
+        "SAVE a 9",
+        "DEPOSIT b 1",
+        "BALANCE a",
+    ];
+    assert_eq!(fixture.run(&lines), 1);
+    assert_eq!(
+        fixture.answers(),
+        [":5", ":3", "-INSUFFICIENT", ":1", "*2:3:2"]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn trap_in_a_turn_fails_only_its_own_command() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    let lines = [&["DEPOSIT a 1"; 8][..], &["STATEMENT a", "BALANCE a"]].concat();
+    assert_eq!(fixture.run(&lines), 1);
+    assert_eq!(fixture.answers()[7..], [":8", "-GUESTTRAP", "*2:8:0"]);
+    assert_eq!(fixture.vnode.figures().traps, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn commands_run_again_one_by_one_if_their_shared_commit_fails() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    let lines = [
+        "DEPOSIT a 1",
+        "DEPOSIT full 1",
+        "BALANCE full",
+        "DEPOSIT a 1",
+    ];
+    assert_eq!(fixture.run(&lines), 2);
+    assert_eq!(fixture.answers(), [":1", "-ERR", "*2:0:0", ":2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn turn_ends_after_a_command_with_an_effect_or_at_its_size_limit() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    assert_eq!(
+        fixture.run(&["DEPOSIT a 5", "TRANSFER a 1 b", "DEPOSIT a 1"]),
+        2
+    );
+    assert_eq!(fixture.answers(), [":5", ":4", ":5"]);
+    assert_eq!(fixture.run(&["DEPOSIT a 1"; 33]), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn causal_turn_is_replicated_in_one_request_that_holds_the_replies_of_its_writes() {
+    let mut fixture = Fixture::new(Mode::Causal, 3);
+    fixture.run(&["DEPOSIT a 1", "BALANCE a", "DEPOSIT a 1"]);
+    assert_eq!(fixture.replies.written.len(), 1);
+    let (written, mut held) = (fixture.replies.written.remove(0), Vec::new());
+    written
+        .replies
+        .each(|_, reply, _| held.push(reply.to_vec()));
+    assert_eq!(held, [b":1\r\n", b":2\r\n"]);
+    let mut waits = Vec::new();
+    fixture.replies.drain(|read, _| waits.push(read.after));
+    assert_eq!(waits, [Some(written.commit)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_does_not_overtake_a_write_that_the_store_has_refused() {
+    let mut fixture = Fixture::new(Mode::Causal, 3);
+    fixture.run(&["DEPOSIT full 1", "BALANCE full", "BALANCE a"]);
+    assert_eq!(fixture.answers(), ["*2:0:0"]);
+    assert!(fixture.replies.postponed.take_due().is_empty());
+    assert_eq!(fixture.replies.unstored.drain(..).count(), 1);
+    let due = fixture.replies.postponed.take_behind_unstored();
+    assert_eq!(Vec::from_iter(due.iter().map(|read| read.id)), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn strong_turn_is_one_log_entry_and_is_answered_once_the_follower_has_it() {
+    let mut fixture = Fixture::new(Mode::Strong, 2);
+    fixture.lead();
+    assert_eq!(
+        fixture.run(&["DEPOSIT a 1", "BALANCE a", "WITHDRAW a 2"]),
+        1
+    );
+    assert_eq!(fixture.vnode.position(7).unwrap().unwrap().number, 1);
+    fixture.acknowledge(1);
+    assert_eq!(fixture.answers(), [":1", "*2:1:0", "-INSUFFICIENT"]);
+
+    fixture.run(&["DEPOSIT a 1", "BALANCE a"]);
+    fixture.vnode.retire_copy(&mut fixture.replies);
+    assert_eq!(fixture.answers(), ["-TIMEOUT", "-TRYAGAIN"]);
+}

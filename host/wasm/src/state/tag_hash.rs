@@ -1,0 +1,71 @@
+//! Remembers the hash of the last tag. A command's rows nearly always share one tag, and SHA-1
+//! costs more than the lookup of a row.
+
+use vnode_ring::{is_private, private_hash};
+
+use super::Placement;
+
+/// Longer tags are not remembered, which bounds the memory of an idle vnode.
+const TAG_BYTES_MAX: usize = 256;
+
+#[derive(Default)]
+pub(super) struct TagHash {
+    tag: Vec<u8>,
+    hash: Option<u64>,
+}
+
+impl TagHash {
+    /// The same as [`Placement::hash_of`]. All calls must pass the same placement.
+    pub(super) fn of(&mut self, placement: &Placement, key: &[u8]) -> u64 {
+        let tag = placement.hash.tag(key);
+        let known = private_hash(key).or_else(|| self.hash.filter(|_| self.tag == tag));
+        known.unwrap_or_else(|| {
+            let hash = placement.hash_of(key);
+            self.remember(tag, hash);
+            hash
+        })
+    }
+
+    /// Records a hash that the caller has already computed.
+    pub(super) fn learn(&mut self, placement: &Placement, key: &[u8], hash: u64) {
+        debug_assert_eq!(placement.hash_of(key), hash, "the hash is of another key");
+        if !is_private(key) {
+            self.remember(placement.hash.tag(key), hash);
+        }
+    }
+
+    fn remember(&mut self, tag: &[u8], hash: u64) {
+        if tag.len() <= TAG_BYTES_MAX {
+            tag.clone_into(&mut self.tag);
+            self.hash = Some(hash);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use vnode_ring::{HashId, private_prefix};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn remembered_hash_equals_the_computed_one_for_every_hash_function(
+            keys in prop::collection::vec(("[a{}]{0,4}", any::<(bool, bool)>()), 0..30),
+        ) {
+            for hash in [HashId::V1, HashId::EtfSha1, HashId::Single, HashId::Slots] {
+                let placement = Placement { service: "kv".into(), hash, n: 1 };
+                let mut last = TagHash::default();
+                for (key, (is_private, is_known)) in &keys {
+                    let prefix = if *is_private { private_prefix(9) } else { Vec::new() };
+                    let key = [&prefix, key.as_bytes()].concat();
+                    match is_known {
+                        true => last.learn(&placement, &key, placement.hash_of(&key)),
+                        false => prop_assert_eq!(last.of(&placement, &key), placement.hash_of(&key)),
+                    }
+                }
+            }
+        }
+    }
+}
