@@ -104,7 +104,7 @@ impl Cluster {
         }
     }
 
-    fn joined(self) -> Cluster {
+    pub fn joined(self) -> Cluster {
         for number in 2..=self.nodes.len() {
             self.join(number);
         }

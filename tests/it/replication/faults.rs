@@ -414,7 +414,9 @@ const UNSYNCED: &[&str] = &[
 /// writes.
 #[test]
 fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() {
-    let mut cluster = Cluster::of(3, UNSYNCED);
+    let mut cluster = Cluster::faulty(3, UNSYNCED).joined();
+    // Anti-entropy would bring the lost writes back.
+    (1..=3).for_each(|node| cluster.fail_at(node, "anti-entropy", usize::MAX));
     let mut client = cluster.node(1).client();
     let key = first_of(&mut client, "kv", "node3@test");
     let counted = first_of(&mut client, "counter", "node3@test");
@@ -440,6 +442,10 @@ fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() 
     // Connect to node 3 directly. Another node may not have reconnected to node 3 yet, and would
     // send the write to the next replica instead.
     let mut client = cluster.node(3).client();
+    // A restarted node leaves its commands to the next replica until it has taken its ranges back.
+    eventually("node 3 to run the commands of its ranges", || {
+        (call(&mut client, ALONE, &["COUNT", &counted]) != 2.into()).then_some(())
+    });
     call(&mut client, ALONE, &["VPUT", &key, "two", ""]);
     assert_eq!(call(&mut client, ALONE, &["INCR", &counted]), 1.into());
     let versions = call(&mut client, ALL, &["VGET", &key]).items();

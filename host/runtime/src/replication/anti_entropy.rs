@@ -62,6 +62,9 @@ pub async fn exchange(runtime: Arc<Runtime>) {
         // not respond.
         due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
         tokio::time::sleep_until(due).await;
+        if vnode_cluster::fails("anti-entropy") {
+            continue;
+        }
         // List the ranges again, to include those that this node gained while sleeping.
         let mine = ranges_to_compare(&runtime, &mut activity);
         let place = |(service, range): &(Arc<Service>, PartitionId)| Some((service.index, *range));
