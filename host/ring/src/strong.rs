@@ -96,6 +96,8 @@ enum Rule {
     WaitForAll,
     /// Rule 5: a read also waits until the members confirm the term.
     ConfirmReads,
+    /// Rule 5: a node confirms only the term that is in its own map.
+    ConfirmOwnTerm,
     /// Rule 6: the copy with the highest log position becomes primary.
     Furthest,
     /// Rule 6: if some members do not respond, a new primary does not rely on a single restarted

@@ -215,9 +215,11 @@ impl Executor {
     /// most once.
     pub(crate) fn pass(&mut self) {
         let (dispatcher, now) = (&mut self.dispatcher, Instant::now());
-        dispatcher.stage_answers();
+        dispatcher.retry_returned();
         for _ in 0..ROUNDS {
             self.runner.run_due(dispatcher, now);
+            // An answer frees a follower for its next request, which then has the new writes too.
+            self.runner.apply_answers(dispatcher);
             dispatcher.finish_round();
             if dispatcher.is_pass_done() {
                 break;

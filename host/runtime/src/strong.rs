@@ -5,9 +5,11 @@
 //! - `primaries` finds the primaries and followers in a view.
 //! - `leaderless` holds the commands whose range has no reachable primary.
 //! - `followers` carries a primary's messages to its followers, and their answers.
+//! - `confirmation` is the message in which a node confirms the reads of many ranges.
 //! - `fullness` chooses the primaries while stores are full.
 //! - [`health`] summarizes the state of the ranges for operators.
 
+pub(crate) mod confirmation;
 pub mod control;
 pub(crate) mod followers;
 mod fullness;
@@ -158,7 +160,7 @@ pub fn follow(runtime: &Runtime, view: &View) {
 fn request(
     service: u16,
     range: PartitionId,
-    (work, word): (Work, Vec<u8>),
+    (work, words): (Work, CommandArgs),
     within: Duration,
 ) -> Box<Request> {
     Box::new(Request {
@@ -168,7 +170,7 @@ fn request(
         partition: range,
         range,
         hash: 0,
-        words: CommandArgs::one(word.into()),
+        words,
         now_ms: 0,
         id: 0,
         alone: false,
@@ -182,11 +184,11 @@ fn request(
 }
 
 /// A request that notifies a local vnode of an event. It never times out.
-fn notification(service: u16, range: PartitionId, event: &Event) -> Box<Request> {
+pub(crate) fn notification(service: u16, range: PartitionId, event: &Event) -> Box<Request> {
     request(
         service,
         range,
-        (Work::Notify, strong::encode(event)),
+        (Work::Notify, CommandArgs::one(strong::encode(event).into())),
         Duration::MAX,
     )
 }

@@ -58,6 +58,15 @@ impl Group {
             }
     }
 
+    /// Whether a node that has this group in its map confirms `term` for a read (rule 5). `started`
+    /// is its [`Context::started`](super::Context::started).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn confirms(&self, term: u64, started: u64) -> bool {
+        (term == self.term || !applies(Rule::ConfirmOwnTerm))
+            && (term > started || !applies(Rule::NewTermAfterRestart))
+    }
+
     /// Whether the in-sync set contains all `wanted` members.
     #[must_use]
     pub fn has_all(&self, wanted: &[MemberId]) -> bool {

@@ -369,6 +369,16 @@ impl<R> Machine<R> {
         }
     }
 
+    /// Whether a request that this primary sends `to` a follower changes nothing there. If so, that
+    /// node need not pass it to its machine, and [`Group::confirms`] gives the answer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only_confirms(&self, to: MemberId, request: &Request) -> bool {
+        let follower = self.primary.as_ref().and_then(|one| one.followers.get(&to));
+        matches!(&request.body, Body::Append { batches, .. } if batches.is_empty())
+            && follower.is_some_and(|follower| follower.is_in_sync())
+    }
+
     /// The change that the node should propose to the map.
     #[must_use]
     pub fn proposal(&self) -> Option<&Reconfiguration> {

@@ -292,12 +292,26 @@ impl State {
         self.advance(id);
     }
 
-    fn serve(&mut self, id: MemberId, request: Request) -> Answer {
-        // As in the real server, a request waits until its receiver has seen the cluster map with
-        // the request's term.
-        if self.node(id).machine.context().group.term < request.term {
+    /// As in the real server, a request waits until its receiver has seen the cluster map with the
+    /// request's term.
+    fn await_term(&mut self, id: MemberId, term: u64) {
+        if self.node(id).machine.context().group.term < term {
             self.apply(Action::Learn(id));
         }
+    }
+
+    /// Answers a confirmation round, which the node's machine does not see.
+    fn confirm(&mut self, id: MemberId, term: u64) -> Answer {
+        self.await_term(id, term);
+        let context = self.node(id).machine.context();
+        match context.group.confirms(term, context.started) {
+            true => Answer::Installed,
+            false => Answer::Failed,
+        }
+    }
+
+    fn serve(&mut self, id: MemberId, request: Request) -> Answer {
+        self.await_term(id, request.term);
         let node = self.node(id);
         let answer = node.machine.on_request(request, &mut node.store);
         if answer != Answer::Failed {
@@ -310,6 +324,10 @@ impl State {
     fn perform(&mut self, id: MemberId, nth: usize) -> (MemberId, MemberId, (u64, u64), Answer) {
         let node = self.node(id);
         match node.effects.remove(nth) {
+            Effect::Send(to, request) if node.machine.only_confirms(to, &request) => {
+                let Request { term, seq, .. } = request;
+                (id, to, (term, seq), self.confirm(to, term))
+            }
             Effect::Send(to, request) => {
                 (id, to, (request.term, request.seq), self.serve(to, request))
             }
@@ -639,6 +657,7 @@ fn disabling_any_protocol_rule_makes_the_model_check_fail() {
         InOrder,
         WaitForAll,
         ConfirmReads,
+        ConfirmOwnTerm,
         Furthest,
         Evidence,
         KnownRestore,

@@ -21,6 +21,7 @@ use super::delivery::Delivery;
 use super::parked::Parked;
 use super::run_queue::{RunQueue, Unstaged};
 use crate::Runtime;
+use crate::peer::outbound::OutboundLinks;
 use crate::replication::quorum::Replicator;
 use crate::router::deferred::Deferred;
 use crate::router::reply::encode;
@@ -28,6 +29,8 @@ use crate::router::routes::Routes;
 use crate::router::witness::Witnesses;
 use crate::scheduler::cell::NO_CELL;
 use crate::scheduler::inbox::Inbox;
+use crate::strong::confirmation;
+use crate::strong::followers::{Followers, Locate};
 use crate::strong::leaderless::Leaderless;
 
 /// The maximum number of vnodes, clients or commands that counts as light load.
@@ -128,15 +131,32 @@ impl Dispatcher {
         self.queue.schedule(self.runtime.scheduler.cells(), number);
     }
 
-    /// Queues the followers' responses for their vnodes, and reroutes the strong commands that
-    /// other nodes have returned.
-    pub(super) fn stage_answers(&mut self) {
+    /// Reroutes the strong commands that other nodes have returned.
+    pub(super) fn retry_returned(&mut self) {
         if self.leaderless.is_due() {
             self.retry_primaries();
         }
-        for answer in self.delivery.followers.take_answers() {
-            self.stage(answer);
-        }
+    }
+
+    /// The followers of this node's primaries, and the means to reach them.
+    fn followers(&mut self) -> (&mut Followers, (&mut OutboundLinks, impl Locate)) {
+        let (routes, state) = (&self.routes, &self.runtime.replica_state);
+        let locate = move |member| {
+            let node = routes.position_of(member);
+            (node.filter(|_| !state.is_quarantined()), routes.epoch())
+        };
+        let links = &mut self.delivery.outbound;
+        (&mut self.delivery.followers, (links, locate))
+    }
+
+    /// Answers another node's confirmation round.
+    fn confirm_terms(&mut self, round: Box<Request>) {
+        let service = self.runtime.service_at(round.service.into());
+        let layout = service.and_then(|service| service.coordination.layout());
+        let answer = confirmation::answer(&round.words, |range, term| {
+            (layout.as_ref()).is_some_and(|layout| layout.confirms(range, term))
+        });
+        self.delivery.deliver(round.reply_to, &answer);
     }
 
     /// Handles what a round of running vnodes has produced, which may schedule vnodes again.
@@ -148,8 +168,11 @@ impl Dispatcher {
         // Deliver replies again, since a request to an unreachable node fails at once and produces
         // a reply.
         self.settle_own();
-        self.stage_answers();
+        self.retry_returned();
         if !self.postponed.is_empty() {
+            for request in self.postponed.take_behind_unstored() {
+                Replicator::on_command(self, request);
+            }
             for request in self.postponed.take_due() {
                 self.stage(request);
             }
@@ -161,6 +184,8 @@ impl Dispatcher {
     pub(super) fn finish_pass(&mut self, now: Instant) {
         Replicator::hedge(self, now);
         self.settle_own();
+        let (followers, network) = self.followers();
+        followers.start_rounds(network);
         self.delivery.flush(now);
         self.witnesses.end_pass();
     }
@@ -169,8 +194,9 @@ impl Dispatcher {
     pub(super) fn tick(&mut self, now: Instant, has_stalled: bool) {
         self.refuse_overdue();
         self.delivery.connections.check_timeouts();
-        self.witnesses
-            .set_feature_level(self.runtime.cluster.feature_level());
+        let level = self.runtime.cluster.feature_level();
+        self.witnesses.set_feature_level(level);
+        self.delivery.followers.set_feature_level(level);
         let read_only = self.runtime.peer_health.is_read_only();
         self.delivery.replicator.on_tick(now, read_only);
         self.delivery.replicator.set_stalled(has_stalled);
@@ -205,14 +231,12 @@ impl Dispatcher {
             Replicator::on_write_committed(self, written);
         }
         for (exchange, message) in replies.to_followers.drain(..) {
-            let node = self.routes.position_of(exchange.member);
-            let node = node.filter(|_| !self.runtime.replica_state.is_quarantined());
-            let Delivery {
-                followers,
-                outbound,
-                ..
-            } = &mut self.delivery;
-            followers.send(outbound, (node, self.routes.epoch()), exchange, message);
+            let (followers, network) = self.followers();
+            followers.send(network, exchange, message);
+        }
+        for (exchange, request) in replies.confirmations.drain(..) {
+            let (followers, network) = self.followers();
+            followers.confirm(network, exchange, &request);
         }
         for request in replies.redirected.drain(..) {
             self.redirect(request);

@@ -5,6 +5,7 @@
 //! for a single vnode. They are out of their cells until the call returns, so their number is
 //! limited.
 
+use std::ops::DerefMut;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,10 @@ use super::dispatcher::Dispatcher;
 use super::pool::{BlockingPool, PoolJob};
 use crate::Runtime;
 use crate::scheduler::blocking_pool::Work;
-use crate::scheduler::cell::CellJob;
+use crate::scheduler::cell::{CellJob, VnodeCell};
 use crate::scheduler::row_loads;
+use crate::strong::followers::Answers;
+use crate::strong::notification;
 
 /// How long a guest call may block an executor. A command that needs more is rerun on the blocking
 /// pool.
@@ -42,6 +45,7 @@ pub(super) struct Runner {
     call: Call,
     /// The vnodes that have commands in the current guest call.
     members: Vec<BatchMember>,
+    answers: Answers,
     pool: BlockingPool,
 }
 
@@ -52,6 +56,7 @@ impl Runner {
             index,
             call: Call::default(),
             members: Vec::new(),
+            answers: Answers::new(),
             pool,
         }
     }
@@ -64,6 +69,28 @@ impl Runner {
             }
         }
         self.run_call(dispatcher);
+    }
+
+    /// Gives the answers of followers and the disk to their primaries. A primary that is in use
+    /// elsewhere gets them through its mailbox.
+    pub(super) fn apply_answers(&mut self, dispatcher: &mut Dispatcher) {
+        let (scheduler, answers) = (&self.runtime.scheduler, &mut self.answers);
+        dispatcher.delivery_mut().followers.take_answers(answers);
+        while let Some(&(of @ (service, range), _)) = answers.front() {
+            let events = std::iter::from_fn(|| answers.pop_front_if(|(next, _)| *next == of));
+            let events = events.map(|(_, event)| event);
+            let number = scheduler.cell(service.into(), range);
+            let cell = scheduler.cells().lock(number);
+            let Some(mut vnode) = cell.and_then(|mut cell| cell.take_for_events()) else {
+                events.for_each(|event| dispatcher.stage(notification(service, range, &event)));
+                continue;
+            };
+            vnode.on_events(events, dispatcher.replies());
+            if let Some(cell) = scheduler.cells().lock(number) {
+                put_back(dispatcher, (number, cell), vnode);
+            }
+            dispatcher.settle_own();
+        }
     }
 
     /// Moves the next vnode's staged commands to its mailbox, and then acquires the vnode together
@@ -218,15 +245,7 @@ impl Runner {
             .queue()
             .recycle((self.runtime.scheduler.cells(), number), commands);
         let requests = match ran {
-            Ran::All => {
-                cell.put_back(vnode);
-                let again = cell.has_work();
-                drop(cell);
-                if again {
-                    dispatcher.schedule(number);
-                }
-                return;
-            }
+            Ran::All => return put_back(dispatcher, (number, cell), vnode),
             Ran::Left(requests) => requests,
             Ran::Overran(requests) => {
                 cell.offload();
@@ -255,6 +274,20 @@ impl Runner {
             true => self.pool.lend_for_disk(loan),
             false => self.pool.lend(loan),
         }
+    }
+}
+
+/// Returns a vnode to its locked cell, and schedules it again if it has more work.
+fn put_back(
+    dispatcher: &mut Dispatcher,
+    (number, mut cell): (usize, impl DerefMut<Target = VnodeCell>),
+    vnode: Box<Vnode>,
+) {
+    cell.put_back(vnode);
+    let again = cell.has_work();
+    drop(cell);
+    if again {
+        dispatcher.schedule(number);
     }
 }
 

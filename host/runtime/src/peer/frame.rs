@@ -215,27 +215,9 @@ impl<'a> Reader<'a> {
             [1] => Role::Fallback,
             _ => return Err(BadFrame("unknown role in a command frame")),
         };
-        let work = match self.array()? {
-            [0] => Work::Command,
-            [1] => Work::Look,
-            [2] => Work::Merge,
-            [3] => Work::Fetch,
-            [4] => Work::Each,
-            [5] => Work::Page,
-            [6] => Work::Forget,
-            [7] => Work::Leaves,
-            [8] => Work::Leaf,
-            [9] => Work::Tombstones,
-            [10] => Work::Reap,
-            [11] => Work::Once,
-            [12] => Work::Claim,
-            [13] => Work::Replicate,
-            [14] => Work::Tasks,
-            [15] => Work::Watch,
-            [16] => Work::Backup,
-            [17] => Work::Rows,
-            _ => return Err(BadFrame("unknown request type in a command frame")),
-        };
+        let [work] = self.array()?;
+        let work =
+            Work::from_wire(work).ok_or(BadFrame("unknown request type in a command frame"))?;
         let [flags] = self.array()?;
         let traced = flags & TRACED != 0;
         let request = Box::new(Request {
@@ -466,33 +448,11 @@ pub(crate) fn put_command(
             Role::Primary => 0,
             Role::Fallback => 1,
         };
-        let work = match request.work {
-            Work::Command => 0,
-            Work::Look => 1,
-            Work::Merge => 2,
-            Work::Fetch => 3,
-            Work::Each => 4,
-            Work::Page => 5,
-            Work::Forget => 6,
-            Work::Leaves => 7,
-            Work::Leaf => 8,
-            Work::Tombstones => 9,
-            Work::Reap => 10,
-            Work::Once => 11,
-            Work::Claim => 12,
-            Work::Replicate => 13,
-            Work::Tasks => 14,
-            Work::Watch => 15,
-            Work::Backup => 16,
-            Work::Rows => 17,
-            // A notification is never sent to another node.
-            Work::Notify => u8::MAX,
-        };
         let caller = request.words.caller();
         let flags = request.trace.as_ref().map_or(0, |_| TRACED)
             | caller.map_or(0, |_| HAS_CALLER)
             | witness.map_or(0, |_| HAS_WITNESS);
-        out.extend_from_slice(&[role, work, flags]);
+        out.extend_from_slice(&[role, request.work.to_wire(), flags]);
         let of = request.consistency;
         out.extend_from_slice(&[of.n, of.r, of.w, of.pr, of.pw, of.dw, of.node_confirms]);
         out.extend_from_slice(&of.timeout_ms.to_le_bytes());

@@ -13,6 +13,8 @@ use vnode::failure::Failure;
 use vnode::request::{ReplyTo, Request, Work};
 use vnode_ring::{Holder, NodeName, PartitionId, Role, View};
 
+use crate::strong::confirmation::is_round;
+
 /// Maximum number of times that a command is rerouted after reaching the wrong node.
 pub(crate) const TRIES_MAX: u8 = 3;
 
@@ -65,6 +67,8 @@ pub(crate) enum Local {
     Addressed,
     /// The primary of a strong range.
     Primary,
+    /// None, because the node itself answers a confirmation round.
+    Node,
 }
 
 /// The remote vnode that runs a request.
@@ -137,6 +141,7 @@ pub(crate) fn route(
             Some(holder) => Decision::Peer(Peer::Replica(holder)),
             None => Decision::Refuse(Refusal::NobodyUp),
         },
+        (None, Source::Peer(_)) if is_round(request) => Decision::Local(Local::Node),
         (None, Source::Peer(_)) => {
             match request.role == Role::Primary && !view.owns(request.partition) {
                 true => Decision::Stale,

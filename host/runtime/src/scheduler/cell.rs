@@ -309,6 +309,11 @@ impl VnodeCell {
         Some((vnode, job))
     }
 
+    /// Removes the vnode from the cell, if it is free, for events of strong replication.
+    pub(crate) fn take_for_events(&mut self) -> Option<Box<Vnode>> {
+        (!self.is_reserved()).then(|| self.location.take())?
+    }
+
     fn next_job(&mut self) -> CellJob {
         if let Some(exempt) = self.exempt() {
             let commands = self

@@ -217,9 +217,12 @@ impl Strong {
             match effect {
                 Effect::Send(member, request) => {
                     let exchange = exchange(member, request.term, request.seq);
-                    replies
-                        .to_followers
-                        .push((exchange, strong::encode(&request)));
+                    if self.machine.only_confirms(member, &request) {
+                        replies.confirmations.push((exchange, request));
+                    } else {
+                        let message = strong::encode(&request);
+                        replies.to_followers.push((exchange, message));
+                    }
                 }
                 Effect::Sync { term } => {
                     let to = ReplyTo::Primary(Box::new(exchange(me, term, 0)));

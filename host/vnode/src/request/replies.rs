@@ -7,7 +7,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 use vnode_ring::PartitionId;
-use vnode_ring::strong::MemberId;
+use vnode_ring::strong::{self, MemberId};
 use vnode_store::{Batch, Changes, Commit};
 
 use super::{Consistency, Entrusted, Held, LinkEnd, ReplyTo, Request};
@@ -31,6 +31,9 @@ pub struct Replies {
     pub unstored: Vec<(Box<Request>, Failure)>,
     /// Encoded requests that a strong range's primary sends to its followers.
     pub to_followers: Vec<(Exchange, Vec<u8>)>,
+    /// Requests to followers that [only confirm](strong::Machine::only_confirms) the term.
+    #[doc(hidden)]
+    pub confirmations: Vec<(Exchange, strong::Request)>,
     /// Commands that must be forwarded, because another node is the primary of their strong range.
     pub redirected: Vec<Box<Request>>,
     /// Commands that wait for earlier commands on the same tag.
@@ -359,6 +362,7 @@ impl Replies {
             && self.looked.is_empty()
             && self.unstored.is_empty()
             && self.to_followers.is_empty()
+            && self.confirmations.is_empty()
             && self.redirected.is_empty()
             && self.postponed.is_empty()
     }

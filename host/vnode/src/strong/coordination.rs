@@ -69,6 +69,14 @@ impl Layout {
         group.filter(|_| self.map.ring().size().contains(range))
     }
 
+    /// Whether this node confirms a range's term to its primary; see [`Group::confirms`]. No vnode
+    /// knows a later term than the current layout.
+    #[doc(hidden)]
+    pub fn confirms(&self, range: PartitionId, term: u64) -> bool {
+        let group = self.group(range);
+        group.is_some_and(|group| group.confirms(term, self.identity.started))
+    }
+
     /// Whether a range has lost its only copy, and its rows are being collected again.
     pub(crate) fn awaits_rows(&self, range: PartitionId) -> bool {
         self.group(range).is_some_and(Group::awaits_rows)

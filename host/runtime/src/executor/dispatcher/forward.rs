@@ -69,6 +69,7 @@ impl Dispatcher {
         );
         match decision {
             Decision::Local(Local::Addressed) => Replicator::on_witnessed(self, request, witness),
+            Decision::Local(Local::Node) => self.confirm_terms(request),
             Decision::Local(Local::Replica(holder)) => {
                 self.address_to_replica(&mut request, holder);
                 self.send_here(request);

@@ -1,0 +1,77 @@
+//! A *confirmation round*: one request that confirms the terms of many ranges for their reads (rule
+//! 5). The follower's node answers from its cluster map, without running a vnode.
+//!
+//! A round is a [`Work::Replicate`] with an empty first argument, which no range's own message is.
+//! Its second argument lists `range:u16 term:u64`, little-endian. The answer has one byte for each
+//! range: 1 if the term is confirmed, and otherwise 0. Needs feature level 3.
+
+use vnode::args::CommandArgs;
+use vnode::replica::{DONE, is_done};
+use vnode::request::{Request, Work};
+use vnode::strong::Exchange;
+use vnode_ring::PartitionId;
+
+const ENTRY_BYTES: usize = 10;
+
+/// The arguments of the round that stands for these exchanges.
+pub(super) fn words(exchanges: &[Exchange]) -> CommandArgs {
+    let mut entries = Vec::with_capacity(exchanges.len() * ENTRY_BYTES);
+    for exchange in exchanges {
+        entries.extend(exchange.range.id().to_le_bytes());
+        entries.extend(exchange.term.to_le_bytes());
+    }
+    CommandArgs::copy([&[][..], &entries])
+}
+
+pub(crate) fn is_round(request: &Request) -> bool {
+    request.work == Work::Replicate && request.words.get(0).is_empty()
+}
+
+/// Answers a round. `confirms` says whether this node is in a range's term.
+pub(crate) fn answer(words: &CommandArgs, confirms: impl Fn(PartitionId, u64) -> bool) -> Vec<u8> {
+    let (entries, _) = words.get(1).as_chunks::<ENTRY_BYTES>();
+    let verdicts = entries.iter().map(|&[low, high, term @ ..]| {
+        let range = PartitionId::from_id(u16::from_le_bytes([low, high]));
+        u8::from(confirms(range, u64::from_le_bytes(term)))
+    });
+    DONE.iter().copied().chain(verdicts).collect()
+}
+
+/// Whether each range of a round is confirmed, followed by `false` for ever. An error confirms none.
+pub(super) fn verdicts(answer: &[u8]) -> impl Iterator<Item = bool> {
+    let verdicts = is_done(answer).unwrap_or_default().iter();
+    let verdicts = verdicts.map(|verdict| *verdict == 1);
+    verdicts.chain(std::iter::repeat(false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn exchange(range: u16, term: u64) -> Exchange {
+        Exchange {
+            service: 0,
+            range: PartitionId::from_id(range),
+            member: 1,
+            term,
+            seq: 9,
+        }
+    }
+
+    #[test]
+    fn round_has_its_documented_bytes_and_confirms_each_range_separately() {
+        let words = words(&[exchange(0x0102, 7), exchange(3, 8), exchange(4, 7)]);
+        assert_eq!(words.get(0), b"");
+        assert_eq!(words.get(1)[..ENTRY_BYTES], [2, 1, 7, 0, 0, 0, 0, 0, 0, 0]);
+        let answer = answer(&words, |range, term| term == 7 && range.id() != 4);
+        assert_eq!(answer, [DONE, &[1, 0, 0]].concat());
+        assert!(verdicts(&answer).take(4).eq([true, false, false, false]));
+    }
+
+    #[test]
+    fn error_or_empty_answer_confirms_nothing() {
+        for answer in [&b"-\x01\x01\r\n"[..], b"", DONE] {
+            assert!(verdicts(answer).take(3).all(|is_confirmed| !is_confirmed));
+        }
+    }
+}
