@@ -104,6 +104,7 @@ impl Cluster {
         }
     }
 
+    /// Joins the separate nodes into one cluster.
     pub fn joined(self) -> Cluster {
         for number in 2..=self.nodes.len() {
             self.join(number);

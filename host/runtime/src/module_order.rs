@@ -11,9 +11,9 @@ use std::path::Path;
 const ORDER: &str = "
     blocking signal outbox transfer limits clock
     peer scheduler registry node_info observe pubsub
-    replication strong router
+    replication keyspace strong router
     connection executor client event_loop
-    keyspace expiry tasks backup install compat fuzz";
+    expiry tasks backup install compat fuzz";
 
 /// The files that import from a later module, because a released type names one of its types.
 const EXCEPTIONS: [(&str, &str, &str); 3] = [

@@ -6,7 +6,7 @@ use vnode_store::Commit;
 
 use crate::failure::Failure;
 use crate::guest_version::GuestVersion;
-use crate::order::Order;
+use crate::order::{Earlier, Order};
 use crate::replication::{Answered, Replication};
 use crate::request::{Replies, Request};
 use crate::runner::GuestRunner;
@@ -52,12 +52,13 @@ pub(crate) struct Outbox<'a> {
 }
 
 impl Outbox<'_> {
-    /// Returns a command that may run now, and postpones one that would overtake an earlier one.
+    /// Returns a command that may run now, and sets aside one that would overtake an earlier one.
     #[inline]
     pub(crate) fn in_order(&mut self, mut request: Box<Request>) -> Option<Box<Request>> {
         match self.order.enter(&mut request) {
             Ok(()) => return Some(request),
-            Err(earlier) => self.replies.postponed.push(request, earlier),
+            Err(Earlier::Away(token)) => self.replies.postponed.push(request, token),
+            Err(Earlier::Unstored) => self.replies.behind_unstored.push(request),
         }
         None
     }

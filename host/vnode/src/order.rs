@@ -6,7 +6,8 @@
 //! executor, so the vnode restores the order. A command that returns before an earlier command goes
 //! back to its executor as [`Postponed`].
 //!
-//! A write that the local store has refused is away too, while another replica runs it.
+//! A write that the local store has refused is away too, while another replica runs it. Later
+//! commands then follow it there, because the local replica lacks that write.
 //!
 //! A command that is away carries a token in its reply address. Many code paths can fail or reroute
 //! the command. All of them drop the token, so none has to notify the vnode.
@@ -16,7 +17,6 @@ use std::sync::{Arc, Weak};
 
 use tokio::time::Instant;
 
-use crate::request::replies::Earlier;
 pub use crate::request::replies::Postponed;
 use crate::request::{ReplyTo, Request};
 
@@ -78,6 +78,14 @@ fn carries(request: &Request, token: &Weak<()>) -> bool {
     matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token.as_ptr())
 }
 
+/// The earlier command that keeps a command from running.
+pub(crate) enum Earlier {
+    /// It waits for its read quorum, and holds this token.
+    Away(Weak<()>),
+    /// It is a write that the local store has refused, or it has followed one.
+    Unstored,
+}
+
 /// The commands of one vnode that are waiting for a quorum read.
 #[derive(Default)]
 pub(crate) struct Order {
@@ -94,8 +102,8 @@ impl Order {
         }
     }
 
-    /// Makes the later commands of the same sender and tag wait for a write that the local store
-    /// has refused, until another replica has answered it.
+    /// Makes the later commands of the same sender and tag follow a write that the local store has
+    /// refused, until another replica has answered it.
     pub(crate) fn leave_unstored(&mut self, request: &mut Request) {
         if let Some((lane, rank)) = place(request) {
             self.reserve(
@@ -124,8 +132,7 @@ impl Order {
         }
     }
 
-    /// Returns `Ok` if a command may run now. Otherwise returns the token of the earlier command
-    /// that it must wait for.
+    /// Returns `Ok` if a command may run now. Otherwise the command leaves the vnode.
     #[inline]
     pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Earlier> {
         match self.away.is_empty() {
@@ -148,35 +155,34 @@ impl Order {
             .next_back()
         {
             if is_alive(token) {
-                let token = Weak::clone(token);
-                self.leave(request);
-                return Err(Earlier {
-                    token,
-                    is_unstored: true,
-                });
+                self.leave_unstored(request);
+                return Err(Earlier::Unstored);
             }
             self.away.remove(&last);
         }
+        // The command has come back if there was no other replica to follow the write to.
+        self.release((unstored, rank), request);
         while let Some((&first, token)) = self.away.range((lane, None)..=place).next() {
             if first != place && is_alive(token) {
                 let token = Weak::clone(token);
                 self.leave(request);
-                return Err(Earlier {
-                    token,
-                    is_unstored: false,
-                });
+                return Err(Earlier::Away(token));
             }
-            if carries(request, token)
-                && let ReplyTo::Detour(own) = &mut request.reply_to
-            {
-                request.reply_to = std::mem::replace(&mut own.to, ReplyTo::Nobody);
-            }
-            self.away.remove(&first);
+            self.release(first, request);
             if first == place {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Frees a place, and takes its token from `request` if that carries it.
+    fn release(&mut self, place: Place, request: &mut Request) {
+        if (self.away.remove(&place)).is_some_and(|token| carries(request, &token))
+            && let ReplyTo::Detour(own) = &mut request.reply_to
+        {
+            request.reply_to = std::mem::replace(&mut own.to, ReplyTo::Nobody);
+        }
     }
 }
 
@@ -203,6 +209,7 @@ mod tests {
     struct Fixture {
         order: Order,
         postponed: Postponed,
+        forwarded: Vec<Box<Request>>,
         ran: Vec<u64>,
     }
 
@@ -213,7 +220,8 @@ mod tests {
                     assert!(matches!(request.reply_to, ReplyTo::Peer { .. }));
                     self.ran.push(request.id);
                 }
-                Err(earlier) => self.postponed.push(request, earlier),
+                Err(Earlier::Away(token)) => self.postponed.push(request, token),
+                Err(Earlier::Unstored) => self.forwarded.push(request),
             }
         }
 
@@ -292,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_of_any_quorum_wait_until_a_refused_write_is_answered_elsewhere() {
+    fn commands_of_any_quorum_follow_a_refused_write_until_all_are_answered_elsewhere() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
         (read.consistency.r, other.hash) = (3, 1);
@@ -302,10 +310,24 @@ mod tests {
         fixture.pass();
         assert_eq!(fixture.ran, [3]);
         drop(write);
-        for request in fixture.postponed.take_behind_unstored() {
+        fixture.offer(command(4, now));
+        assert!(fixture.forwarded.drain(..).map(|one| one.id).eq([2, 4]));
+        fixture.offer(command(5, now));
+        assert_eq!(fixture.ran, [3, 5]);
+    }
+
+    #[test]
+    fn commands_keep_their_order_if_no_other_replica_takes_a_refused_write() {
+        let (mut fixture, now) = (Fixture::default(), Instant::now());
+        let mut write = command(1, now);
+        fixture.order.leave_unstored(&mut write);
+        fixture.offer(command(2, now));
+        drop(write);
+        fixture.offer(command(3, now));
+        for request in std::mem::take(&mut fixture.forwarded) {
             fixture.offer(request);
         }
-        assert_eq!(fixture.ran, [3, 2]);
+        assert_eq!(fixture.ran, [2, 3]);
     }
 
     #[test]

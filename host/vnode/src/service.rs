@@ -19,7 +19,7 @@ use vnode_protocol::descriptor::{CommandSpec, Quorum};
 use vnode_replica::tasks::Agenda;
 use vnode_replica::{ExpirySchedule, Gaps, RangeCounters};
 use vnode_ring::service::{Entry, Mode, Settings, is_staged, serving_name, storage_name};
-use vnode_ring::{ClusterMap, HashId};
+use vnode_ring::{ClusterMap, HashId, PartitionId};
 use vnode_wasm::{Guest, GuestLog, Placement, Schemas};
 
 pub use vnode_replica::{RangeOperation, RangeTotals};
@@ -345,6 +345,13 @@ impl Service {
     /// Whether the service has been purged, so that only cleanup is left.
     pub fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Acquire)
+    }
+
+    /// Whether this node confirms the term of a strong range to its primary. A retired service
+    /// confirms none, because its layout does not follow the cluster map any further.
+    #[doc(hidden)]
+    pub fn confirms(&self, range: PartitionId, term: u64) -> bool {
+        !self.is_retired() && self.coordination.confirms(range, term)
     }
 
     /// Marks the service as purged.

@@ -105,13 +105,6 @@ impl Turn {
         let prepared = match command_of(version, &request, &args) {
             None => Ok(Err(runner.missing_command())),
             Some(command) => runner.call(request.command, may_block, |instance| {
-                let spec = version.command(request.command);
-                if let Some(first) = spec.and_then(|spec| spec.key_positions(args.len() + 1).next())
-                {
-                    instance
-                        .state()
-                        .learn_hash(request.words.get(first), request.hash);
-                }
                 let run = |instance: &mut Instance| {
                     instance.run(&command, (now, budget), &mut self.replies)
                 };

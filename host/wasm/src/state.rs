@@ -275,13 +275,6 @@ impl VnodeState {
         self.values.allow_until(deadline);
     }
 
-    /// Records the hash of a key, so that rows with the same tag need no hashing.
-    #[doc(hidden)]
-    #[inline]
-    pub fn learn_hash(&mut self, key: &[u8], hash: u64) {
-        self.last_tag.learn(&self.placement, key, hash);
-    }
-
     /// Sets the time budget for merging and migrating the values of a batch.
     pub fn allow_values(&mut self, budget: Duration) {
         self.values.allow_values(budget);

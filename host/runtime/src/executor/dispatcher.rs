@@ -152,9 +152,8 @@ impl Dispatcher {
     /// Answers another node's confirmation round.
     fn confirm_terms(&mut self, round: Box<Request>) {
         let service = self.runtime.service_at(round.service.into());
-        let layout = service.and_then(|service| service.coordination.layout());
         let answer = confirmation::answer(&round.words, |range, term| {
-            (layout.as_ref()).is_some_and(|layout| layout.confirms(range, term))
+            service.is_some_and(|service| service.confirms(range, term))
         });
         self.delivery.deliver(round.reply_to, &answer);
     }
@@ -170,9 +169,6 @@ impl Dispatcher {
         self.settle_own();
         self.retry_returned();
         if !self.postponed.is_empty() {
-            for request in self.postponed.take_behind_unstored() {
-                Replicator::on_command(self, request);
-            }
             for request in self.postponed.take_due() {
                 self.stage(request);
             }
@@ -243,6 +239,9 @@ impl Dispatcher {
         }
         for (request, failure) in std::mem::take(&mut replies.unstored) {
             Replicator::on_store_refused(self, request, &encode(&failure));
+        }
+        for request in std::mem::take(&mut replies.behind_unstored) {
+            Replicator::follow_refused(self, request);
         }
     }
 

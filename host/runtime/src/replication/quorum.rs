@@ -130,6 +130,15 @@ impl Replicator {
         }
     }
 
+    /// Sends a command after an earlier write that the local store has refused. If no other replica
+    /// could take that write, it has failed, and the command runs here.
+    pub(crate) fn follow_refused(port: &mut impl Port, request: Box<Request>) {
+        match failover::next_node(port, &request) {
+            Some(holder) => failover::forward(port, request, &holder),
+            None => port.run_locally(request),
+        }
+    }
+
     /// Records the members that have come back up. For a while, writes to their ranges read from a
     /// quorum first.
     pub(crate) fn on_view_changed(&mut self, old: &View, new: &View) {

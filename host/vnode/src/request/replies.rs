@@ -29,6 +29,9 @@ pub struct Replies {
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
+    /// Commands that must go where an earlier write in `unstored` has gone, so that they see it.
+    #[doc(hidden)]
+    pub behind_unstored: Vec<Box<Request>>,
     /// Encoded requests that a strong range's primary sends to its followers.
     pub to_followers: Vec<(Exchange, Vec<u8>)>,
     /// Requests to followers that [only confirm](strong::Machine::only_confirms) the term.
@@ -217,20 +220,13 @@ pub struct Exchange {
     pub seq: u64,
 }
 
-/// The earlier command that a postponed command waits for. That command holds the token.
-#[derive(Debug)]
-pub(crate) struct Earlier {
-    pub(crate) token: Weak<()>,
-    /// Whether it is a write that the local store has refused, and that another replica runs.
-    pub(crate) is_unstored: bool,
-}
-
-/// Commands that were held back because they would have overtaken earlier commands.
+/// Commands that were held back because they would have overtaken earlier commands. Each has the
+/// token that its earlier command holds.
 #[derive(Debug, Default)]
-pub struct Postponed(Vec<(Box<Request>, Earlier)>);
+pub struct Postponed(Vec<(Box<Request>, Weak<()>)>);
 
 impl Postponed {
-    pub(crate) fn push(&mut self, request: Box<Request>, earlier: Earlier) {
+    pub(crate) fn push(&mut self, request: Box<Request>, earlier: Weak<()>) {
         self.0.push((request, earlier));
     }
 
@@ -249,19 +245,9 @@ impl Postponed {
     /// Removes and returns the commands that no longer wait for an earlier command, oldest first.
     /// They must be sent to their vnodes again.
     pub fn take_due(&mut self) -> Vec<Box<Request>> {
-        self.take(|_| true)
-    }
-
-    /// Like [`take_due`](Self::take_due), but only the commands that waited for a write in
-    /// [`Replies::unstored`]. The local replica may lack that write, so they must be coordinated
-    /// again, like new commands.
-    pub fn take_behind_unstored(&mut self) -> Vec<Box<Request>> {
-        self.take(|earlier| earlier.is_unstored)
-    }
-
-    fn take(&mut self, is_wanted: impl Fn(&Earlier) -> bool) -> Vec<Box<Request>> {
-        let is_due = |earlier: &Earlier| is_wanted(earlier) && earlier.token.strong_count() == 0;
-        let due = self.0.extract_if(.., |(_, earlier)| is_due(earlier));
+        let due = self
+            .0
+            .extract_if(.., |(_, earlier)| earlier.strong_count() == 0);
         let mut due: Vec<_> = due.map(|(request, _)| request).collect();
         due.sort_unstable_by_key(|request| request.rank());
         due
@@ -361,6 +347,7 @@ impl Replies {
             && self.written.is_empty()
             && self.looked.is_empty()
             && self.unstored.is_empty()
+            && self.behind_unstored.is_empty()
             && self.to_followers.is_empty()
             && self.confirmations.is_empty()
             && self.redirected.is_empty()

@@ -69,14 +69,6 @@ impl Layout {
         group.filter(|_| self.map.ring().size().contains(range))
     }
 
-    /// Whether this node confirms a range's term to its primary; see [`Group::confirms`]. No vnode
-    /// knows a later term than the current layout.
-    #[doc(hidden)]
-    pub fn confirms(&self, range: PartitionId, term: u64) -> bool {
-        let group = self.group(range);
-        group.is_some_and(|group| group.confirms(term, self.identity.started))
-    }
-
     /// Whether a range has lost its only copy, and its rows are being collected again.
     pub(crate) fn awaits_rows(&self, range: PartitionId) -> bool {
         self.group(range).is_some_and(Group::awaits_rows)
@@ -152,6 +144,14 @@ impl Coordination {
 
     pub(crate) fn is_restored(&self) -> bool {
         self.is_restored.load(Ordering::Relaxed)
+    }
+
+    /// No vnode knows a later term than the current layout, so the layout can answer for them.
+    pub(crate) fn confirms(&self, range: PartitionId, term: u64) -> bool {
+        self.layout.read().as_ref().is_some_and(|layout| {
+            let group = layout.group(range);
+            group.is_some_and(|group| group.confirms(term, layout.identity.started))
+        })
     }
 
     pub(crate) fn is_current(&self, layout: &Arc<Layout>) -> bool {

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use vnode_ring::service::{Mode, Settings};
-use vnode_ring::strong::{Answer, Position, Report};
+use vnode_ring::strong::{self, Answer, Position, Report};
 use vnode_ring::{Card, ClusterId, ClusterMap, HashId, NodeName, RingSize};
 use vnode_store::{Ahead, Batch, Commit, Dot, Page, RowKey, Scan, Stats, Store, StoreError, Visit};
 use vnode_wasm::{Engine, Guest, Limits, Values};
@@ -206,21 +206,23 @@ impl Fixture {
             .set_layout(Some(layout), &Arc::default());
         self.vnode
             .on_events([Event::Changed].into_iter(), &mut self.replies);
-        self.acknowledge(0);
+        // The follower reports its position, and then catches up.
+        self.acknowledge();
+        self.acknowledge();
     }
 
-    /// Answers for the disk, and for a follower whose log has `number` entries of the new term.
-    fn acknowledge(&mut self, number: u64) {
-        let term = if number == 0 { 1 } else { 2 };
-        let report = || {
-            Answer::Report(Report {
-                position: Some(Position { term, number }),
-                trusted: true,
-            })
-        };
+    /// Answers the pending requests to the disk and the follower.
+    fn acknowledge(&mut self) {
         let mut events = Vec::new();
-        for (to, _) in self.replies.to_followers.drain(..) {
-            events.push(Event::Answered(to.member, (to.term, to.seq), report()));
+        for (to, message) in self.replies.to_followers.drain(..) {
+            let answer = match strong::decode::<strong::Request>(&message).unwrap().body {
+                strong::Body::Probe => Answer::Report(Report {
+                    position: Some(Position { term: 1, number: 0 }),
+                    trusted: true,
+                }),
+                _ => Answer::Installed,
+            };
+            events.push(Event::Answered(to.member, (to.term, to.seq), answer));
         }
         self.replies.drain(|reply, _| match reply.to {
             ReplyTo::Primary(to) => events.push(Event::Answered(
@@ -307,8 +309,23 @@ async fn read_does_not_overtake_a_write_that_the_store_has_refused() {
     assert_eq!(fixture.answers(), ["*2:0:0"]);
     assert!(fixture.replies.postponed.take_due().is_empty());
     assert_eq!(fixture.replies.unstored.drain(..).count(), 1);
-    let due = fixture.replies.postponed.take_behind_unstored();
-    assert_eq!(Vec::from_iter(due.iter().map(|read| read.id)), [2]);
+    let behind = &fixture.replies.behind_unstored;
+    assert_eq!(Vec::from_iter(behind.iter().map(|read| read.id)), [2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_confirms_only_the_term_in_its_map_and_none_of_a_retired_service() {
+    let mut fixture = Fixture::new(Mode::Strong, 2);
+    let (service, range) = (
+        Arc::clone(fixture.vnode.service()),
+        fixture.vnode.runner.partition(),
+    );
+    let confirmed = || [1, 2, 3].map(|term| service.confirms(range, term));
+    assert_eq!(confirmed(), [false; 3]);
+    fixture.lead();
+    assert_eq!(confirmed(), [false, true, false]);
+    service.retire();
+    assert_eq!(confirmed(), [false; 3]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -320,7 +337,7 @@ async fn strong_turn_is_one_log_entry_and_is_answered_once_the_follower_has_it()
         1
     );
     assert_eq!(fixture.vnode.position(7).unwrap().unwrap().number, 1);
-    fixture.acknowledge(1);
+    fixture.acknowledge();
     assert_eq!(fixture.answers(), [":1", "*2:1:0", "-INSUFFICIENT"]);
 
     fixture.run(&["DEPOSIT a 1", "BALANCE a"]);

@@ -3,10 +3,14 @@
 //! The commands of a transaction also share their limits. Those of a *turn* stay independent: each
 //! must behave as if the earlier ones were already committed.
 
+use vnode_store::RowKey;
+
 use super::VnodeState;
 
 /// The size of the writes after which a turn takes no further command.
 const TURN_BYTES_MAX: usize = 256 * 1024;
+/// Stands for a new row when the store is asked for room.
+const NO_ROW: RowKey<'_> = RowKey { hash: 0, key: b"" };
 
 /// What the uncommitted commands have done that limits which command may follow them.
 #[derive(Default)]
@@ -62,7 +66,8 @@ impl VnodeState {
     /// Whether a command with the timestamp `now_ms` may join the uncommitted ones.
     ///
     /// Effects get their ids and times from the last command of their commit. An expired row must
-    /// be removed before the next command reads it, and only a committed row can be removed.
+    /// be removed before the next command reads it, and only a committed row can be removed. A
+    /// store that is nearly full must judge each command's writes separately.
     #[doc(hidden)]
     pub fn can_extend_turn(&self, now_ms: u64) -> bool {
         let turn = &self.uncommitted;
@@ -70,5 +75,10 @@ impl VnodeState {
             && !turn.saw_expired
             && turn.deadline_ms.is_none_or(|ms| now_ms < ms)
             && turn.earlier_bytes + self.written_bytes <= TURN_BYTES_MAX
+            && self
+                .replica()
+                .store()
+                .check_room(NO_ROW, TURN_BYTES_MAX)
+                .is_ok()
     }
 }

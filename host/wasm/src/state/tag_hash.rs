@@ -1,7 +1,7 @@
 //! Remembers the hash of the last tag. A command's rows nearly always share one tag, and SHA-1
 //! costs more than the lookup of a row.
 
-use vnode_ring::{is_private, private_hash};
+use vnode_ring::private_hash;
 
 use super::Placement;
 
@@ -26,14 +26,6 @@ impl TagHash {
         })
     }
 
-    /// Records a hash that the caller has already computed.
-    pub(super) fn learn(&mut self, placement: &Placement, key: &[u8], hash: u64) {
-        debug_assert_eq!(placement.hash_of(key), hash, "the hash is of another key");
-        if !is_private(key) {
-            self.remember(placement.hash.tag(key), hash);
-        }
-    }
-
     fn remember(&mut self, tag: &[u8], hash: u64) {
         if tag.len() <= TAG_BYTES_MAX {
             tag.clone_into(&mut self.tag);
@@ -52,18 +44,15 @@ mod tests {
     proptest! {
         #[test]
         fn remembered_hash_equals_the_computed_one_for_every_hash_function(
-            keys in prop::collection::vec(("[a{}]{0,4}", any::<(bool, bool)>()), 0..30),
+            keys in prop::collection::vec(("[a{}]{0,4}", any::<bool>()), 0..30),
         ) {
             for hash in [HashId::V1, HashId::EtfSha1, HashId::Single, HashId::Slots] {
                 let placement = Placement { service: "kv".into(), hash, n: 1 };
                 let mut last = TagHash::default();
-                for (key, (is_private, is_known)) in &keys {
+                for (key, is_private) in &keys {
                     let prefix = if *is_private { private_prefix(9) } else { Vec::new() };
                     let key = [&prefix, key.as_bytes()].concat();
-                    match is_known {
-                        true => last.learn(&placement, &key, placement.hash_of(&key)),
-                        false => prop_assert_eq!(last.of(&placement, &key), placement.hash_of(&key)),
-                    }
+                    prop_assert_eq!(last.of(&placement, &key), placement.hash_of(&key));
                 }
             }
         }
