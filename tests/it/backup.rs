@@ -88,7 +88,7 @@ fn fill(node: &Node, service: &str, (prefix, keys, value_bytes): (&str, u64, usi
 fn manifest(destination: &Path, id: &Value) -> Value {
     let file = destination.join(format!("backups/{}.manifest", id.as_str().unwrap()));
     let text = std::fs::read_to_string(file).unwrap();
-    serde_json::from_str(text.split_once('\n').unwrap().1).unwrap()
+    serde_json::from_str(text.lines().nth(1).unwrap()).unwrap()
 }
 
 /// Runs `work` while a background thread repeatedly calls `step` with the iteration number. `work`

@@ -161,6 +161,7 @@ impl Executor {
 
     /// Prepares a pass: does the periodic upkeep if it is due, and handles the messages from other
     /// threads. Adds those that bring a new connection to `arrivals`, since they need a task.
+    #[inline(never)] // `make costs` finds it by name.
     pub(crate) fn receive(&mut self, inbox: &Inbox, arrivals: &mut Vec<Message>) {
         let now = Instant::now();
         self.stalls.note(now);
@@ -213,6 +214,7 @@ impl Executor {
 
     /// Runs one pass: runs the scheduled vnodes, delivers replies, and flushes each connection at
     /// most once.
+    #[inline(never)] // `make costs` finds it by name.
     pub(crate) fn pass(&mut self) {
         let (dispatcher, now) = (&mut self.dispatcher, Instant::now());
         dispatcher.retry_returned();

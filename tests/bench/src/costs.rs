@@ -6,6 +6,8 @@ mod profile;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use tests::Reply;
+
 use self::baseline::{Baseline, Counts};
 use self::profile::Profile;
 use crate::Bench;
@@ -96,7 +98,7 @@ impl<'a> Counted<'a> {
         // Under valgrind, prctl reports the address of a vDSO that is not mapped.
         let wrapper = "strace -D -f -qq -o /dev/null --seccomp-bpf -e trace=prctl \
             -e inject=prctl:error=EINVAL valgrind -q --tool=callgrind --instr-atstart=no \
-            --fair-sched=yes --separate-threads=yes --collect-systime=yes --compress-strings=no \
+            --fair-sched=yes --separate-threads=yes --compress-strings=no \
             --dump-line=no --read-inline-info=no --vgdb-poll=500";
         let mut wrapper = Vec::from_iter(wrapper.split(' ').map(str::to_owned));
         wrapper.push(format!(
@@ -119,16 +121,25 @@ impl<'a> Counted<'a> {
         counted
     }
 
-    /// Writes the keys of a service, and returns the command's target.
+    /// Runs a command on every key, writing the key first if needed. Returns the command's target.
     fn prepare(&self, service: &str, command: &str) -> Target {
         if service == "kv" && self.nodes.len() > 1 && !self.bench.quick {
             std::thread::sleep(JOIN_SETTLES.saturating_sub(self.started.elapsed()));
         }
-        let target = |command| self.nodes.resp(&format!("{service}.{command}"));
-        if command == GET {
-            self.bench.load(16, KEYS).connections(1).fill(target(SET));
+        // While valgrind translates code for the first time, a node may seem down to the others.
+        let mut client = self.nodes[0].client();
+        let write = (command == GET).then_some(SET);
+        for template in write.into_iter().chain([command]) {
+            for key in 0..KEYS {
+                let line = format!("{service}.{template}")
+                    .replace("{key}", &format!("{key:012}"))
+                    .replace("{value}", &"v".repeat(100));
+                let succeeds = || (!matches!(client.run(&line), Reply::Error(_))).then_some(());
+                tests::eventually("a command to succeed under valgrind", succeeds);
+            }
         }
-        target(command)
+        self.nodes.cli(&["cluster", "wait"]);
+        self.nodes.resp(&format!("{service}.{command}"))
     }
 
     /// Counts one row in each round, and keeps the last round's profiles.

@@ -1,74 +1,93 @@
 //! Reads callgrind's profile of one thread, and separates its work from its waiting.
 
-use std::collections::BTreeMap;
+/// An executor's work happens below these functions. The rest of its time goes to polling and
+/// yielding, whose amount depends on timing.
+const WORK: [&str; 3] = [
+    PASS,
+    "vnode_runtime::executor::Executor::receive",
+    "tokio::runtime::task::raw::poll",
+];
+/// Only executors call this function.
+const PASS: &str = "vnode_runtime::executor::Executor::pass";
+const ALLOCATORS: [&str; 3] = [
+    "mi_malloc_aligned",
+    "mi_zalloc_aligned",
+    "mi_realloc_aligned",
+];
+/// Executors read their load from `/proc` through this function, at fixed intervals.
+const SAMPLING: [&str; 1] = ["std::fs::read_to_string::inner"];
+/// The system calls that read or write a socket or a table.
+const TRANSFERS: [&str; 5] = ["recv", "send", "writev", "pread", "preadv64v2"];
+const SOCKET_WRITES: [&str; 2] = ["send", "writev"];
 
-/// Instructions and system calls.
-type Cost = [u64; 2];
-
+/// The calls of a function from one place, with the costs of everything below them.
 #[derive(Debug, PartialEq)]
-struct Call {
-    caller: String,
+struct Calls {
     callee: String,
     count: u64,
-    inclusive: Cost,
+    instructions: u64,
 }
 
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Profile {
-    /// Each function's own cost.
-    functions: BTreeMap<String, Cost>,
-    calls: Vec<Call>,
-}
+pub(super) struct Profile(Vec<Calls>);
 
 impl Profile {
+    /// Parses a profile of instructions, whose names are not compressed.
     pub(super) fn parse(text: &str) -> Profile {
-        let mut profile = Profile::default();
-        let (mut function, mut callee, mut count) = ("", "", None);
-        for line in text.lines() {
-            let numbers =
-                |text: &str| Vec::from_iter(text.split(' ').map(|n| n.parse().unwrap_or(0)));
+        let (mut all, mut callee, mut lines) = (Vec::new(), "", text.lines());
+        // Trailing zeros are left out.
+        let field = |line: &str, nth| line.split(' ').nth(nth).map_or(Ok(0), str::parse);
+        while let Some(line) = lines.next() {
             match line.split_once('=') {
-                Some(("fn", name)) => function = name,
                 Some(("cfn", name)) => callee = name,
-                Some(("calls", counts)) => count = Some(numbers(counts)[0]),
-                // A position, and the counts without trailing zeros.
-                None if line.starts_with(|first| matches!(first, '0'..='9' | '+' | '-' | '*')) => {
-                    let cost = [1, 2].map(|at| numbers(line).get(at).copied().unwrap_or(0));
-                    if let Some(count) = count.take() {
-                        let (caller, callee) = (function.into(), callee.into());
-                        profile.calls.push(Call {
-                            caller,
-                            callee,
-                            count,
-                            inclusive: cost,
-                        });
-                    } else {
-                        let own = profile.functions.entry(function.into()).or_default();
-                        *own = [own[0] + cost[0], own[1] + cost[1]];
-                    }
+                Some(("calls", counts)) => {
+                    let costs = lines.next().expect("the costs of a call");
+                    all.push(Calls {
+                        callee: callee.into(),
+                        count: field(counts, 0).expect("a number of calls"),
+                        instructions: field(costs, 1).expect("a number of instructions"),
+                    });
                 }
                 _ => {}
             }
         }
-        profile
+        Profile(all)
     }
 
-    fn calls_of(&self, names: &[&str]) -> u64 {
-        self.calls
-            .iter()
-            .filter(|call| names.contains(&&*call.callee))
-            .map(|call| call.count)
-            .sum()
+    fn sum(&self, callees: &[&str], cost: impl Fn(&Calls) -> u64) -> u64 {
+        let is_wanted = |calls: &&Calls| callees.contains(&&*calls.callee);
+        self.0.iter().filter(is_wanted).map(cost).sum()
     }
 
+    /// The instructions, allocations, system calls and socket writes of all executors' work.
     pub(super) fn total(profiles: &[Profile]) -> [f64; 4] {
+        let count = |calls: &Calls| calls.count;
         let mut total = [0.0; 4];
-        for profile in profiles.iter().filter(|p| p.calls_of(&["sched_yield"]) > 0) {
-            total[0] += profile.functions.values().map(|cost| cost[0]).sum::<u64>() as f64;
-            total[1] += profile.calls_of(&["mi_malloc_aligned"]) as f64;
-            total[2] += profile.calls.iter().map(|c| c.inclusive[1]).sum::<u64>() as f64;
-            total[3] += profile.calls_of(&["send", "writev"]) as f64;
+        for executor in profiles.iter().filter(|one| one.sum(&[PASS], count) > 0) {
+            let instructions = |callees| executor.sum(callees, |calls| calls.instructions) as f64;
+            total[0] += instructions(&WORK) - instructions(&SAMPLING);
+            total[1] += executor.sum(&ALLOCATORS, count) as f64;
+            total[2] += executor.sum(&TRANSFERS, count) as f64;
+            total[3] += executor.sum(&SOCKET_WRITES, count) as f64;
         }
         total
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_work_of_executors_is_counted() {
+        let tasks = "cfn=tokio::runtime::task::raw::poll\ncalls=3 0\n0 700\n";
+        let executor = format!(
+            "events: Ir\nfn=drive\n0 55\ncfn={PASS}\ncalls=2 0\n0 1000\n\
+             cfn=sched_yield\ncalls=50 0\n0 250\n{tasks}\
+             fn={PASS}\ncfn=mi_malloc_aligned\ncalls=4 0\n0 80\ncfn=send\ncalls=1 0\n0 20\n\
+             cfn=recv\ncalls=2 0\n0 40\ncfn=std::fs::read_to_string::inner\ncalls=2 0\n0 90\n"
+        );
+        let profiles = [&executor, tasks].map(Profile::parse);
+        assert_eq!(Profile::total(&profiles), [1610.0, 4.0, 3.0, 1.0]);
     }
 }
