@@ -6,7 +6,7 @@ mod profile;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use tests::Reply;
+use tests::resp::Reply;
 
 use self::baseline::{Baseline, Counts};
 use self::profile::Profile;
