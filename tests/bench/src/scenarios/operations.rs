@@ -187,9 +187,11 @@ pub(super) fn production(bench: &Bench) {
         let rest = writes().during(|| sleep(bench.seconds));
         let create =
             || Process::start(&mut nodes.command(&["backup", "create", "backups"])).finish();
+        let meanwhile = writes().during(create);
         vec![
             ("p99 at rest, ms", rest.p99_ms),
-            ("p99 meanwhile, ms", writes().during(create).p99_ms),
+            ("p99 meanwhile, ms", meanwhile.p99_ms),
+            ("failed commands", rest.failed + meanwhile.failed),
         ]
     };
     bench.row("backup", backup).run_cold();
