@@ -125,10 +125,10 @@ pub enum Origin {
     /// A client sent the command, and the client can be blocked if the command has to wait.
     Waiter,
     /// The command runs a task that is stored under the command's own tag, so one commit applies
-    /// the writes and completes the task. The reply is a [`Receipt`].
+    /// the writes and completes the task. The reply is a `Receipt`.
     Task(TaskVersion),
     /// The command delivers a message. The [`Ticket`] deduplicates deliveries; without it the
-    /// command may run more than once. The reply is a [`Receipt`].
+    /// command may run more than once. The reply is a `Receipt`.
     Message(Option<Ticket>),
 }
 
@@ -136,8 +136,8 @@ pub enum Origin {
 ///
 /// If a watched key has changed, no command runs and the reply is nil. Otherwise the reply is an
 /// array with one element for each command: its error, or an array of the replies of its
-/// [calls](CommandSpec::calls). A command that fails has no effect, and the other commands still
-/// run.
+/// [calls](vnode_protocol::descriptor::CommandSpec::calls). A command that fails has no effect, and
+/// the other commands still run.
 #[derive(Clone, Debug, Default, Encode, Decode)]
 pub struct Transaction {
     /// The keys that must be unchanged, each with the watch version that [`Work::Watch`] returned

@@ -65,7 +65,9 @@ fn released_cluster(release: &Release, count: usize) -> Cluster {
         let number = cluster.add(&[]);
         cluster.join(number);
     }
-    cluster.commit();
+    if count > 1 {
+        cluster.commit();
+    }
     cluster.seated();
     cluster
 }

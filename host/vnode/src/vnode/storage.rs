@@ -239,7 +239,7 @@ impl Vnode {
     }
 
     /// Restores the earlier values of these keys, skipping each group in which a row has been
-    /// written again. Returns the restored rows, packed as in a [`Batch`](vnode_store::Batch).
+    /// written again. Returns the restored rows, packed as in a [`Batch`].
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
         let (is_strong, partition) = (self.service().is_strong(), self.runner.partition());
         if is_strong && !matches!(self.replication.admission(Mode::Strong), Admission::Run(_)) {

@@ -209,6 +209,8 @@ impl Fixture {
         // The follower reports its position, and then catches up.
         self.acknowledge();
         self.acknowledge();
+        // A new primary has stopped its guest.
+        assert!(self.vnode.try_start());
     }
 
     /// Answers the pending requests to the disk and the follower.
