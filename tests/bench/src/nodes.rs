@@ -139,9 +139,11 @@ impl Nodes {
         self.nodes.push(node);
         let is_new = |file: std::fs::DirEntry| !self.cache.join(file.file_name()).exists();
         if self.len() == 1 && cache.read_dir().expect("a cache").flatten().any(is_new) {
+            // A running node may still write to its cache, and the compiler's memory would count as
+            // the node's.
+            self.stop("TERM");
             tests::copy(&cache, &self.cache);
-            // The compiler's memory would count as the node's.
-            self.restart("TERM");
+            self.nodes.push(self.launch(0, &[]));
         }
     }
 
