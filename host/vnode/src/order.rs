@@ -30,7 +30,7 @@ const SWEEP_MIN: usize = 64;
 struct Lane {
     hash: u64,
     sender: Sender,
-    /// `None` for the lane of refused writes, which the commands of every quorum wait for.
+    /// `None` for the lane of refused writes, which the commands of every quorum follow.
     quorum: Option<u8>,
 }
 
