@@ -52,7 +52,7 @@ enum Effect {
     None,
     /// Writes a slice of the host's buffer, usually an argument of the command.
     Pass(Range<usize>),
-    /// Writes other bytes, which are kept in `written`.
+    /// Writes bytes that are not in the host's buffer. The range refers to `written`.
     Put(Range<usize>),
     Delete,
 }

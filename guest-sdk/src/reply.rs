@@ -31,7 +31,7 @@ pub enum Reply {
     Simple(Cow<'static, str>),
     /// A byte string.
     Bulk(Bytes),
-    /// Text with its format.
+    /// A verbatim string: text tagged with its format.
     Verbatim(Format, String),
     /// An error inside an aggregate. A command that fails as a whole returns `Err` instead.
     Error(Error),
@@ -103,7 +103,7 @@ impl Reply {
         Self::BigNumber(digits.into())
     }
 
-    /// An error as a member of an aggregate.
+    /// Creates an error reply, for use as an element of an array, map or set.
     pub fn error(error: impl Into<Error>) -> Self {
         Self::Error(error.into())
     }

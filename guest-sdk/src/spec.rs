@@ -38,7 +38,7 @@ pub enum Kind {
     Read,
     /// Runs once on the coordinating replica, which sends the writes to the other replicas.
     Write,
-    /// Runs on every replica; must be idempotent.
+    /// The command runs on every replica, and must be idempotent.
     Each,
     /// Runs through [`Vnode::coverage`](crate::Vnode::coverage) on a minimal set of vnodes that
     /// covers the ring; may not write.
@@ -65,7 +65,7 @@ pub struct Keys {
 /// How the replies from several partitions are combined into one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aggregate {
-    /// There is only one reply.
+    /// The command has a single reply, so nothing is combined.
     Single,
     /// The integer replies are summed.
     Sum,

@@ -174,7 +174,7 @@ pub trait Migrate: Vnode {
     /// rollout begins.
     fn older(to: u32, key: &[u8], value: &[u8]) -> Result<Vec<u8>, String> {
         let _ = (key, value);
-        Err(format!("this vnode cannot go back to schema {to}"))
+        Err(format!("this guest cannot downgrade values to schema {to}"))
     }
 }
 

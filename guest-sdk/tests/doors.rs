@@ -168,7 +168,10 @@ fn writes_from_a_read_command_or_to_a_key_with_another_tag_are_rejected() {
     vnode.call("RUN t a").unwrap();
     assert_eq!(vnode.value("{a}:twin"), Some(b"twin".to_vec()));
     let refused = vnode.call("LOOK p a").unwrap_err();
-    assert!(refused.message().contains("declared to read"), "{refused}");
+    assert!(
+        refused.message().contains("declared read-only"),
+        "{refused}"
+    );
     vnode.call(["RUN", "v", "k"]).unwrap();
     let far = vnode.call(["RUN", "t", "}"]).unwrap_err();
     assert!(far.message().contains("stored elsewhere"), "{far}");

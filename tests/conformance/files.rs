@@ -53,7 +53,7 @@ fn wasm_gc_components_compile_unless_guest_gc_is_turned_off() {
     let made = TempGuest::new(&wat::parse_str(text).expect("a component"));
     refused(&[made.path()], &["--guest-gc=false"], &["--guest-gc"]);
     // By default the component compiles, and is rejected for not being a guest.
-    refused(&[made.path()], &[], &["this host serves"]);
+    refused(&[made.path()], &[], &["this host supports"]);
 }
 
 #[test]

@@ -74,7 +74,7 @@ impl TempGuest {
         self.folder.path()
     }
 
-    /// The path as an argument.
+    /// The path as a command-line argument.
     pub(crate) fn arg(&self) -> &str {
         arg(&self.path)
     }

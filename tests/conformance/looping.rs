@@ -55,7 +55,7 @@ fn looping_guest_does_not_block_health_metrics_or_other_services() {
         });
         stop.store(true, Ordering::Relaxed);
     });
-    // The looping guest itself serves again once the loops stop.
+    // Once the looping commands stop, the guest that ran them must serve commands again.
     let mut client = node.client();
     for connection in 0..CONNECTIONS {
         assert_eq!(

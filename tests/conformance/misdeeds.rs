@@ -25,7 +25,8 @@ fn assert_still_serving(client: &mut Client, key: &str) {
     assert_eq!(client.run("PING"), Reply::Simple("PONG".into()));
 }
 
-/// Runs a misbehaving command. It must fail with this code and these words, and store nothing.
+/// Runs a misbehaving command. Asserts that it fails with the error `code`, that the message
+/// contains all `words`, and that nothing is stored.
 fn assert_fails_cleanly(client: &mut Client, call: &str, code: &str, words: &[&str]) {
     let key = call.split(' ').nth(1).unwrap_or_default();
     assert_eq!(client.run(&format!("HOSTILE.SET {key} kept")), Reply::ok());

@@ -5,8 +5,8 @@ use crate::guests::{beside_kv, liar};
 use tests::eventually;
 use tests::resp::{Client, Reply, line};
 
-/// Starts a node whose `liar` guest has the fault named by `promise`, and runs `ask`. Asserts that
-/// the `kv` service is unaffected.
+/// Starts a node whose `liar` guest has the fault named by `promise`, and calls `ask` with a client
+/// of that node. Asserts that the `kv` service is unaffected.
 fn with_liar(promise: &str, ask: impl FnOnce(&mut Client)) {
     let guest = liar(promise);
     let node = beside_kv(guest.path(), &["--coverage-timeout", "3s"]);

@@ -1,4 +1,4 @@
-//! Guests that fail before their first command.
+//! Tests with guests that fail before their first command.
 
 use crate::guests::{beside_kv, liar};
 use tests::resp::Reply;

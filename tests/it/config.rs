@@ -226,7 +226,7 @@ fn common_spellings_of_settings_are_accepted_and_typos_get_a_hint() {
     let node = Starter::three(&["--log", "warning", "--storage", "MEMORY"])
         .env("VNODE_SYNCH", "always")
         .env("VNODE_CONFIG", "")
-        // Rust does not parse this as an IP address, but the system resolves it without DNS.
+        // Rust does not parse `127.1` as an IP address, but the system resolves it without DNS.
         .env("VNODE_HTTP", "127.1:0")
         .start();
     let port = node.http.port();

@@ -20,7 +20,8 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Returns `None`, and marks the test as skipped, if the file system cannot be mounted.
+    /// Mounts a small file system. If that is not possible, marks the test as skipped and returns
+    /// `None`.
     fn mount() -> Option<SmallDisk> {
         let mount = tempfile::tempdir().unwrap();
         let script = "mount -t tmpfs -o size=20m none $0 && echo && exec cat";

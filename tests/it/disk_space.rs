@@ -1,4 +1,4 @@
-//! Disk space is reclaimed without further writes.
+//! Tests that disk space is reclaimed without further writes.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Timers, messages, HTTP requests, publishing and waiting, on real nodes.
+//! Tests of effects on real nodes: timers, messages, HTTP requests, publishing and blocking
+//! commands.
 
 mod clocks;
 mod faults;

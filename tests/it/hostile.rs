@@ -260,7 +260,7 @@ fn a_connection_closed_during_a_coverage_command_is_not_leaked() {
         let keys = r#"vnode_commands_total{service="kv",command="KEYS",outcome="ok"}"#;
         (node.metric(keys)? > 0.0).then_some(())
     });
-    // Closing a socket with unread data resets the connection.
+    // Dropping the client resets the connection, because its socket has unread data.
     drop(client);
     eventually("the connection count to drop to zero", || {
         (node.metric("vnode_resp_connections")? < 1.0).then_some(())

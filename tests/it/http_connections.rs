@@ -163,7 +163,8 @@ fn a_command_that_arrives_in_pieces_is_answered() {
         let request = connection.command(&["kv", "set", "k", value]);
         for piece in request.as_bytes().chunks(7) {
             connection.stream.get_mut().write_all(piece).unwrap();
-            // A round trip lets the node read the piece before the next one is sent.
+            // Make a round trip on another connection, so that the node has time to read this piece
+            // before the next one is sent.
             assert_eq!(other.call(&["kv", "exists", "other"]), 0);
         }
         assert_eq!(connection.value(), "OK");
@@ -172,7 +173,7 @@ fn a_command_that_arrives_in_pieces_is_answered() {
 }
 
 #[test]
-fn a_late_body_or_an_idle_client_times_out_after_a_command() {
+fn after_a_command_an_incomplete_request_body_or_an_idle_connection_times_out() {
     let flags = ["--storage", "memory", "--request-read-timeout", "300ms"];
     let node = Starter::three(&flags).start();
     for is_idle in [false, true] {
@@ -193,7 +194,7 @@ fn a_late_body_or_an_idle_client_times_out_after_a_command() {
 }
 
 #[test]
-fn each_request_on_a_connection_is_checked_on_its_own() {
+fn each_request_on_an_http_connection_is_authorized_separately() {
     let node = Node::in_memory();
     let mut connection = Connection::over(socket(&node));
     assert_eq!(connection.call(&["kv", "set", "k", "v"]), "OK");
@@ -263,7 +264,7 @@ fn a_drain_acknowledges_exactly_the_commands_that_it_applied() {
                 for nth in 0..u32::MAX {
                     let key = format!("{writer}-{nth}");
                     let request = connection.command(&["kv", "set", &key, "v"]);
-                    // The write fails if the node has closed the connection.
+                    // Ignore a write error, which occurs if the node has closed the connection.
                     drop(connection.stream.get_mut().write_all(request.as_bytes()));
                     match connection.response() {
                         Some((200, _)) => acknowledged.fetch_add(1, Ordering::Relaxed),

@@ -144,7 +144,8 @@ fn id_of(client: &mut Client) -> i64 {
 #[test]
 fn client_list_shows_and_client_kill_closes_other_connections() {
     let node = Node::in_memory();
-    // More clients than executors, so that some are served by another thread.
+    // Open more clients than there are executors, so that the clients are served by different
+    // threads.
     let mut clients: Vec<_> = (0..5).map(|_| node.client()).collect();
     let ids: Vec<_> = clients.iter_mut().map(id_of).collect();
     for (client, id) in clients.iter_mut().zip(&ids) {

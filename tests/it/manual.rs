@@ -81,7 +81,7 @@ fn paste(setup: &[&str], pages: &[&str]) {
 const INSTALL: &str = "export PATH=$PWD/target/release:$PATH";
 
 #[test]
-fn the_readme_works_when_pasted() {
+fn commands_in_the_readme_work_when_pasted_into_a_shell() {
     // Start the node that a reader of the README would start with `make run` in another terminal.
     let setup = [
         "target/debug/host --vnode kv --vnode ping --vnode counter > node.log 2>&1 &",
@@ -101,17 +101,17 @@ fn the_single_node_tutorial_works_when_pasted() {
 }
 
 #[test]
-fn the_cluster_tutorial_works_when_pasted() {
+fn the_commands_in_the_cluster_tutorial_work_when_pasted_into_a_shell() {
     paste(&[INSTALL], &["host/docs/tutorial/cluster.md"]);
 }
 
 #[test]
-fn the_strong_service_tutorial_works_when_pasted() {
+fn the_shell_commands_in_the_strong_service_tutorial_work() {
     paste(&[INSTALL], &["host/docs/tutorial/strong-service.md"]);
 }
 
 #[test]
-fn the_page_on_access_control_works_when_pasted() {
+fn commands_on_the_access_control_manual_page_work_when_pasted() {
     let setup = [
         INSTALL,
         "host --vnode kv --ring-size 8 > node.log 2>&1 &",
@@ -121,6 +121,6 @@ fn the_page_on_access_control_works_when_pasted() {
 }
 
 #[test]
-fn a_secured_cluster_is_restored_from_a_backup_as_the_manual_says() {
+fn the_manuals_commands_for_restoring_a_secured_cluster_from_a_backup_work() {
     paste(&[], &["host/docs/guides/production.md"]);
 }

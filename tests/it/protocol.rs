@@ -295,7 +295,7 @@ fn http_requests_to_the_resp_port_are_refused_and_their_body_is_not_run() {
         stream.write_all(request.as_bytes()).unwrap();
         let mut said = String::new();
         stream.read_to_string(&mut said).unwrap();
-        assert!(said.ends_with("HTTP has one of its own\r\n"), "{said}");
+        assert!(said.ends_with("to the HTTP port\r\n"), "{said}");
     }
     assert_eq!(node.client().run("EXISTS hacked"), 0.into());
 }

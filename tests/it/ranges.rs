@@ -139,7 +139,7 @@ fn range_metrics_count_calls_rows_and_skipped_tombstones() {
     let node = Node::in_memory();
     deploy(&node);
     let mut client = node.client();
-    // A strong service keeps no tombstones.
+    // The strong service examines fewer rows, because it keeps no tombstones.
     for (mode, examined) in [("causal", 15.0), ("strong", 5.0)] {
         assert_eq!(totals(&node, mode, "read"), [Some(0.0); 3]);
         fill(&mut client, mode, 100);

@@ -1,4 +1,4 @@
-//! The `redis` guest on real nodes.
+//! Tests the `redis` guest on real nodes.
 
 mod differential;
 mod import;

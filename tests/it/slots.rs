@@ -1,4 +1,4 @@
-//! A ring with hash slots reports each key's node to Redis Cluster clients.
+//! Tests that a ring with hash slots reports each key's node to Redis Cluster clients.
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -253,7 +253,7 @@ fn a_node_starts_with_only_a_guest_and_defaults() {
 }
 
 #[test]
-fn the_banner_names_the_node_its_guests_and_its_addresses() {
+fn the_startup_banner_lists_the_node_name_guests_and_addresses() {
     let node = Starter::three(&["--ring-size", "16"]).start();
     let banner = &node.banner;
     let labels: Vec<_> = banner

@@ -180,7 +180,7 @@ fn large_replies_reach_a_tls_client_and_the_connection_closes_cleanly() {
     let value: String = (0..100_000).map(|n| format!("{n},")).collect();
     client.send(&resp::encode(&["SET", "k", &value]));
     assert_eq!(client.reply(), Reply::ok());
-    // The replies exceed the socket buffers.
+    // Request more reply data than the socket buffers hold.
     client.send(&resp::line("GET k").repeat(40));
     for _ in 0..40 {
         assert!(client.reply().text() == value);

@@ -1,4 +1,4 @@
-//! The Redis command-line tools work against a node.
+//! Tests that the Redis command-line tools work against a node.
 
 use std::process::Command;
 

@@ -20,7 +20,7 @@ fn lines(text: &str) -> Vec<&str> {
 fn rc_example_tutorial_pings_until_each_of_three_nodes_has_answered() {
     let mut cluster = Cluster::apart(1, &["--storage", "memory"]);
     let first = cluster.node(1).http.to_string();
-    // The tutorial's `join` commits automatically.
+    // Use `--auto-commit`, because a `join` in the tutorial is committed automatically.
     for number in 2..=3 {
         assert_eq!(cluster.add(&["--join", &first, "--auto-commit"]), number);
         cluster.agree();
@@ -167,7 +167,7 @@ fn rc_example_tutorial_lists_and_clears_the_keys_and_values_of_all_vnodes() {
     assert_eq!(second.run("VALUES"), nothing);
 }
 
-/// One copy of each key, as in the tutorial.
+/// Flags that keep one replica of each key, as the tutorial does.
 const SINGLE: &[&str] = &["--n", "1", "--sync", "always"];
 
 #[test]
@@ -178,7 +178,7 @@ fn rc_example_tutorial_finds_a_key_on_another_node_after_its_owner_leaves() {
     let owner = holder(&mut client, &["k1"]);
     let number = (1..=3).find(|number| cluster.node(*number).name == owner);
     let number = number.expect("a node of the cluster");
-    // In the tutorial: `riak_core:leave()`.
+    // This step corresponds to `riak_core:leave()` in the tutorial.
     cluster.node(number).must(&["cluster", "leave"]);
     cluster.commit_on(number);
     assert!(cluster.take(number).ended().status.success());

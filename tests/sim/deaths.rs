@@ -22,9 +22,9 @@ use crate::{board, disk};
 pub(crate) enum Victim {
     /// The node that reached the failpoint.
     Here,
-    /// The named node, whichever node reached the failpoint.
+    /// The named node, regardless of which node reached the failpoint.
     Node(&'static str),
-    /// The claimant, whichever node reached the failpoint.
+    /// Crash the claimant, regardless of which node reached the failpoint.
     Claimant,
 }
 

@@ -44,7 +44,7 @@ struct Place {
     name: &'static str,
     /// The role of the node that reaches the failpoint.
     of: Role,
-    /// The maximum number of times that nodes reach the failpoint without triggering it.
+    /// The maximum number of times that nodes may pass the failpoint before it triggers.
     passes: u64,
 }
 
@@ -113,7 +113,7 @@ fn seeds(place: &Place, dies: Role) -> Vec<u64> {
     known.chain(fresh).collect()
 }
 
-/// The change that the cluster undergoes.
+/// The membership change or resize that a test case applies to the cluster.
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Join(&'static str),
@@ -129,9 +129,9 @@ struct Case {
 }
 
 impl Case {
-    /// Picks the cluster change for this case. If the node to crash is not the one that reaches the
-    /// failpoint, only one node may have its role. A join has only one receiver, so it is used to
-    /// crash the receiver. A leave has only one sender, so it is used to crash the sender.
+    /// Picks the cluster change for this case. If the node to crash is not the node that reaches
+    /// the failpoint, its role must identify it uniquely. A join has only one receiver, so it is
+    /// used to crash the receiver. A leave has only one sender, so it is used to crash the sender.
     fn change(&self, dice: &mut Dice) -> Change {
         let joins = match (self.place.of, self.dies) {
             (Role::Member, _) => {

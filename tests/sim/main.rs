@@ -40,7 +40,7 @@ fn init() {
     vnode_cluster::simulation::enter();
     if let Ok(filter) = std::env::var("SIM_LOG") {
         let log = tracing_subscriber::fmt().with_env_filter(filter);
-        // Another test in this process may already have installed the subscriber.
+        // Ignore the error: another test in this process may already have installed the subscriber.
         drop(log.with_timer(SimulatedTime).with_ansi(false).try_init());
     }
 }

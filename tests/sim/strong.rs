@@ -188,7 +188,8 @@ fn run(seed: u64, served: &Served, is_strong: bool) -> Serial {
     let verdict = calls.check();
     println!("seed {seed}: {verdict}");
     if is_strong {
-        // Check before the world is dropped, so that a failure prints its trace.
+        // Check the verdict before `world` is dropped, so that a failure prints the simulation's
+        // trace.
         verdict.require();
     }
     verdict

@@ -53,7 +53,7 @@ pub(crate) struct World {
     cuts: BTreeMap<(&'static str, &'static str), State>,
     /// Nodes that crashed at a failpoint and have not been restarted.
     pub(crate) died: Vec<&'static str>,
-    /// Holds the nodes' directories with their cluster state.
+    /// The parent of the directories in which the nodes store their cluster state.
     directory: TempDir,
 }
 

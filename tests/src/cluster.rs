@@ -243,7 +243,7 @@ impl Cluster {
 
     /// The number of injected failures that remain at a node's failpoint.
     pub fn failures_left(&self, number: usize, place: &str) -> usize {
-        // The file is empty while the node rewrites it.
+        // Retry the read, because the file is empty while the node rewrites it.
         eventually("a count", || {
             let text = std::fs::read_to_string(self.failpoint_dir(number).join(place));
             text.expect("a file").trim().parse().ok()

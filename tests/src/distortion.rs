@@ -14,7 +14,7 @@ const EVICT_AT: u64 = 24;
 const BLOCK_AT: u64 = 32;
 const BLOCKED_AT: u64 = 40;
 
-/// The compiled preload library, and one control file per node.
+/// A directory with the compiled preload library and one control file per node.
 #[derive(Clone)]
 pub struct Distortion(PathBuf);
 
@@ -52,7 +52,7 @@ impl Distortion {
         self.write(number, DELAY_AT, ms);
     }
 
-    /// How many syncs of a node have been delayed.
+    /// The number of disk syncs that have been delayed on node `number`.
     pub fn delayed_syncs(&self, number: usize) -> i64 {
         self.read(number, DELAYED_AT)
     }
@@ -68,7 +68,7 @@ impl Distortion {
         self.write(number, BLOCK_AT, is_blocked.into());
     }
 
-    /// How many reads of a node have been blocked.
+    /// The number of disk reads that have been blocked on node `number`.
     pub fn blocked_reads(&self, number: usize) -> i64 {
         self.read(number, BLOCKED_AT)
     }

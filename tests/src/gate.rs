@@ -9,7 +9,7 @@ use crate::eventually;
 /// A proxy that forwards connections to a server. It blocks each occurrence of one chosen command
 /// until the test allows it.
 pub struct Gate {
-    /// Where clients connect.
+    /// The address that clients connect to.
     pub address: SocketAddr,
     shared: Arc<Shared>,
 }

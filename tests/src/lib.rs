@@ -153,7 +153,7 @@ pub fn finish(command: &mut Command) -> Output {
         let output = child
             .wait_with_output()
             .expect("the program's output is read");
-        // The send may fail if the receiver is gone after a timeout.
+        // Ignore a send error: the receiver may have been dropped after a timeout.
         let _ = done.send(());
         output
     });

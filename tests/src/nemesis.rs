@@ -43,7 +43,7 @@ pub enum Fault {
     CutOneWay {
         /// The node whose messages are dropped.
         from: u32,
-        /// The node that does not receive them.
+        /// The node to which the dropped messages are addressed.
         to: u32,
     },
     /// Restores the traffic between two nodes in both directions.
@@ -82,7 +82,7 @@ impl Display for Fault {
 pub enum Trouble {
     /// A node is killed, and started again.
     Kill,
-    /// A node is paused, and resumed.
+    /// A node is paused and later resumed.
     Pause,
     /// The link between two nodes fails. Both can still reach every other node.
     Cut,
@@ -91,7 +91,7 @@ pub enum Trouble {
     /// A network partition separates a minority of the nodes from the rest. In half of the cases,
     /// the failed links recover one at a time.
     Split,
-    /// A clock is stepped, and later stepped back.
+    /// A node's clock jumps, and the jump is later undone.
     ClockStep,
 }
 
@@ -107,7 +107,7 @@ impl Trouble {
     ];
 }
 
-/// The limits of a schedule.
+/// The constraints for generating a fault schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The number of nodes. Link failures need at least two nodes, and network partitions at least

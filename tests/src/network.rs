@@ -18,7 +18,8 @@ use crate::tool;
 /// The number of 16-address subnets in 198.18.0.0/15, which is reserved for network tests.
 const SLOTS: u32 = 8192;
 const FIRST: u32 = 0xc612_0000;
-/// The maximum number of nodes in one subnet. The test process uses the address after theirs.
+/// The maximum number of nodes in one subnet. The test process uses the first address after the
+/// nodes' addresses.
 const PLACES: u32 = 13;
 /// A MAC address that no interface has.
 const NOWHERE: &str = "02:00:00:00:00:00";

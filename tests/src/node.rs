@@ -241,7 +241,7 @@ fn read_output(
         let mut line = String::new();
         while !line.starts_with("ready") {
             line.clear();
-            // The receiver is gone if the test timed out.
+            // The send fails if the test has timed out and dropped the receiver.
             if output.read_line(&mut line).expect("the banner is text") == 0
                 || lines.send(line.clone()).is_err()
             {
@@ -268,7 +268,7 @@ struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process may already have exited.
+        // Ignore errors, because the process may already have exited.
         drop(self.0.kill());
         drop(self.0.wait());
     }

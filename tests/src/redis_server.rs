@@ -71,7 +71,7 @@ impl RedisServer {
 
 impl Drop for RedisServer {
     fn drop(&mut self) {
-        // The process may already have exited.
+        // Ignore errors, because the process may already have exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }

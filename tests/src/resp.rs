@@ -8,11 +8,11 @@ use std::net::TcpStream;
 pub enum Protocol {
     /// The default for a new connection.
     Resp2,
-    /// After `HELLO 3`.
+    /// The protocol after `HELLO 3`.
     Resp3,
 }
 
-/// A reply.
+/// A RESP reply.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// A simple string (`+`).
@@ -40,12 +40,12 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// `+OK`
+    /// The simple string reply `+OK`.
     pub fn ok() -> Reply {
         Reply::Simple("OK".into())
     }
 
-    /// The members of an array.
+    /// The elements of an array or set reply.
     pub fn items(self) -> Vec<Reply> {
         match self {
             Reply::Array(items) | Reply::Set(items) => items,
@@ -142,7 +142,7 @@ impl Client {
         }
     }
 
-    /// Changes the protocol.
+    /// Switches the connection to RESP2 or RESP3, using `HELLO`.
     pub fn switch(&mut self, protocol: Protocol) {
         let number = match protocol {
             Protocol::Resp2 => "2",

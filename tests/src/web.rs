@@ -33,7 +33,7 @@ pub(crate) fn request(address: SocketAddr, method: &str, path: &str, body: Optio
     let sent = match body {
         None => agent.run(request.body(()).expect("a request")),
         Some(body) => {
-            // `curl -d` sends this content type for every body.
+            // Use the same content type that `curl -d` sends for every body.
             let request = request.header("content-type", "application/x-www-form-urlencoded");
             agent.run(request.body(body.to_owned()).expect("a request"))
         }

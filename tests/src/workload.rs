@@ -40,7 +40,7 @@ pub enum Kind {
 /// The parameters of a workload. All clients of a run share them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The kind of all keys.
+    /// The kind of every key in this workload.
     pub kind: Kind,
     /// The prefix of all keys; a number follows it.
     pub prefix: String,

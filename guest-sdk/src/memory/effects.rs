@@ -26,7 +26,7 @@ pub(crate) fn effect(effect: Effect) -> Result<()> {
         let owner = memory
             .owner
             .as_ref()
-            .ok_or("only a command with a key can do this")?;
+            .ok_or("only a command with a key can create timers, messages or other effects")?;
         owner.check(&effect)?;
         if memory.effects.len() >= EFFECTS_MAX {
             let why = format!("a command has at most {EFFECTS_MAX} effects");

@@ -243,7 +243,7 @@ impl Memory {
     fn check_writable(&self) -> Result<()> {
         match self.access.writes {
             true => Ok(()),
-            false => Err("this command is declared to read, so it may not write".into()),
+            false => Err("this command is declared read-only, so it may not write".into()),
         }
     }
 
@@ -256,7 +256,10 @@ impl Memory {
         if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
             return Err(Error::new(
                 "TOOBIG",
-                format!("a key may have {KEY_BYTES_MAX} bytes and a value {VALUE_BYTES_MAX}"),
+                format!(
+                    "keys are limited to {KEY_BYTES_MAX} bytes, and values to \
+                         {VALUE_BYTES_MAX} bytes"
+                ),
             ));
         }
         self.check_writable()?;

@@ -28,7 +28,7 @@ pub(super) struct Object {
 struct Version {
     dot: Dot,
     stamp: u64,
-    /// `None` is a tombstone.
+    /// The value, or `None` for a tombstone.
     value: Option<Vec<u8>>,
     deadline_ms: Option<u64>,
 }

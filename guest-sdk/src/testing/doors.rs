@@ -137,7 +137,7 @@ fn short(number: usize) -> [u8; 2] {
     u16::try_from(number).unwrap_or(u16::MAX).to_le_bytes()
 }
 
-/// Decodes the remaining input. Every method returns `None` if the input is malformed.
+/// A decoder that holds the remaining input. Every method returns `None` if the input is malformed.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

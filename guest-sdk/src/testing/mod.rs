@@ -291,7 +291,7 @@ impl<T: Vnode> TestVnode<T> {
             Aggregate::AllOk | Aggregate::Single => items
                 .into_iter()
                 .next()
-                .ok_or_else(|| "no page has a reply".into()),
+                .ok_or_else(|| "the coverage command returned no reply on any page".into()),
         }
     }
 

@@ -5,7 +5,8 @@ mod tally;
 use guest_sdk::prelude::*;
 use tally::Tally;
 
-/// The vnode. It records increments under its own actor id, so no other replica overwrites them.
+/// The counter service's vnode. It records increments under its own actor id, so no other replica
+/// overwrites them.
 #[derive(Default)]
 pub struct Counter {
     actor: u64,

@@ -11,7 +11,8 @@ fn key_expires_at_its_deadline_in_both_the_batch_and_typed_interfaces() -> Resul
     let (ok, int) = (Reply::ok, Reply::int);
     for door in [Door::Batch, Door::Typed] {
         let mut kv = TestVnode::<Kv>::new().through(door);
-        // Each row has the milliseconds to wait first, a command, and its expected reply.
+        // Columns: the milliseconds to wait before the command, the command, and its expected
+        // reply.
         for (wait, line, reply) in [
             (0, "SET a 1 EX 10", ok()),
             (400, "TTL a", int(10)),

@@ -24,7 +24,7 @@ impl Vnode for Limiter {
 
 guest_sdk::commands! {
     impl Limiter {
-        /// Admit a request, and get how many more the window allows
+        /// Admit a request, and return how many more requests the window allows
         #[write]
         fn take(
             &mut self,

@@ -37,7 +37,7 @@ pub(crate) fn or_all(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }
 
-/// The absolute value, saturated: `usize` has 32 bits in WebAssembly.
+/// The absolute value of `number`. It saturates, because `usize` has only 32 bits in WebAssembly.
 pub(crate) fn magnitude(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }

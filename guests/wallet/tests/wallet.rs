@@ -34,7 +34,7 @@ fn rejected_transfer_leaves_the_wallets_balances_and_statement_unchanged() -> Re
 }
 
 #[test]
-fn transfer_is_delivered_only_with_a_sufficient_balance() -> Result<()> {
+fn wallet_transfer_is_delivered_only_if_the_balance_is_sufficient() -> Result<()> {
     let mut wallet = TestVnode::<Wallet>::new();
     wallet.call("DEPOSIT ann 10")?;
     wallet.call("TRANSFER ann 11 bob").unwrap_err();

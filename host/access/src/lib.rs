@@ -103,7 +103,7 @@ impl AccessControl {
             Some(caller) => !caller.is_current(users),
             None => !users.is_empty(),
         };
-        // `self` holds the sender, so this cannot fail.
+        // Ignore the result: waiting cannot fail, because `self` holds the channel's sender.
         drop(self.watch().wait_for(is_revoked).await);
     }
 

@@ -25,7 +25,7 @@ pub enum LoginError {
     /// The client has failed to log in too often, so its credentials were not checked.
     #[error("too many failed logins; retry in {seconds} s")]
     Throttled {
-        /// Seconds until the next attempt will be checked.
+        /// Seconds until another login attempt is allowed.
         seconds: u64,
     },
 }

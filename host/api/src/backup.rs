@@ -160,7 +160,7 @@ pub enum LeaseStep {
         /// The service that receives the rows.
         service: String,
     },
-    /// Extends the lease, if it has not ended.
+    /// Extends the lease, unless it has already ended.
     Renew,
     /// Ends the lease. An unfinished restore is abandoned.
     End,
@@ -174,7 +174,8 @@ pub enum LeaseStep {
 pub struct RestoreQuery {
     /// Leave the timers, messages and HTTP requests of the restored services paused.
     pub pause_effects: bool,
-    /// Leave those of these services paused. The names are separated by commas.
+    /// The services whose timers, messages and HTTP requests stay paused, as a comma-separated list
+    /// of names.
     pub paused: String,
 }
 

@@ -66,7 +66,7 @@ pub struct CommandRequest {
 pub struct CommandReply {
     /// The reply. Bytes that are not UTF-8 appear as `{"base64": "…"}`.
     pub value: Value,
-    /// With `trace`: what each vnode did.
+    /// The steps that each vnode performed. Present only if the request set `trace`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub replicas: Option<Vec<TraceStep>>,
@@ -103,7 +103,7 @@ pub enum StreamLine {
         /// The items.
         #[schema(value_type = Vec<Value>)]
         items: Value,
-        /// The version of the guest that produced them.
+        /// The version of the guest that produced the items.
         version: String,
     },
     /// A failure; the reply is incomplete.
@@ -117,8 +117,8 @@ pub enum StreamLine {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct CommandError {
-    /// The first word of the error.
+    /// The error code, which is the first word of the error.
     pub code: String,
-    /// The rest of the error.
+    /// The error message that follows the code.
     pub message: String,
 }

@@ -71,7 +71,7 @@ pub struct HealthProblem {
     #[schema(required = true, nullable = false)]
     #[schema(format = DateTime)]
     pub since: Option<String>,
-    /// What to do about it.
+    /// Advice on how to fix the problem.
     #[schema(required = true, nullable = false)]
     pub hint: Option<String>,
 }
@@ -217,7 +217,7 @@ pub struct Event {
     pub at: String,
     /// What the event is about.
     pub kind: EventKind,
-    /// What happened.
+    /// A description of the event.
     pub text: String,
     /// The node concerned, if any.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -46,7 +46,7 @@ pub struct LogEntry {
     pub partition: Option<u16>,
     /// `error`, `warn`, `info`, `debug` or `trace`.
     pub level: String,
-    /// `log` or `trap`.
+    /// The kind of entry: `log` or `trap`.
     pub kind: String,
     /// The text of the entry. A trap has an additional line for each stack frame.
     pub message: String,

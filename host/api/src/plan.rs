@@ -16,7 +16,7 @@ pub struct Plan {
     pub epoch: u64,
     /// The staged changes.
     pub changes: Vec<Change>,
-    /// What an operator should know before committing.
+    /// Warnings for the operator to read before committing the plan.
     pub warnings: Vec<String>,
     /// The state of each member before and after the plan.
     pub members: Vec<PlannedMember>,

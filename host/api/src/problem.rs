@@ -10,7 +10,7 @@ pub const MEDIA_TYPE: &str = "application/problem+json";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Problem {
-    /// Always `about:blank`.
+    /// The problem type, which is always `about:blank`.
     pub r#type: String,
     /// The reason phrase of the status code.
     pub title: String,

@@ -115,7 +115,7 @@ pub struct Replica {
     pub partition: u16,
     /// The node that serves the partition.
     pub node: String,
-    /// Whether that node owns the partition.
+    /// Whether the serving node is the partition's owner or a fallback.
     pub kind: ReplicaKind,
     /// For a fallback: the owner that it stands in for.
     pub instead_of: Option<String>,

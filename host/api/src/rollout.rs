@@ -76,7 +76,7 @@ pub struct Writes {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum Key {
-    /// A key that is UTF-8.
+    /// A key that is valid UTF-8.
     Text(String),
     /// A key that is not valid UTF-8.
     Binary(Binary),
@@ -157,7 +157,8 @@ pub struct RolloutPlan {
     pub warnings: Vec<String>,
     /// Whether the new version migrates stored values.
     pub migrates: bool,
-    /// Whether the old version will check every command of the new one.
+    /// Whether the rollout will be guarded: each command runs in both versions, and the results are
+    /// compared.
     pub guarded: bool,
 }
 
@@ -232,7 +233,7 @@ pub struct Rollout {
     /// The step number of the rollout. It increases whenever the nodes have new work to do for the
     /// rollout.
     pub step: u32,
-    /// The number of partitions that have been told to run the new version.
+    /// The number of partitions that are assigned the new version.
     pub moved: usize,
     /// The number of partitions of the ring.
     pub partitions: u16,

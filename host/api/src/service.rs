@@ -209,7 +209,7 @@ pub struct RemoveQuery {
 pub struct Removed {
     /// The name of the service.
     pub name: String,
-    /// Whether its rows are deleted.
+    /// Whether the service's rows are deleted.
     pub purged: bool,
 }
 
@@ -373,11 +373,11 @@ pub struct Versions {
     /// The version that the last finalized rollout installed, or the service's first version if no
     /// rollout has been finalized.
     pub current: Release,
-    /// Earlier versions.
+    /// The guest versions that the service ran earlier.
     pub past: Vec<Release>,
     /// The number of partitions that run each version.
     pub running: BTreeMap<String, usize>,
-    /// The version of each partition, in ring order.
+    /// The guest version that each partition runs, in ring order.
     pub partitions: Vec<String>,
     /// The current or last rollout. Its `gate` field is not filled in here.
     pub rollout: Option<Rollout>,

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_count_of_one_is_singular() {
+    fn count_uses_the_singular_noun_only_for_one() {
         assert_eq!(
             [0, 1, 11].map(|n| count(n, "row")),
             ["0 rows", "1 row", "11 rows"]

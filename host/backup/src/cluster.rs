@@ -62,7 +62,9 @@ pub trait Cluster: Sync {
     ) -> Result<(), ClusterError> {
         match paused.is_empty() {
             true => self.finish_restore(request),
-            false => Err("this client cannot keep the backup's effects paused".into()),
+            false => {
+                Err("this client does not support restoring a backup with paused effects".into())
+            }
         }
     }
 }

@@ -47,7 +47,7 @@ pub enum Error {
     Refused {
         /// What blocks the operation.
         why: String,
-        /// How to proceed.
+        /// Advice on what the operator should do next.
         next: &'static str,
     },
     /// A node's response could not be decoded.

@@ -30,7 +30,7 @@ const LEVEL_3_VERSION: u8 = 2;
 /// Size limit for a chunk's content, large enough for a full segment plus one row of the maximum
 /// size.
 pub const CHUNK_BYTES_MAX: usize = OBJECT_BYTES_MAX + 8 * 1024 * 1024;
-/// The limit on a manifest, which is enough for about a terabyte of rows.
+/// The maximum size of a manifest, which is enough for about a terabyte of rows.
 pub const MANIFEST_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// The maximum number of chunks in one segment.
 pub const CHAIN_MAX: usize = 8;
@@ -43,12 +43,15 @@ const ZSTD_LEVEL: i32 = 1;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
     /// The data has an unsupported format version.
-    #[error("its format is {0}, and this host reads up to {LEVEL_3_VERSION}; use a newer host")]
+    #[error(
+        "its format version is {0}, but this host reads only up to version {LEVEL_3_VERSION}; \
+             use a newer host"
+    )]
     Version(u8),
     /// The checksum does not match.
     #[error("its checksum does not match")]
     Checksum,
-    /// The data is invalid in another way.
+    /// The data is malformed. Contains the reason.
     #[error("{0}")]
     Malformed(String),
 }
@@ -78,7 +81,7 @@ pub struct Manifest {
     pub services: Vec<ServiceBackup>,
 }
 
-/// What a manifest of version 2 has besides the [`Manifest`].
+/// The fields that a version 2 manifest has in addition to those of [`Manifest`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Additions {
@@ -235,7 +238,7 @@ pub fn decode_chunk(file: &[u8], chunk: &Chunk) -> Result<Vec<u8>, FormatError> 
     let packed = match file.strip_prefix(CHUNK_MAGIC).and_then(<[u8]>::split_first) {
         Some((&VERSION, packed)) => packed,
         Some((&other, _)) => return Err(FormatError::Version(other)),
-        None => return Err(malformed("it is not a chunk")),
+        None => return Err(malformed("the file has no valid chunk header")),
     };
     let mut content = Vec::new();
     let decoder = zstd::stream::read::Decoder::with_buffer(packed).map_err(malformed)?;
@@ -268,7 +271,7 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
     }
     match changes.is_whole() {
         true => Ok(rows),
-        false => Err(malformed("its last row is cut short")),
+        false => Err(malformed("its last row is truncated")),
     }
 }
 
@@ -305,6 +308,6 @@ impl<'a> Page<'a> {
                 rows,
             })
         });
-        page.ok_or_else(|| malformed("a page is cut short"))
+        page.ok_or_else(|| malformed("a page of rows is truncated"))
     }
 }

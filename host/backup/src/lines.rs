@@ -26,7 +26,7 @@ pub struct Header {
 /// One decoded line of an export.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// The first line.
+    /// The header, which is the first line of an export.
     Header(Header),
     /// A row: its key and its encoded object.
     Row(Vec<u8>, Vec<u8>),

@@ -89,8 +89,8 @@ fn load(
     Ok(())
 }
 
-/// Reads what feature level 3 has added to the manifest. Fails if the backup needs that level and
-/// the cluster lacks it.
+/// Reads the manifest fields that were added at feature level 3. Fails if the backup needs that
+/// level and the cluster has not reached it.
 fn read_additions(
     cluster: &dyn Cluster,
     repository: &Repository,

@@ -204,7 +204,8 @@ mod tests {
         for generation in 0..16 {
             match generation {
                 0 | 1 => {}
-                // Remove a whole segment, then grow one beyond its limit.
+                // Generation 12 removes a whole segment, and generation 13 grows a segment beyond
+                // its size limit.
                 12 => rows.retain(|hash, _| !(90_000..220_000).contains(hash)),
                 13 => rows.extend((1..3000).map(|hash| (hash, 1))),
                 14 => rows.clear(),

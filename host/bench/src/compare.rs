@@ -26,9 +26,9 @@ pub struct Comparison {
 pub struct Difference {
     /// Name of the setting or property.
     pub what: String,
-    /// Its value in the first report.
+    /// The value of the setting or property in the first report.
     pub a: String,
-    /// Its value in the second report.
+    /// The value of the setting or property in the second report.
     pub b: String,
 }
 
@@ -46,9 +46,9 @@ pub struct Pair {
 pub struct Figure {
     /// Name with its unit, such as `p99_microseconds`.
     pub name: &'static str,
-    /// Its value in the first report.
+    /// The metric's value in the first report.
     pub a: f64,
-    /// Its value in the second report.
+    /// The value in the second report.
     pub b: f64,
     /// `b / a`, or `None` if `a` is 0.
     pub ratio: Option<f64>,
@@ -113,7 +113,7 @@ fn figures(a: &Operation, b: &Operation) -> Vec<Figure> {
         Figure::new("rate_per_second", a.rate_per_second, b.rate_per_second),
         Figure::new("failed", a.failed as f64, b.failed as f64),
     ];
-    // An operation that never succeeded has no latency.
+    // Omit the latency figures if the operation never succeeded in one of the runs.
     if a.successful == 0 || b.successful == 0 {
         return figures;
     }
@@ -154,7 +154,7 @@ fn conditions(report: &Report) -> BTreeMap<String, String> {
         ("machine", serde_json::to_value(&report.machine)),
         ("settings", serde_json::to_value(&report.settings)),
     ] {
-        // Serializing these plain structs cannot fail.
+        // Ignore serialization errors, which cannot occur for these plain structs.
         for (name, value) in value
             .iter()
             .filter_map(serde_json::Value::as_object)

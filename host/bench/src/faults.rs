@@ -334,7 +334,7 @@ mod tests {
         );
         let far = process(&node("a", address, None)).unwrap_err();
         assert!(far.contains("does not run on this machine"), "{far}");
-        // `cat` stays alive until its stdin is closed.
+        // Use `cat` as an unrelated process, because it keeps running until its stdin is closed.
         let mut other = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         let mut nodes = [node("a", address, Some(other.id()))];
         for line in ["0s:kill a", "0s:stop a", "0s:cont a"] {

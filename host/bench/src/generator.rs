@@ -58,7 +58,7 @@ pub(super) struct GeneratorConfig<'a> {
 pub(super) enum ThreadMessage {
     /// The thread's results for a sampling window that has ended.
     Window(Window),
-    /// The thread is done.
+    /// The generator thread has finished, with these final results.
     End(End),
 }
 

@@ -84,7 +84,7 @@ pub enum BenchError {
     /// A node returned an error or an unexpected reply while the run was being prepared.
     #[error(
         "cannot prepare the run: {words}\n  in: {node}\n  next: `host status` shows a node's \
-         problems; --timeout waits longer"
+         problems; raise --timeout to wait longer"
     )]
     Refused {
         /// The node's RESP address.

@@ -8,7 +8,7 @@ use super::report::Report;
 /// Renders the report as Markdown, with links to the graphs in the same directory.
 pub fn markdown(report: &Report) -> String {
     let mut out = String::new();
-    // Writing to a string cannot fail.
+    // Ignore the result, because writing to a string cannot fail.
     let _ = write(&mut out, report);
     out
 }

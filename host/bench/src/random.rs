@@ -60,7 +60,7 @@ impl rand::TryRng for SplitMix64 {
 pub(super) struct Keys {
     first: u64,
     count: u64,
-    /// `None` means a uniform distribution.
+    /// The Zipf distribution of the keys; `None` for a uniform distribution.
     zipf: Option<Zipf<f64>>,
 }
 

@@ -129,7 +129,7 @@ pub(crate) struct Filled {
 /// The results of one operation, for the whole run and for each sampling window.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Operation {
-    /// Its name in the workload, such as `put`.
+    /// The operation's name in the workload, such as `put`.
     pub name: String,
     pub(crate) command: String,
     pub(crate) weight: u64,

@@ -32,11 +32,11 @@ pub(super) const LOADER: u16 = u16::MAX;
 /// The result of verifying a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// This run wrote the value under this key.
+    /// This run wrote the value under the key from which it was read.
     Written(WriteId),
     /// The value has the right length, but is too short to carry a write id.
     Headerless,
-    /// This run never wrote the value under this key.
+    /// This benchmark run never wrote this value under this key.
     Foreign,
 }
 

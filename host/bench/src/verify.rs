@@ -12,7 +12,7 @@ use super::workload::Check;
 /// snapshot, because a request need not see writes that were acknowledged after it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Known {
-    /// Nothing is known, so any value or nil is correct.
+    /// The key's value is unknown, so any value or nil is a correct reply.
     Nothing,
     /// The key was preloaded before the run.
     Loaded,

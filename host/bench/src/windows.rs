@@ -44,7 +44,7 @@ impl Cell {
     pub(super) fn add(&mut self, other: &Self) {
         self.successful += other.successful;
         self.failed += other.failed;
-        // Adding cannot fail, because the histogram resizes automatically.
+        // Ignore the result: adding cannot fail, because the histogram resizes automatically.
         let _ = self.latency.add(&other.latency);
     }
 }
@@ -122,8 +122,8 @@ impl Windows {
             cell.successful += 1;
             // Latencies are recorded as at least 1 µs, the histogram's resolution.
             let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-            // `record` resizes the histogram and cannot fail; `saturating_record` would clamp to
-            // its current range.
+            // Use `record`, which resizes the histogram and cannot fail. `saturating_record` would
+            // clamp the value to the histogram's current range.
             let _ = cell.latency.record(micros.max(1));
         }
     }

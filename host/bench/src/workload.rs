@@ -75,7 +75,7 @@ pub enum WorkloadError {
          {example}"
     )]
     Mix {
-        /// The mix as written.
+        /// The operation mix, as the user wrote it.
         mix: String,
         /// Why the mix is invalid.
         why: String,

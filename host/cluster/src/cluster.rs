@@ -328,7 +328,7 @@ impl Cluster {
         self.maps.subscribe()
     }
 
-    /// The map as this node knows it.
+    /// This node's copy of the cluster map.
     pub fn map(&self) -> Option<Arc<ClusterMap>> {
         self.maps.borrow().clone()
     }
@@ -413,7 +413,7 @@ impl Cluster {
         };
         for path in entries.flatten().map(|entry| entry.path()) {
             if path != keep && path.is_dir() {
-                // A failed removal only wastes disk space.
+                // Ignore errors, because a failed removal only wastes disk space.
                 drop(std::fs::remove_dir_all(path));
             }
         }

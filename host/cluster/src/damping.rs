@@ -20,7 +20,7 @@ pub const FLAP_WINDOW: Duration = Duration::from_secs(30);
 /// doubles the time.
 pub const STAY_UP_FIRST: Duration = Duration::from_millis(500);
 
-/// The longest time that a node must stay up.
+/// The longest time that a flapping node must stay up before it is reported as up.
 pub const STAY_UP_MAX: Duration = Duration::from_secs(8);
 
 /// Maximum number of failures remembered per node. Further failures would not lengthen the damping

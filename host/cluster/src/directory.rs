@@ -36,7 +36,8 @@ fn create_with(path: &Path, sync: &mut impl FnMut(&Path) -> io::Result<()>) -> i
         return Ok(());
     }
     create_with(parent, sync)?;
-    // Restrict access to the owner: a data directory has all rows and the password hashes.
+    // Make the directory accessible only to its owner, because a data directory contains all rows
+    // and the password hashes.
     match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(error) if !path.is_dir() => Err(error),
         _ => sync(parent),

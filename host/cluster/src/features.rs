@@ -30,7 +30,8 @@ use crate::rpc::{Answer, ControlRequest};
 
 /// The version of the host, which all its crates share.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The version assumed for a host that cannot report its version. Only the first release cannot.
+/// The version assumed for a host that cannot report its version. Only the first release lacks that
+/// ability.
 const FIRST_VERSION: &str = "0.1.0";
 
 /// Interval between polls of the members' versions, while the feature level can still rise or a

@@ -48,7 +48,7 @@ impl Cluster {
             .standing()
             .change(|standing| standing.offered = offered);
         if let Err(error) = &changed {
-            tracing::error!(%error, "cannot store the list of partitions being handed over");
+            tracing::error!(%error, "cannot store the list of partitions being handed off");
         }
         changed.is_ok()
     }

@@ -97,7 +97,7 @@ impl Me {
         *self.cluster.lock()
     }
 
-    /// The node's certificates, if it has some.
+    /// The node's certificates, if any.
     #[must_use]
     pub fn tls(&self) -> Option<&Tls> {
         self.tls.as_deref()
@@ -144,7 +144,7 @@ pub enum DialError {
     /// The peer did not answer in time.
     #[error(
         "{address} did not answer the handshake within {DIAL_TIMEOUT:?}; the node may be stopped \
-         or cut off"
+         or unreachable"
     )]
     Timeout {
         /// The dialled address.
@@ -163,7 +163,7 @@ pub enum DialError {
     Stranger {
         /// The dialled address.
         address: String,
-        /// A description of that server.
+        /// A description of the server at that address.
         what: &'static str,
     },
     /// The peer refused the hello.
@@ -404,7 +404,7 @@ async fn linger(socket: &mut TcpStream) {
             while matches!(socket.read(&mut unread).await, Ok(1..)) {}
         }
     };
-    // Close after either a timeout or end of stream.
+    // Ignore the result: the socket is closed whether the stream ends or the wait times out.
     let _ = timeout(LINGER, drain).await;
 }
 
@@ -459,8 +459,8 @@ async fn answers_ping(address: &str) -> io::Result<bool> {
 pub enum GreetError {
     /// The hello did not arrive in time.
     #[error(
-        "no handshake message within {HELLO_TIMEOUT:?}; the caller is stalled, cut off or not a \
-         node"
+        "no handshake message arrived within {HELLO_TIMEOUT:?}; the caller is stalled, is \
+         unreachable, or is not a node"
     )]
     Timeout,
     /// The peer sent no valid hello.
@@ -491,7 +491,8 @@ impl GreetError {
             // An HTTP request is expected here, because `host cluster join` first tries the given
             // address as an HTTP address.
             GreetError::Garbled(WireError::FrameTooLong { found, .. }) => head(*found) == *b"GET ",
-            // A TCP health check, or a caller that gave up while this node was starting.
+            // These errors come from a TCP health check, or from a caller that gave up while this
+            // node was starting.
             GreetError::Garbled(WireError::FrameCut { found: 0, .. } | WireError::Broken(_)) => {
                 true
             }
@@ -603,7 +604,7 @@ async fn refuse(socket: &mut TcpStream, reason: String) -> GreetError {
     GreetError::Refused(reason)
 }
 
-/// Validates a hello. The inner error is the reason to send to the peer.
+/// Validates a hello. The inner `Err` holds the reason for refusing it, which is sent to the peer.
 fn validate_hello(
     frame: &[u8],
     me: &Me,

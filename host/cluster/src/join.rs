@@ -81,7 +81,7 @@ pub enum JoinError {
     Failed {
         /// The member's address.
         address: String,
-        /// The member's reason.
+        /// The reason that the member reported.
         why: String,
     },
     /// This node is already in a cluster with other members.
@@ -96,8 +96,8 @@ pub enum JoinError {
     /// This node is already a member of that cluster.
     #[error("this node is a member of that cluster already")]
     AlreadyMember,
-    /// This node was removed from the target cluster and still has rows, which could bring back
-    /// keys that were deleted since.
+    /// This node was removed from the target cluster and still has rows. Joining with those rows
+    /// could bring back keys that the cluster has deleted since the removal.
     #[error(
         "this node was removed from that cluster and still has rows, which could bring back \
          deleted keys; to rejoin, start the node with an empty data directory"
@@ -302,7 +302,8 @@ impl Cluster {
         // Fetch the cluster's state again, because replacing a member may have started a new
         // recovery epoch.
         let about = remote.about().await?;
-        // The member may have joined another cluster meanwhile, and admitted this node there.
+        // Check the cluster id, because the contacted member may have joined another cluster
+        // meanwhile and admitted this node to that cluster.
         if about.map.cluster() != cluster {
             return Err(
                 remote.failed("the contacted node has joined another cluster; try again".into())
@@ -332,9 +333,9 @@ impl Cluster {
             let generation = ours.services().get(service).map_or(0, |one| one.generation);
             match theirs.services().get(service) {
                 Some(entry) => has_rows && (!entry.is_hosted() || entry.generation != generation),
-                // This node has purged the service and the other cluster has not. If the cluster
-                // adopted this node's newer generation of the service, its existing rows would
-                // become invisible.
+                // This node has purged the service and the other cluster has not. If that cluster
+                // adopted this node's newer generation of the service, the cluster's existing rows
+                // would become invisible.
                 None => {
                     generation > 0
                         && theirs
@@ -441,7 +442,7 @@ impl Cluster {
     ) -> Result<u64, JoinError> {
         let ring = self.maps.borrow().as_ref().map(|map| map.ring().clone());
         let Some(ring) = ring else {
-            return Err(remote.failed("this node does not know its own ring yet".into()));
+            return Err(remote.failed("this node has not loaded its own ring yet".into()));
         };
         let mut card = self.card.clone();
         card.number = number;

@@ -62,7 +62,7 @@ pub enum Ended {
     #[error("the other side closed the connection")]
     Closed,
     /// No frame arrived within [`SILENCE_MAX`].
-    #[error("nothing was received for {SILENCE_MAX:?}; the other side is stopped or cut off")]
+    #[error("nothing was received for {SILENCE_MAX:?}; the peer is stopped or unreachable")]
     Silent,
     /// The connection broke, or delivered an invalid frame.
     #[error(transparent)]
@@ -79,7 +79,9 @@ pub enum CallError {
     #[error("peer link is overloaded; retry with backoff")]
     Busy,
     /// The request was not sent, because it is longer than [`BODY_BYTES_MAX`].
-    #[error("request of {0} bytes, at most {BODY_BYTES_MAX} are allowed; send it in parts")]
+    #[error(
+        "the request has {0} bytes, but at most {BODY_BYTES_MAX} are allowed; send it in parts"
+    )]
     TooLong(usize),
     /// The deadline passed after the request was sent, so it may have been executed. A late reply
     /// is dropped.
@@ -110,7 +112,7 @@ type Reply = Result<Vec<u8>, CallError>;
 #[derive(Debug, Default)]
 struct Waiting {
     id_last: u64,
-    /// Set once when the link closes, so that no caller waits for a reply that cannot come.
+    /// Why the link closed. It is set once, so that no caller waits for a reply on a closed link.
     ended: Option<Ended>,
     replies: BTreeMap<u64, oneshot::Sender<Reply>>,
 }

@@ -299,7 +299,8 @@ impl foca::Runtime<Identity> for &mut FocaRuntime {
     fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {
         let round_trips = match timer {
             Timer::SendIndirectProbe { .. } | Timer::ChangeSuspectToDown { .. } => 1,
-            // One round trip for the direct probe and two for the indirect one.
+            // A probe takes three round trips: one for the direct attempt and two for the indirect
+            // attempt.
             Timer::ProbeRandomMember(_) => 3,
             _ => 0,
         };
@@ -429,7 +430,7 @@ impl Detector {
     }
 
     fn announce_to(&mut self, node: NodeName) {
-        // Any incarnation will do, because the message is addressed by name.
+        // The incarnation does not matter, because the message is addressed by node name.
         let any_incarnation = Identity {
             node,
             incarnation: 0,

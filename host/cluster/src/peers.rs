@@ -62,7 +62,8 @@ pub enum PeerError {
     },
     /// The request was not sent, because it is too long.
     #[error(
-        "request to node {node} has {bytes} bytes, at most {} are allowed; send it in parts",
+        "the request to node {node} has {bytes} bytes, but at most {} are allowed; send it in \
+         parts",
         super::wire::BODY_BYTES_MAX
     )]
     TooLong {
@@ -99,7 +100,7 @@ pub struct Handlers {
     pub request: RequestHandler,
     /// Handles one-way messages on control connections.
     pub message: MessageHandler,
-    /// Takes over all other connections.
+    /// Handles every connection that is not a control connection.
     pub connection: ConnectionHandler,
 }
 
@@ -286,7 +287,7 @@ impl Peers {
                 }
                 Err(_) => tracing::warn!(
                     max = ACCEPTED_MAX,
-                    "a connection was closed: too many nodes are connected"
+                    "closed an incoming peer connection: the connection limit is reached"
                 ),
             }
         }
@@ -334,7 +335,7 @@ async fn handle_connection(
         }
     };
     if let Some(peer) = peers.peer(&hello.node) {
-        // The peer is evidently up, so skip the backoff and dial back.
+        // The peer has just connected, so it is up. Dial it without waiting for the backoff.
         peer.dial_now();
     }
     match hello.purpose {

@@ -25,7 +25,7 @@ pub(super) const BACKOFF_FIRST: Duration = Duration::from_millis(50);
 /// The maximum backoff between dials. Jitter shortens a backoff by up to half.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A link that lasted less than this counts as a failed dial.
+/// A link that stayed open for less than this duration counts as a failed dial.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
 
 /// How long the first attempts to dial a peer may fail before a warning is logged. The peer may
@@ -86,7 +86,7 @@ impl Peer {
         self.dial_now.notify_one();
     }
 
-    /// Starts the first dial, unless it has already happened.
+    /// Starts the link's first connection attempt, unless one has already been made.
     pub(super) fn want(&self) {
         if matches!(*self.state.borrow(), State::Unused) {
             self.dial_now.notify_one();
@@ -131,8 +131,8 @@ impl Peer {
     }
 }
 
-/// Maintains the link to a peer until the future is dropped. Sends the peer's name to `gone`
-/// whenever it closes a stable link.
+/// Maintains the link to a peer until the future is dropped. Whenever the peer closes a stable
+/// link, sends the peer's name to `gone`.
 pub(super) async fn maintain(
     me: Arc<Me>,
     peer: Arc<Peer>,

@@ -48,7 +48,8 @@ impl Cluster {
         addresses
     }
 
-    /// Queries the other members in turn, and returns the first response that `suffices`.
+    /// Queries the other members in turn, and returns the first response for which `suffices`
+    /// returns true.
     async fn query_peers(&self, suffices: impl Fn(&About) -> bool) -> Option<About> {
         for address in self.addresses_of_others() {
             if let Some(about) = self.about_at(&address).await.filter(&suffices) {

@@ -19,7 +19,8 @@ pub(crate) enum ControlRequest {
     /// A Raft request for the member with number `to`, in the given [recovery
     /// epoch](crate::raft::era).
     Raft { to: u64, era: Era, request: Vec<u8> },
-    /// Proposes a change of the map. A node that is not the leader accepts only join requests.
+    /// Proposes a change to the cluster map. A node that is not the leader accepts the proposal
+    /// only if it is a join.
     Propose(Box<Proposal>),
     /// Requests the cluster's state, before joining or after losing contact with the leader.
     About,

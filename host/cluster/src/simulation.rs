@@ -12,7 +12,7 @@ pub fn enter() {
     ENTERED.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
-/// Whether the caller is simulated.
+/// Whether the calling code runs in the simulator.
 #[inline]
 #[must_use]
 pub fn is_active() -> bool {

@@ -69,7 +69,8 @@ impl<S> PeerStream<S> {
         )
     }
 
-    /// Joins two halves again, using `unite` for their sockets.
+    /// Rejoins the read half and the write half of a connection, using `unite` to join their
+    /// sockets.
     ///
     /// # Errors
     /// The error from `unite`. The connection is then closed.
@@ -346,7 +347,7 @@ pub(crate) async fn tls_handshake(
             return Err(HandshakeError::Broken(ErrorKind::UnexpectedEof));
         }
         let processed = feed(&mut tls, chunk.get(..count).unwrap_or_default());
-        // Write before checking the result, so that an alert reaches the peer.
+        // Flush before checking for an error, so that the peer receives any TLS alert.
         flush_tls(socket, &mut tls).await?;
         processed?;
     }

@@ -55,7 +55,7 @@ pub const KEY_FILE: &str = "node-key.pem";
 /// connections if the directory has no [`CERTIFICATE_FILE`].
 pub const CLIENT_CERTIFICATE_FILE: &str = "tls.crt";
 
-/// The key of [`CLIENT_CERTIFICATE_FILE`].
+/// The file with the private key for [`CLIENT_CERTIFICATE_FILE`].
 pub const CLIENT_KEY_FILE: &str = "tls.key";
 
 /// The prefix of a node's name in a certificate's URI.

@@ -60,7 +60,7 @@ pub enum WireError {
         expected: usize,
     },
     /// A message does not fit into a frame.
-    #[error("message of {found} bytes, at most {max} fit into a frame; send it in parts")]
+    #[error("the message has {found} bytes, but at most {max} fit into a frame; send it in parts")]
     MessageTooLong {
         /// The message's size in bytes.
         found: usize,
@@ -144,7 +144,7 @@ pub enum Message<'a> {
         #[serde(serialize_with = "as_bytes")]
         body: &'a [u8],
     },
-    /// The request was not executed, because too many are being served.
+    /// The request was not executed, because the peer is already serving too many requests.
     Busy {
         /// The id of the request.
         id: u64,

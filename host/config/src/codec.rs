@@ -393,7 +393,7 @@ impl Codec for Label {
     fn parse(text: &str) -> Result<Option<String>, String> {
         if text.is_empty() || text.len() > 128 || text.chars().any(char::is_control) {
             return Err(format!(
-                "{text:?} is not a location: 1 to 128 printable characters"
+                "{text:?} is not a location: use 1 to 128 printable characters"
             ));
         }
         Ok(Some(text.to_owned()))

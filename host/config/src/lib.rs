@@ -436,7 +436,7 @@ pub enum ConfigError {
     /// A value is invalid, or conflicts with another setting.
     #[error("{key}: {why}\n  in: {origin}")]
     Value {
-        /// The dotted key.
+        /// The setting's key, as a dotted path.
         key: String,
         /// The problem, and which values are valid.
         why: String,

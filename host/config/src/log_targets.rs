@@ -67,7 +67,8 @@ pub fn expand_log_targets(filter: &str) -> String {
                     .map(|new| format!("{new}{rest}")),
             );
         }
-        // A target selects by prefix, and the longest prefix wins.
+        // A directive applies to every module whose path starts with its target. If several
+        // directives apply, the one with the longest target wins.
         let decides = |old: &str| {
             let mut targets = filter.split(',').map(|other| split(other).0);
             old.starts_with(target)
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moved_module_follows_the_most_specific_directive_for_its_old_name() {
+    fn log_filter_applies_the_most_specific_directive_for_a_moved_modules_old_name() {
         assert_eq!(
             expand("vnode_runtime::peer::inbound=off,vnode_runtime::peer=debug"),
             "vnode_runtime::executor::incoming_link=off,vnode_runtime::peer::inbound=off,\
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_name_of_a_renamed_module_selects_its_new_name() {
+    fn log_filter_with_an_old_module_name_also_selects_the_renamed_module() {
         assert_eq!(
             expand("vnode_cluster::keeper=debug"),
             "vnode_cluster::reconnect=debug,vnode_cluster::keeper=debug"

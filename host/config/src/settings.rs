@@ -24,11 +24,11 @@ pub struct Setting {
     pub key: &'static str,
     /// Flag without its dashes.
     pub flag: &'static str,
-    /// Environment variable.
+    /// The name of the setting's environment variable.
     pub env: &'static str,
     /// The type of the value.
     pub kind: Kind,
-    /// Placeholder for the value in help.
+    /// The placeholder for the value in the help text.
     pub value_name: &'static str,
     /// One line of help: the meaning, the unit, and the effect of exceeding a limit.
     pub help: &'static str,

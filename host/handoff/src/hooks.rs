@@ -100,7 +100,7 @@ pub(crate) async fn call_hook(
     let until = Instant::now() + WAIT_MAX;
     while Instant::now() < until && !runtime.scheduler.cells().is_vacant(number) {
         let (here, hook) = (Arc::clone(runtime), hook.clone());
-        // Guest code must not block a control thread.
+        // Run the hook on a blocking thread, because guest code must not block a control thread.
         let outcome = run_blocking(move || {
             let outcome = here
                 .scheduler

@@ -276,8 +276,9 @@ impl HandoffManager {
 
     /// Sends the last changes of a frozen partition. Returns true if the next owner has all rows.
     pub async fn carry_rest(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // A partition that was empty, and so was not copied, may have received rows since. For
-        // example, the next owner may have sent hints and then deleted its own copy of them.
+        // Check again, because a partition that was empty, and so was not copied, may have received
+        // rows since. For example, the next owner may have sent hints and then deleted its own copy
+        // of them.
         if !self.is_carried(partition, to) {
             return false;
         }
@@ -325,7 +326,8 @@ impl HandoffManager {
     /// Sends the next owner the list of the partition's replicas that are complete.
     async fn send_manifest(&self, partition: PartitionId, to: &NodeName) -> Result<(), Failure> {
         let request = Rpc::Manifest(self.runtime.replica_state.manifest(partition));
-        // The next owner may learn of the transfer slightly later than this node.
+        // Retry while the next owner rejects the list, because it may learn of the transfer
+        // slightly later than this node.
         while rpc::call_optional(&self.runtime, to, &request)
             .await
             .map_err(Failure::Unanswered)?

@@ -118,7 +118,7 @@ async fn follow(resizer: &Resizer) {
     }
 }
 
-/// Owns this node's progress in a resize of the ring.
+/// Tracks this node's progress in a ring resize.
 pub struct Resizer {
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) handoff: Arc<HandoffManager>,

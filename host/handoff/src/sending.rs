@@ -139,7 +139,7 @@ impl HandoffManager {
             return Err("the receiver is shutting down".into());
         }
         if which.kind == Kind::Ownership && !hints::is_incoming(&self.runtime, which.partition) {
-            return Err("the receiver does not know of this ownership change yet".into());
+            return Err("the receiver has not learned of this ownership change yet".into());
         }
         if which.kind == Kind::Ownership
             && let Some(why) = vnodes::lacks_version(&self.runtime, which.partition)
@@ -227,7 +227,7 @@ impl Drop for Sending<'_> {
             let (to, release) = (self.to.clone(), self.handoff.slot_rpc(self.which, true));
             tasks.spawn(async move {
                 let deadline = Instant::now() + RPC_TIMEOUT;
-                // If the release is lost, the slot expires instead.
+                // Ignore errors: if the release request is lost, the transfer slot expires anyway.
                 drop(rpc::request(&runtime, &to, &release, deadline).await);
             });
         }

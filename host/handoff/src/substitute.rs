@@ -106,8 +106,8 @@ async fn copy(
         return Err("the partition is being repaired".into());
     }
     let survey = survey(handoff).await?;
-    // Copy only once all members agree on the view. From then on they send every new write to this
-    // node, so none is missed.
+    // Start copying only once all members agree on the view. From then on they send every new write
+    // to this node, so the copy misses no write.
     survey.check_agreement()?;
     let mut all = Vec::new();
     for service in runtime.causal_services() {

@@ -30,11 +30,12 @@ pub enum Phase {
     Waiting,
     /// All rows are sent, page by page.
     Copying,
-    /// Both nodes have the rows. Hash trees find later changes, which are then sent.
+    /// Both nodes have the rows. Later changes are found by comparing hash trees, and are sent to
+    /// the receiver.
     Dual,
     /// Commands wait while the last changes are sent and the cluster commits the new owner.
     Flip,
-    /// The sender removes each row once its owner has confirmed it.
+    /// The sender deletes each of its rows once the row's owner has confirmed that it has the row.
     Cleanup,
 }
 

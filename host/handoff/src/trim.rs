@@ -30,7 +30,7 @@ pub async fn run(handoff: Arc<HandoffManager>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
         if let Err(Stop::Held(why) | Stop::Failed(why)) = round(&handoff).await {
-            tracing::debug!(why, "cannot trim surplus rows yet; retrying");
+            tracing::debug!(why, "cannot remove surplus rows yet; retrying");
         }
     }
 }
@@ -75,7 +75,7 @@ pub async fn check_ready(handoff: &HandoffManager) -> Result<(), String> {
     check_caught_up(&survey(handoff).await?)
 }
 
-/// Like [`check_ready`], for an existing survey.
+/// Like [`check_ready`], but uses a survey of the members that the caller has already made.
 pub(crate) fn check_caught_up(survey: &Survey) -> Result<(), String> {
     for node in survey.view.nodes() {
         match survey.reports.get(node) {

@@ -103,9 +103,9 @@ pub struct KeyRange {
 pub enum Aggregate {
     /// The command has exactly one reply.
     Single,
-    /// Integers are added.
+    /// The integer replies are summed.
     Sum,
-    /// Arrays are joined.
+    /// Arrays are concatenated.
     Concat,
     /// The first reply is returned, provided that all replies are successful.
     AllOk,
@@ -168,7 +168,7 @@ pub enum DescriptorError {
     Schema {
         /// Oldest schema read.
         from: u32,
-        /// Schema written.
+        /// The schema that the guest writes.
         writes: u32,
     },
 }
@@ -360,7 +360,7 @@ impl CommandSpec {
                 return Some("a coverage command must not declare keys".into());
             }
             Some(keys) if keys.first == 0 || keys.step == 0 => {
-                return Some("key positions start at 1 and steps are at least 1".into());
+                return Some("the first key position and the key step must be at least 1".into());
             }
             None if self.blind => {
                 return Some("only a command with keys can be declared `blind`".into());

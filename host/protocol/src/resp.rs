@@ -24,7 +24,7 @@ pub mod write;
 /// The protocol version of a connection: RESP2 until the client sends `HELLO 3`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocol {
-    /// The protocol up to Redis 5.
+    /// RESP2, the only protocol up to Redis 5.
     #[default]
     Resp2,
     /// The protocol since Redis 6, which adds maps, sets, doubles and a dedicated null type.

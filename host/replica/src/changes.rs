@@ -21,7 +21,7 @@ pub(crate) enum ChangeTracker {
     Unknown,
     /// The cursors of the changed rows.
     Rows {
-        /// The cursors of the changed rows that have not been handed to the resize yet.
+        /// The cursors of the changed rows that the resize has not yet taken for copying.
         waiting: BTreeSet<Vec<u8>>,
         /// The cursors of the rows that were handed to the resize, but that the target has not
         /// confirmed storing.
@@ -105,7 +105,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Takes about `max_bytes` of changed rows, and returns whether those are all of them.
+    /// Takes about `max_bytes` of changed rows. Returns the rows, and whether they include all
+    /// changed rows.
     pub(crate) fn take_rows(
         &mut self,
         store: &mut RowStore,

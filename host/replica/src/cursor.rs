@@ -18,7 +18,7 @@ pub fn encode(hash: u64, key: &[u8]) -> Vec<u8> {
     [&hash.to_be_bytes(), key].concat()
 }
 
-/// Moves a cursor to a row, reusing its buffer.
+/// Overwrites `cursor` with the position of `row`, reusing the cursor's buffer.
 #[inline]
 pub(crate) fn set(cursor: &mut Vec<u8>, row: RowKey<'_>) {
     cursor.clear();

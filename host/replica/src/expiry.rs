@@ -53,7 +53,7 @@ impl ExpirySchedule {
 
 /// The result of one step of the scan for expired rows.
 pub(crate) struct Step {
-    /// The rows that are due, with their objects.
+    /// The expired rows, with their objects.
     due: Batch,
     reached: Vec<u8>,
     page: Page,
@@ -163,8 +163,9 @@ impl Expiry {
         Ok(Step { due, reached, page })
     }
 
-    /// Prepares the commit that frees the rows of a step. A strong replica treats them like rows
-    /// that a command found expired. A causal replica stages them without expired values.
+    /// Stages the removal of the expired rows that one sweep step found. A strong replica handles
+    /// them as if a command had found them expired. A causal replica rewrites each row without its
+    /// expired values.
     pub(crate) fn stage(
         &mut self,
         store: &mut RowStore,
@@ -190,7 +191,7 @@ impl Expiry {
         Ok(())
     }
 
-    /// Moves the scan past a step whose rows have been freed.
+    /// Advances the expiry sweep past a step whose expired rows have been removed.
     pub(crate) fn advance(
         &mut self,
         partition: PartitionId,
@@ -215,7 +216,7 @@ impl Expiry {
         }
     }
 
-    /// Counts rows that have been freed.
+    /// Adds `rows` to the count of expired rows that have been freed.
     pub(crate) fn count(&self, rows: usize) {
         let expired = &self.schedule.expired;
         expired.fetch_add(rows as u64, Ordering::Relaxed);

@@ -13,6 +13,6 @@ pub fn position(size: RingSize, partition: PartitionId, range: PartitionId) -> u
 pub struct ReplicaId {
     /// The partition that stores the copy.
     pub partition: PartitionId,
-    /// The range whose keys the copy holds.
+    /// The range whose keys this replica stores.
     pub range: PartitionId,
 }

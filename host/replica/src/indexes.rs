@@ -89,7 +89,7 @@ impl Indexes {
         }
     }
 
-    /// Forgets what is known about the rows, before they are dropped without a commit.
+    /// Clears the indexes. Call it before the rows are dropped without a commit.
     pub(crate) fn clear(&mut self) {
         self.clear_digests();
         self.tasks.clear();
@@ -111,7 +111,7 @@ impl Indexes {
         self.tasks.swap(&mut other.tasks);
     }
 
-    /// Reports the next change of the tag with this hash to the agenda.
+    /// Watches the tag with this hash, so that its next change is reported to the timer schedule.
     pub(crate) fn watch(&mut self, hash: u64) {
         self.watched.add(hash, self.tasks.agenda());
     }

@@ -50,7 +50,7 @@ pub fn is_internal(key: &[u8], object: &[u8]) -> bool {
     is_internal_key(key) && version(key, object).is_some()
 }
 
-/// Whether a row counts as a key of the guest.
+/// Whether a row is one of the guest's live keys. Deleted, private and internal rows are not.
 pub(crate) fn is_live(key: &[u8], object: &[u8]) -> bool {
     ObjectRef::parse(object).is_ok_and(|object| counts(key, &object))
 }

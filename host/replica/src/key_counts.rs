@@ -201,7 +201,8 @@ impl KeyCounters {
         Ok(())
     }
 
-    /// Advances the counter of a range by one step. `known_keys` is reported until it is complete.
+    /// Advances the scan that counts a range's keys by one step. The counter reports `known_keys`
+    /// until the scan is complete.
     pub(crate) fn count(
         &mut self,
         store: &mut dyn Store,

@@ -1,5 +1,5 @@
-//! [`StrongLog`]: a replica in strong mode stores a single range, and every commit has a position
-//! in the replication log.
+//! [`StrongLog`] tracks a strong replica's position in the replication log. Such a replica stores a
+//! single range, and each of its commits has a log position.
 
 use std::time::Instant;
 
@@ -10,7 +10,8 @@ use vnode_store::{Commit, StoreError};
 use crate::memo::{Memo, Sweep};
 use crate::rows::{Observer, RowStore};
 
-/// The longest value of the position row: three integers of up to 9 bytes, and an option's tag.
+/// The maximum size of the position row's value: three integers of up to 9 bytes each, and an
+/// option's tag.
 const POSITION_BYTES_MAX: usize = 28;
 
 /// A replica's place in the replication log. It has no position while the service is causal.
@@ -63,7 +64,8 @@ impl StrongLog {
     }
 
     pub(crate) fn take_written(&mut self) -> impl Iterator<Item = strong::Batch> {
-        // The drain starts at the first `next`, so an iterator that is never used takes nothing.
+        // Drain lazily, at the first call to `next`, so that an iterator that is never used removes
+        // no entries.
         std::iter::once(&mut self.written).flat_map(|written| written.drain(..))
     }
 
@@ -106,7 +108,7 @@ impl StrongLog {
         Ok(commit)
     }
 
-    /// Commits the staged changes together with a position.
+    /// Commits the staged changes together with a log position.
     pub(crate) fn commit_at(
         &mut self,
         store: &mut RowStore,

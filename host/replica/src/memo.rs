@@ -31,8 +31,8 @@ pub struct Memo {
 impl Memo {
     /// The location of the stored reply with the id `name`, among the rows with this hash.
     pub fn new(hash: u64, name: u128) -> Memo {
-        // A hexadecimal key has no braces, so a client cannot use a hash tag to address the same
-        // row.
+        // Encode the id in hexadecimal so that the key has no braces. A client then cannot use a
+        // hash tag to address the same row.
         let key = [internal::PREFIX, format!("{name:032x}").as_bytes()].concat();
         Memo { hash, key }
     }
@@ -80,7 +80,8 @@ impl Sweep {
         self.ageing = Some((position, now));
     }
 
-    /// Counts a reply that is stored at `position`, and stages the sweep's next step if it is due.
+    /// Counts a reply that is stored at `position`. Stages the next step of the sweep for expired
+    /// replies, if that step is due.
     pub(crate) fn count_memo(
         &mut self,
         store: &mut RowStore,

@@ -16,7 +16,7 @@ use crate::{ReplicaError, cursor, internal};
 const PAGE_BYTES: usize = 512 * 1024;
 /// The maximum number of rows that one commit removes.
 pub(crate) const REMOVALS_MAX: usize = 4096;
-/// The number of changes that a typical request carries at most.
+/// The initial capacity of a request's list of changes. It is enough for a typical request.
 const FEW_CHANGES: usize = 8;
 /// The number of scan steps by which one request advances an incomplete hash tree.
 const TREE_STEPS: usize = 16;
@@ -29,7 +29,7 @@ fn hash_span(first: u64, last: u64) -> Span {
     }
 }
 
-/// Commits log entries and a page, together with the position that they lead to.
+/// Atomically commits log entries, a page of rows, and the resulting log position.
 pub(crate) fn install(
     store: &mut RowStore,
     log: &mut StrongLog,
@@ -82,7 +82,8 @@ pub(crate) fn compare(
     runs.map(span).collect()
 }
 
-/// Reads a page of rows from the last of `spans`, and removes what it covers from them.
+/// Reads a page of rows, starting with the last span in `spans`. Removes the key ranges that the
+/// page covers from `spans`.
 pub(crate) fn read_page(store: &mut RowStore, spans: &mut Vec<Span>) -> Option<Page> {
     let (mut rows, mut covered) = (Batch::new(), Vec::new());
     while let Some(span) = spans.pop() {
@@ -221,7 +222,8 @@ pub(crate) fn stage_migrated(store: &mut RowStore, rows: &[u8]) -> Result<(), Re
     Ok(())
 }
 
-/// The removals of the first rows that lie outside this replica's range.
+/// Builds a write batch that removes rows outside this replica's range, at most `REMOVALS_MAX` of
+/// them.
 pub(crate) fn surplus_removals(store: &mut RowStore) -> Result<Batch, StoreError> {
     let own = whole_range(store);
     let before = Span {

@@ -14,7 +14,7 @@ pub enum RangeOperation {
 /// The counters for one kind of range operation.
 #[derive(Debug, Default)]
 pub struct RangeTotals {
-    /// The number of calls by the guest; each call handles one page.
+    /// The number of range calls that the guest has made. Each call handles one page.
     pub calls: AtomicU64,
     /// The number of rows returned or deleted.
     pub rows: AtomicU64,

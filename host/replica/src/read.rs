@@ -25,7 +25,7 @@ pub type Digests = BTreeMap<Vec<u8>, u64>;
 
 /// How a row compares with another replica's copy.
 pub enum Compared<'a> {
-    /// Both hold the same object, or neither holds one.
+    /// Both replicas hold the same object, or neither holds an object.
     Same,
     /// Only the other replica holds an object.
     Nothing,

@@ -18,15 +18,16 @@ use crate::{ReplicaError, room};
 /// Capacity of the merge buffer that is kept between commits.
 const SCRATCH_BYTES_MAX: usize = 64 * 1024;
 
-/// State that is derived from the rows, and so must see every commit.
+/// State that is derived from the rows, and must therefore be notified of every commit.
 pub(crate) trait Observer {
-    /// Sees a batch while `store` still has the rows that it replaces. An error fails the commit.
+    /// Called before a batch is applied, while `store` still has the rows that the batch replaces.
+    /// An error fails the commit.
     fn before_commit(&mut self, batch: &Batch, store: &mut dyn Store) -> Result<(), StoreError>;
 
-    /// Sees a batch that the store has applied.
+    /// Called after the store has applied `batch`.
     fn after_commit(&mut self, batch: &Batch);
 
-    /// Learns that the batch last passed to `before_commit` was not applied.
+    /// Called if the batch that was last passed to `before_commit` was not applied.
     fn commit_failed(&mut self);
 }
 
@@ -216,7 +217,7 @@ impl RowStore {
         Ok(Some((object, live)))
     }
 
-    /// Adds a row that has changed to `out`, as it is now. A strong replica deletes rows without a
+    /// Adds the current state of a changed row to `out`. A strong replica deletes rows without a
     /// tombstone, so it reports a missing row as deleted.
     pub(crate) fn copy_changed(
         &mut self,
@@ -342,7 +343,8 @@ impl RowStore {
         if self.staged.changes().all(|change| is_kept(&change)) {
             return Ok(());
         }
-        // The commit that follows replaces `committed`, so its buffer is free for the copy.
+        // Reuse the buffer of `committed` for the copy. The commit that follows overwrites it
+        // anyway.
         mem::swap(&mut self.staged, &mut self.committed);
         self.staged.clear();
         let copied = self.committed.changes().try_for_each(|change| {
@@ -386,7 +388,8 @@ impl RowStore {
         commit.map(Some)
     }
 
-    /// Swaps the stored rows with those of `other`. In a dry run, also continues its writes.
+    /// Swaps the stored rows with those of `other`. In a dry run, also copies the actor, sequence
+    /// number and clock of `other`, and what it has recorded about its rows.
     pub(crate) fn swap(&mut self, other: &mut RowStore) {
         other.writer.learn_seq(other.store.as_mut());
         mem::swap(&mut self.store, &mut other.store);

@@ -56,7 +56,7 @@ impl Holdings {
         }
     }
 
-    /// Copies what `other` knows about its rows, for a dry run on those rows.
+    /// Copies the `surplus` and `idle` state from `other`, for a dry run on the rows of `other`.
     pub(crate) fn follow(&mut self, other: &Holdings) {
         (self.surplus, self.idle) = (other.surplus, other.idle);
     }

@@ -55,7 +55,7 @@ const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
 pub struct TaskVersion {
     /// The task.
     pub id: TaskId,
-    /// The digest of its row.
+    /// The digest of the task's row.
     pub digest: u64,
 }
 
@@ -82,7 +82,7 @@ pub enum Settlement {
     Discarded,
 }
 
-/// The changes of one commit to the tasks of a tag. A commit may change a row only once.
+/// The changes that one commit makes to a tag's tasks. A commit may change a row only once.
 type Changes = BTreeMap<TaskId, Option<Row>>;
 
 /// Decodes a task's row, and returns it with the time at which it was written. If the row has
@@ -97,7 +97,7 @@ fn read(key: &[u8], object: &[u8]) -> Option<(Row, u64)> {
 /// A task read from the store, plus metadata that is used only inside the replica.
 struct Found {
     stored: StoredTask,
-    /// See [`Cause`].
+    /// The task's identity; see [`Cause`].
     identity: u64,
     written_ms: u64,
     bytes: usize,
@@ -233,7 +233,8 @@ impl<'a> TaskWriter<'a> {
                         nonce: 0,
                     };
                     // Receivers drop a strong service's message if its nonce repeats, and a derived
-                    // identity can repeat. Such a message stores both.
+                    // identity can repeat. Such a message therefore gets a fresh nonce, and stores
+                    // its identity separately.
                     let is_deduplicated = id.kind == Kind::Message && self.store.is_strong();
                     let (nonce, identity) = match descendants.next(id) {
                         Some(derived) if !is_deduplicated => (derived, None),

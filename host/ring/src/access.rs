@@ -74,7 +74,7 @@ pub enum UserError {
     /// There is no such user.
     #[error("there is no user {0}")]
     Unknown(String),
-    /// The name is taken.
+    /// A user with this name already exists.
     #[error("the user {0} exists already")]
     Exists(String),
     /// The change would leave the cluster without an admin.

@@ -39,8 +39,8 @@ pub struct CoveragePlan {
 pub enum CoverageError {
     /// At least one range has no live replica.
     #[error(
-        "all {n} replicas are down for the keys of {}; bring a node back or ask for partial \
-         results",
+        "all {n} replicas are down for the keys of {}; restart one of their nodes or request \
+         partial results",
         Named(partitions)
     )]
     Missing {
@@ -95,8 +95,8 @@ pub fn partial_coverage_plan(
     let available: Vec<bool> = ring.owners().iter().map(up).collect();
     let offset = u16::try_from(offset % u64::from(size.get())).unwrap_or_default();
     let first = size.at(offset);
-    // Among the plans with the fewest vnodes, the first one wins, so different offsets give
-    // different plans.
+    // Of the plans with the fewest vnodes, choose the first one found, so that different offsets
+    // give different plans.
     let best = (0..=n)
         .map(|steps| Cover::from(size, &available, n, size.after(first, steps)))
         .min_by_key(|cover| cover.arcs.len())
@@ -241,8 +241,8 @@ mod tests {
         let error = planned(&ring, "d", 3, 5).unwrap_err();
         assert_eq!(
             error.to_string(),
-            "all 3 replicas are down for the keys of partitions 0, 4; bring a node back or ask for \
-             partial results"
+            "all 3 replicas are down for the keys of partitions 0, 4; restart one of their nodes \
+             or request partial results"
         );
         let plan = partial_coverage_plan(&ring, &|node| node.as_str() == "d", 3, 5);
         assert_eq!(

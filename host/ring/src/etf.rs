@@ -18,9 +18,9 @@ const ATOM: u8 = 100;
 /// The kinds of Erlang term that are used as keys and buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Term<'a> {
-    /// An atom; Erlang allows 255 characters.
+    /// An atom. Erlang limits atoms to 255 characters.
     Atom(&'a str),
-    /// A binary.
+    /// An Erlang binary.
     Binary(&'a [u8]),
 }
 

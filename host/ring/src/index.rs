@@ -448,7 +448,7 @@ mod tests {
             KeyHash(bytes)
         };
         let table = [
-            // prefix, ring size, partition
+            // Columns: hash prefix, ring size, expected partition.
             (0, 8, 1),
             (u64::MAX >> 3, 8, 1),
             ((u64::MAX >> 3) + 1, 8, 2),

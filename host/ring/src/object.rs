@@ -84,7 +84,7 @@ pub enum ObjectError {
          another replica"
     )]
     UncoveredVersion {
-        /// The dot of that version.
+        /// The dot of the version that the context does not cover.
         dot: Dot,
     },
     /// A client's context token fails its checksum: it is damaged, or belongs to another key.
@@ -167,7 +167,7 @@ impl Version {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Object {
     context: Context,
-    /// Strictly ascending by dot, so that equal objects have equal bytes.
+    /// The versions, in strictly ascending dot order, so that equal objects have equal encodings.
     versions: Vec<Version>,
 }
 

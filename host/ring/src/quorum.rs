@@ -258,7 +258,8 @@ impl Collector {
         self.quorum
     }
 
-    /// The count needed to meet a requirement, taking failed replicas into account.
+    /// The number of responses needed to meet a requirement. With `spread`, the number of distinct
+    /// nodes needed depends on how many nodes can still respond.
     fn wanted(&self, requirement: Requirement) -> u8 {
         let wanted = self.quorum.wanted(requirement);
         match requirement {
@@ -269,7 +270,7 @@ impl Collector {
         }
     }
 
-    /// The count reached so far for a requirement.
+    /// The number of responses so far that count towards `requirement`.
     #[must_use]
     pub fn got(&self, requirement: Requirement) -> u8 {
         let open = self.primaries.without(self.applied.or(self.failed));

@@ -46,7 +46,7 @@ pub enum RingError {
     OwnerCount {
         /// The ring size.
         size: RingSize,
-        /// How many owners there are.
+        /// The number of owner entries.
         owners: usize,
     },
 }

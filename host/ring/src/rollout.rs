@@ -386,7 +386,8 @@ impl Rollout {
             // A node could not switch to the new version. Roll back, so that all nodes run the old
             // version.
             Err(why) if !self.stage.is_over() => self.roll_back(&format!("{node}: {why}")),
-            // The rollout is already over; the failure is visible only on that node.
+            // Ignore the failure, because the rollout is already over. Only the failed node reports
+            // it.
             Err(_) => {}
         }
         Ok(())

@@ -47,8 +47,8 @@ pub struct Entry {
     /// Whether an operator has set the service's settings. If not, they follow the command-line
     /// flags of the nodes that were started with the service.
     pub pinned: bool,
-    /// The number of replicas per key that existed before the service's first write. It is 0 if the
-    /// service already ran on a node before the cluster map recorded it.
+    /// The number of replicas that each key had before the service's first write. It is 0 if the
+    /// service already ran on a node before the cluster map recorded the service.
     pub founding_replicas: u16,
     /// Whether any version of the guest was able to create timers or messages. If so, the service's
     /// rows may contain pending ones.
@@ -116,7 +116,7 @@ pub struct Deployment {
 /// A service that ran on a node before the cluster map recorded it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
-    /// The service as it runs on that node.
+    /// The service as it runs on the node from which it is adopted.
     pub deployment: Deployment,
     /// The generation of the service's rows.
     pub generation: u32,
@@ -146,7 +146,7 @@ pub enum ServiceEvent {
     RolloutBegun {
         /// The service.
         service: String,
-        /// A [`RolloutEvent::Begun`].
+        /// The event that starts the rollout; always a [`RolloutEvent::Begun`].
         begun: RolloutEvent,
         /// The names of the new version's commands.
         commands: BTreeSet<String>,

@@ -149,8 +149,9 @@ impl Split {
     /// The two partitions of the larger ring that correspond to partition `whole` of the smaller
     /// ring.
     fn parts(&self, whole: u16) -> [u16; 2] {
-        // A ring has at most 2^12 partitions, and the caller reduces the numbers modulo the ring
-        // size.
+        // The multiplication cannot overflow, because a ring has at most 2^12 partitions. The
+        // subtraction may wrap, which is harmless because the caller reduces the results modulo the
+        // ring size.
         let upper = whole * 2;
         [upper.wrapping_sub(self.n), upper]
     }
@@ -198,7 +199,8 @@ mod tests {
         nodes
     }
 
-    /// Enough evenly spaced hashes that every range of either ring has several.
+    /// Returns evenly spaced hashes. There are enough that several fall into every range, both
+    /// before and after the resize.
     fn hashes() -> impl Iterator<Item = u64> {
         (0..512).map(|part| part << 55 | 0x1234_5678)
     }

@@ -103,10 +103,10 @@ enum Rule {
     /// Rule 6: if some members do not respond, a new primary does not rely on a single restarted
     /// copy to have every acknowledged write.
     Evidence,
-    /// Rule 6: if the primary knows that its disk was restored from an old image, it does not rely
-    /// even on two restarted copies to have every acknowledged write.
+    /// Rule 6: if the primary knows that its disk was restored from an old image, it does not
+    /// assume that even two restarted copies have every acknowledged write.
     KnownRestore,
-    /// Rule 7: client replies also wait for a copy that is about to be added to the in-sync set.
+    /// Rule 7: client replies also wait for a replica that is about to be added to the in-sync set.
     AwaitNewcomer,
     /// Rule 8: a copy that cannot follow the log has its differing rows overwritten.
     Overwrite,

@@ -139,7 +139,7 @@ pub struct Tree {
     progress: Progress,
 }
 
-/// How much of its range a tree covers.
+/// The build progress of a hash tree: how much of its range has been scanned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Progress {
     /// The tree is being built. `upto` is the last hash and row scanned, or `None` before the scan

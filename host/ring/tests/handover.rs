@@ -75,8 +75,7 @@ fn a_primary_that_has_proposed_a_successor_runs_no_more_commands_in_its_term() {
     settle(&mut primary, &mut follower);
     assert_eq!(proposed(&primary), Some(vec![2, 1]));
 
-    // The preferred primary changes back to the current one before the proposed handover is
-    // committed.
+    // Make the current primary the preferred one again before its proposed handover is committed.
     assert!(primary.configure(context(1, [1, 2])).is_empty());
     settle(&mut primary, &mut follower);
     assert_eq!(primary.admission(), Admission::Wait);

@@ -27,7 +27,8 @@ enum Step {
         blind: bool,
         delete: bool,
     },
-    /// One replica's object is merged into another's, possibly repeated or late.
+    /// One replica's object is merged into another replica's object. The delivery may be a
+    /// duplicate or arrive late.
     Deliver { from: usize, to: usize },
 }
 

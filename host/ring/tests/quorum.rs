@@ -160,7 +160,7 @@ fn quorums(n: u8) -> impl Iterator<Item = Quorum> {
                 spread,
             }
         })
-        // A quorum with an explicit node count does not also use `spread`.
+        // Skip invalid quorums, and those that set both `spread` and an explicit node count.
         .filter(|quorum| quorum.check().is_ok() && !(quorum.spread && quorum.nodes > 0))
 }
 
@@ -237,7 +237,7 @@ fn quorum_collector_matches_the_reference_model_for_all_cases_up_to_three_replic
         for roles in 0..1 << nodes.len() {
             let holders = holders(roles, nodes);
             let states = states(&holders);
-            // The quorums for n = 3 include all those for fewer replicas.
+            // Testing n = 3 is enough, because its quorums include all quorums for fewer replicas.
             quorums(3).for_each(|quorum| explore(quorum, &holders, &states));
         }
     }

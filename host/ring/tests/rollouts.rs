@@ -270,7 +270,7 @@ fn all_at_once_rollout_has_no_canary_stage() {
 }
 
 #[test]
-fn starting_a_rollout_requires_the_previous_rollout_to_be_done_and_finalizes_it() {
+fn starting_a_rollout_finalizes_the_previous_one_and_is_refused_until_that_one_is_done() {
     let mut map = cluster(8, &["a"]);
     let at_once = RolloutOptions {
         all_at_once: true,
@@ -703,7 +703,8 @@ fn missing_or_restarted_nodes_do_not_distort_rollout_health_metrics() {
     assert_eq!(since(&[("a", a)]), (10, 1, 0), "node b has not reported");
     let (b, c) = (sample(1005, 20, 1, 1), sample(7000, 500, 9, 1));
     assert_eq!(since(&[("a", a), ("b", b), ("c", c)]), (15, 1, 1));
-    // Node a has restarted: it has more errors than before, but fewer commands.
+    // Simulate a restart of node a: its error count is higher than before, but its command count is
+    // lower.
     let a = sample(40, 8, 0, 1);
     assert_eq!(since(&[("a", a), ("b", b)]), (5, 0, 1));
     let a = sample(50, 9, 0, 1);

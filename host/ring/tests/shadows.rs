@@ -1,4 +1,4 @@
-//! How the results of shadow runs are counted and judged.
+//! Tests how the results of shadow runs are counted and evaluated.
 #![allow(
     clippy::indexing_slicing,
     clippy::unwrap_used,

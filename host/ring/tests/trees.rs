@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use proptest::prelude::*;
 use vnode_ring::{LEAVES, Leaves, PartitionId, RingSize, Tree, TreeRow};
 
-/// Hash prefix and key.
+/// A row's position: its hash prefix and its key.
 type Position = (u64, Vec<u8>);
 type Rows = BTreeMap<Position, TreeRow>;
 
@@ -62,7 +62,7 @@ enum Step {
     Page(usize),
     /// The scan advances to the end of this leaf, and takes a snapshot of the rows to read later.
     Snapshot(u16),
-    /// This many snapshot rows are passed to the tree.
+    /// Passes this many rows from the snapshot to the tree.
     Deliver(usize),
 }
 

@@ -138,8 +138,8 @@ fn log_overrides(view: &View, service: &Service, entry: &Entry) {
     let (name, own) = (service.name(), service.first());
     if entry.state == State::Removed {
         tracing::info!(
-            "{name} was removed from the cluster, and --vnode does not bring it back; \
-             `host service deploy` does"
+            "{name} was removed from the cluster, and --vnode does not redeploy it; use `host \
+             service deploy`"
         );
         return;
     }

@@ -45,7 +45,7 @@ pub struct Gate {
     pub compared: Tally,
 }
 
-/// The observation of one rollout stage.
+/// The monitoring state of one rollout stage.
 struct StageWatch {
     /// Identifies what is being observed: the rollout id, the stage, and whether all nodes have
     /// completed the step. The observation restarts when any of these changes.

@@ -35,7 +35,7 @@ const THROTTLE_FACTOR: u32 = 3;
 /// What to do with migrated rows.
 #[derive(Clone, Copy)]
 enum MigrationMode {
-    /// Discard the rows.
+    /// Discard the migrated rows.
     DryRun,
     /// Merge the rows into the vnode.
     Merge,
@@ -186,7 +186,7 @@ async fn migrate(
         let page = replicas::local_rows(runtime, service, partition, &cursor).await;
         let transient = |failure: Failure| Obstacle::Transient(failure.to_string());
         let (rows, next) = page.map_err(transient)?;
-        // Guest code must not block a control thread.
+        // Migrate on a blocking thread, because guest code must not block a control thread.
         let migrated = run_blocking(move || {
             let migrated = values.bring_up(&rows);
             (values, migrated)

@@ -223,7 +223,7 @@ fn open(runtime: &Runtime, service: &Arc<Service>, size: RingSize) -> Result<(),
         .collect::<Result<_, _>>()
         .map_err(|error| error.to_string())?;
     if !registry::install(runtime, service, size, created) {
-        return Err("the ring was resized meanwhile".into());
+        return Err("the ring was resized while the service was being installed".into());
     }
     failpoint("service-installed");
     tracing::info!(service = service.name(), "serving a new service");

@@ -85,7 +85,8 @@ impl RolloutManager {
         let held = CommandHold::new(self, number);
         self.await_vnode(number).await?;
         failpoint("swap-held");
-        // Guest code must not block a control thread.
+        // Swap on a blocking thread, because the swap runs guest code, which must not block a
+        // control thread.
         let swapped = run_blocking(move || {
             let cells = &runtime.scheduler.cells();
             let starts = cells.lock(number).is_some_and(|cell| cell.is_owned());

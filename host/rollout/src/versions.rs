@@ -258,7 +258,7 @@ impl RolloutManager {
             tokio::select! {
                 tried = schemas::dry_run(&self.runtime, service, partition, version) => tried?,
                 _ = views.wait_for(|view| is_outdated(view, service, versions)) => {
-                    return Err(Obstacle::Transient("the version is no longer assigned".into()));
+                    return Err(Obstacle::Transient("the guest version is no longer assigned".into()));
                 }
             }
         }

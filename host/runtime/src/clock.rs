@@ -69,7 +69,7 @@ impl Clock {
         }
     }
 
-    /// The system clock at the node's start plus the time since. It never jumps.
+    /// The system time at the node's start, plus the node's uptime. This clock never jumps.
     pub fn steady_ms(&self) -> u64 {
         let uptime_ms = self.uptime_ms(Instant::now());
         self.started_ms.saturating_add(uptime_ms)

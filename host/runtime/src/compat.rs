@@ -1,5 +1,5 @@
-//! Items of release 0.1.0 that only forward to their successors. Nothing in the workspace uses
-//! them.
+//! Deprecated names from release 0.1.0, which forward to their replacements. Nothing in the
+//! workspace uses them.
 
 #![allow(missing_docs, reason = "old names")]
 

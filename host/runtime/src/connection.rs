@@ -96,8 +96,8 @@ impl Connection {
         self.waits.get() || state.closing || state.dead || state.blocked_since.is_some()
     }
 
-    /// Records whether the task waits for replies rather than for requests. The timeout of a
-    /// partial request restarts when reading resumes.
+    /// Records whether the connection's task is waiting for replies instead of reading requests.
+    /// When reading resumes, the timeout of a partial request restarts.
     pub(crate) fn set_waits(&self, waits: bool) {
         if self.waits.replace(waits) && !waits {
             let mut state = self.state.borrow_mut();

@@ -123,7 +123,7 @@ async fn drive(
     }
 }
 
-/// Starts the task of the connection that a message brings.
+/// Starts the task that serves the connection carried by `arrival`.
 fn start_task(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arrival: Message) {
     match arrival {
         Message::Connect(socket) => client::accept(executor, inbox, PeerStream::plain(socket)),

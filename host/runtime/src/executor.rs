@@ -59,7 +59,7 @@ const IDS: u64 = 1024;
 /// How often an executor checks timeouts and detects its own stalls, even if it is idle.
 pub(crate) const TICK_EVERY: Duration = Duration::from_millis(250);
 
-/// One executor. Lives on its thread.
+/// The state of one executor, owned by the executor's thread.
 pub struct Executor {
     runtime: Arc<Runtime>,
     info: Arc<dyn NodeInfo>,
@@ -160,7 +160,8 @@ impl Executor {
     }
 
     /// Prepares a pass: does the periodic upkeep if it is due, and handles the messages from other
-    /// threads. Adds those that bring a new connection to `arrivals`, since they need a task.
+    /// threads. Messages that carry a new connection are added to `arrivals` instead, because each
+    /// connection needs its own task.
     #[inline(never)] // `make costs` finds it by name.
     pub(crate) fn receive(&mut self, inbox: &Inbox, arrivals: &mut Vec<Message>) {
         let now = Instant::now();
@@ -198,7 +199,7 @@ impl Executor {
 
     fn enqueue_page(&mut self, number: usize, page: Box<PageRequest>) {
         let Some(mut cell) = self.runtime.scheduler.cells().lock(number) else {
-            let failure = Failure::Usage("no such vnode here".into());
+            let failure = Failure::Usage("the requested vnode does not exist on this node".into());
             return drop(page.reply.send(Err(failure)));
         };
         let added = cell.add_page(page);
@@ -220,7 +221,8 @@ impl Executor {
         dispatcher.retry_returned();
         for _ in 0..ROUNDS {
             self.runner.run_due(dispatcher, now);
-            // An answer frees a follower for its next request, which then has the new writes too.
+            // A follower that has answered can be sent its next request. Apply the answers after
+            // running the vnodes, so that this request includes their new writes.
             self.runner.apply_answers(dispatcher);
             dispatcher.finish_round();
             if dispatcher.is_pass_done() {
@@ -264,7 +266,7 @@ impl Executor {
     /// it has ended.
     pub(crate) fn wind_down(&mut self) -> bool {
         if let Some(done) = self.draining.take_if(|_| self.dispatcher.is_idle()) {
-            // The caller may have stopped waiting.
+            // Ignore a send error, because the caller may have stopped waiting.
             let _ = done.send(());
         }
         let ends = self.is_ending && self.connections().lingering == 0;

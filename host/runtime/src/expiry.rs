@@ -23,7 +23,8 @@ const SKEW_MARGIN_MS: u64 = 5_000;
 /// The delay before a sweep is retried on a vnode that is busy, or that is not the primary of its
 /// strong range.
 const RETRY_AFTER_MS: u64 = 3_000;
-/// The pause after a step, as a multiple of its duration. Sweeps take a tenth of a core at most.
+/// The pause after a sweep step, as a multiple of the step's duration. It limits sweeps to a tenth
+/// of a core.
 const PAUSE_FACTOR: u32 = 9;
 
 /// Sweeps the partitions that are due, for as long as the node runs.

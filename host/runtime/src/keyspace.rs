@@ -42,7 +42,7 @@ pub type Answer = Vec<Option<KeyCount>>;
 
 /// A range that has not been counted yet.
 struct Pending {
-    /// The position of its service in the [`Counts`].
+    /// The position of the range's service in the [`Counts`].
     service: usize,
     range: PartitionId,
     /// The replicas that have not been tried yet.

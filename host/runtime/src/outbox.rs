@@ -19,7 +19,7 @@ pub(crate) const EAGER_BYTES: usize = 32 * 1024;
 /// executor polls at this interval, so the actual wait can be twice as long.
 pub(crate) const HOLD: Duration = Duration::from_millis(2);
 
-/// Bytes for one socket, in order.
+/// A queue of bytes to write to one socket.
 #[derive(Default)]
 pub(crate) struct Outbox {
     /// All chunks except the last one, oldest first.

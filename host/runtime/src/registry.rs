@@ -93,7 +93,7 @@ impl ServiceRegistry {
         u16::try_from(used).ok().filter(|_| used < SERVICE_SLOTS)
     }
 
-    /// The slot for the service with this index, unless it is filled.
+    /// The slot for the service with this index, if that slot is still empty.
     pub(crate) fn free_slot(&self, index: usize) -> Option<&OnceLock<Arc<Service>>> {
         self.slots.get(index).filter(|slot| slot.get().is_none())
     }

@@ -67,12 +67,12 @@ impl Router {
         self.views.borrow().ring().size()
     }
 
-    /// Routes by `view` from now on.
+    /// Publishes `view` as the view by which commands are routed.
     pub fn publish(&self, view: Arc<View>) {
         self.views.send_replace(view);
     }
 
-    /// Notifies the subscribers without a new view.
+    /// Wakes the subscribers of the view channel without changing the view.
     pub(crate) fn republish(&self) {
         self.views.send_modify(|_| {});
     }
@@ -100,7 +100,7 @@ impl Router {
         self.draining.load(Ordering::Relaxed)
     }
 
-    /// Whether no command is running as a task.
+    /// Whether no command is running as an async task.
     pub fn is_idle(&self) -> bool {
         self.calls.load(Ordering::Acquire) == 0
     }

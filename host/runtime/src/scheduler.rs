@@ -7,7 +7,7 @@
 pub mod blocking_pool;
 pub mod cell;
 pub mod executor {
-    //! One data thread.
+    //! The executor: a thread that serves connections and runs vnodes.
     pub use crate::executor::Executor;
 }
 pub mod idle;

@@ -218,7 +218,8 @@ async fn poll(
     range
 }
 
-/// Leases a range's due tasks. Messages come with their identities, which their receivers need.
+/// Leases a range's due tasks. For messages, also returns the task identities, which the receivers
+/// need.
 async fn take_due(
     runtime: &Runtime,
     service: &Service,

@@ -18,7 +18,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kinds that move rows between nodes.
+    /// The kinds of transfer that move rows between nodes.
     pub const ALL: [Kind; 3] = [Kind::Ownership, Kind::Hinted, Kind::Repair];
 
     /// The name shown to users.

@@ -16,7 +16,8 @@ const MAPPINGS_PER_EXECUTOR: u64 = 8;
 const MAPPINGS_RESERVED: u64 = 4096;
 /// Address space reserved for the program, its heap and compiled guests, in bytes.
 const ADDRESS_SPACE_RESERVED: u64 = 2 << 30;
-/// Half of the address space of a 64-bit process.
+/// The address space that is assumed to be available if the process has no lower limit: half of
+/// what a 64-bit process can address.
 const ADDRESS_SPACE_MAX: u64 = 1 << 46;
 
 /// An operating system limit that is too low for the requested number of vnodes.

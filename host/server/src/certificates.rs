@@ -142,8 +142,8 @@ fn expiring(expiry: &Expiry, now: Duration, warn_within: Duration) -> Option<Pro
         "the {certificate} certificate {} {verb} at {date}",
         file.display()
     );
-    let hint = "replace the files, which the node reloads by itself; new connections fail with an \
-                expired certificate";
+    let hint = "replace the certificate files, which the node reloads automatically; new \
+                connections fail with an expired certificate";
     Some(Problem::new(code, text, hint).about(certificate))
 }
 

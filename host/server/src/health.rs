@@ -211,7 +211,7 @@ impl HealthReport {
             problems.push(Problem::new(
                 "memory_full",
                 budget.refusal().to_string(),
-                "delete keys, add nodes or raise --memory-max; tombstones take room until \
+                "delete keys, add nodes or raise --memory-max; tombstones use memory until \
                  --tombstone-grace has passed",
             ));
         }

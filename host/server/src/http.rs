@@ -93,7 +93,7 @@ pub fn router(shared: Arc<Shared>) -> Router {
                 .hint("GET /v1/openapi.json lists the routes")
         })
         .method_not_allowed_fallback(|method: Method| async move {
-            let detail = format!("this route does not take {method}");
+            let detail = format!("this route does not support the {method} method");
             Problem::new(StatusCode::METHOD_NOT_ALLOWED, detail)
                 .hint("GET /v1/openapi.json lists the routes and their methods")
         })
@@ -103,7 +103,8 @@ pub fn router(shared: Arc<Shared>) -> Router {
         .with_state(shared)
 }
 
-/// Runs `next` behind the checks that every request passes, whether or not it has a route.
+/// Runs the checks that apply to every HTTP request, even one without a route, and then calls
+/// `next`.
 async fn guarded<B, F>(
     node: &Shared,
     request: Request<B>,

@@ -74,8 +74,8 @@ pub enum NodeError {
     Guest(#[from] GuestError),
     /// A listener cannot bind its address.
     #[error(
-        "cannot listen on {address} for {purpose}\n  next: stop what listens there, or choose \
-         another port with --port or --{purpose}"
+        "cannot listen on {address} for {purpose}\n  next: stop the process that uses this address, \
+         or choose another port with --port or --{purpose}"
     )]
     Listen {
         /// The address.
@@ -141,7 +141,7 @@ pub enum NodeError {
 fn join_hint(error: &JoinError) -> &'static str {
     match error {
         JoinError::Dial(_) | JoinError::Itself { .. } => {
-            "\n  next: check the address, and that a member listens there; or leave --join out"
+            "\n  next: check the address and that a member is listening there, or omit --join"
         }
         _ => "",
     }
@@ -305,7 +305,7 @@ impl Node {
         &self.shared
     }
 
-    /// How long the start took.
+    /// How long the node took to start.
     pub fn started_in(&self) -> Duration {
         self.started_in
     }

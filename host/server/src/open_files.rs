@@ -47,7 +47,7 @@ pub(crate) fn fit(limits: &mut Limits) -> Result<()> {
     if resp < limits.connections_max {
         tracing::warn!(
             "connections_max is lowered from {} to {resp} to fit the open-file limit of {limit}; \
-             raise that with `ulimit -n` or LimitNOFILE=",
+             raise the limit with `ulimit -n` or LimitNOFILE=",
             limits.connections_max
         );
         limits.connections_max = resp;

@@ -93,6 +93,6 @@ pub struct Addresses {
     pub resp: SocketAddr,
     /// The HTTP listener.
     pub http: SocketAddr,
-    /// The listener for other nodes.
+    /// The address of the listener for other nodes.
     pub peer: SocketAddr,
 }

@@ -37,7 +37,7 @@ pub struct Cli {
     /// Options of every command.
     #[command(flatten)]
     pub global: Global,
-    /// Settings of the node, when no command is given.
+    /// The settings of the node that starts when no subcommand is given.
     #[command(flatten)]
     pub run: RunArgs,
     /// The subcommand, if any.
@@ -107,9 +107,9 @@ pub enum Format {
 /// When to colour the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Color {
-    /// On a terminal, unless `NO_COLOR` is set.
+    /// Use colours on a terminal, unless `NO_COLOR` is set.
     Auto,
-    /// Even if the output is not a terminal.
+    /// Always use colours, even if the output is not a terminal.
     Always,
     /// Never use colours.
     Never,

@@ -25,7 +25,7 @@ const TARGET: &str = "wasm32-wasip2";
 /// Whether a build is for deployment or for `host dev`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// For deployment, with the project's release profile.
+    /// A build for deployment, which uses the project's release profile.
     Release,
     /// For `host dev`, with line tables so that traps show source locations.
     Dev,

@@ -338,7 +338,7 @@ impl Client {
             let detail = [problem.detail, problem.title]
                 .into_iter()
                 .find(|text| !text.is_empty());
-            let detail = detail.unwrap_or_else(|| format!("the node answers {status} to {url}"));
+            let detail = detail.unwrap_or_else(|| format!("the node returned {status} for {url}"));
             return Err(ClientError::Refused {
                 status: status.as_u16(),
                 detail: match problem.code {

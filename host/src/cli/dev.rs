@@ -291,7 +291,7 @@ impl Swapper {
         }
         let body = rollout::send(&self.client, &self.service, &bytes, &terms, false)?;
         let begun = self.client.view(&body)?;
-        // The rollout is too short for progress output to be useful.
+        // Discard the progress output, because the rollout is too short for it to be useful.
         let mut sink = io::sink();
         let mut session = Session::new(&self.global, &mut sink);
         rollout::follow(&mut session, &self.client, &begun)?;

@@ -100,7 +100,8 @@ where
         // Reject node flags that come before a subcommand, because they would otherwise be silently
         // ignored.
         let text = format!(
-            "--{flag} starts a node and does not go before `{name}`; write `host {name} …`"
+            "--{flag} only applies to starting a node and cannot precede `{name}`; write `host \
+             {name} …`"
         );
         return Err(command.error(clap::error::ErrorKind::ArgumentConflict, text));
     }
@@ -131,8 +132,10 @@ impl Invocation {
         let config = run.resolve()?;
         let path = config.data_dir(&config.node_name(config.peer));
         if vnode_server::node::lacks_guests(&config, &path) {
-            let failure = Failure::usage("no guest to run")
-                .next("name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or take a cluster's with --join; `host run --help` lists the settings");
+            let failure = Failure::usage("no guest to run").next(
+                "name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or use \
+                       --join to run a cluster's guests; `host run --help` lists the settings",
+            );
             return Err(failure.into());
         }
         Ok(Some(Box::new(config)))

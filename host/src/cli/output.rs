@@ -26,9 +26,9 @@ pub struct Session<'a> {
     pub out: &'a mut dyn Write,
     global: &'a Global,
     ca_file: Option<&'a Path>,
-    /// Stands for the start of an ANSI sequence in styled text, until [`Session::print`] has
-    /// escaped the text's control characters. It is random and never printed, so users' text cannot
-    /// contain it. `None` if the output has no colours.
+    /// A placeholder for the start of an ANSI sequence in styled text. [`Session::print`] replaces
+    /// it after escaping the text's control characters. The placeholder is random and never
+    /// printed, so user-supplied text cannot contain it. `None` if the output has no colours.
     style_mark: Option<String>,
     live: bool,
 }
@@ -147,7 +147,7 @@ fn dumb() -> bool {
 
 /// Prints a warning to standard error, where it does not disturb JSON output.
 pub(super) fn warn(warning: &str) {
-    // Nothing can be done if standard error is closed.
+    // Ignore write errors, because nothing can be done if standard error is closed.
     let _ = writeln!(std::io::stderr(), "warning: {}", text::entry(warning));
 }
 

@@ -67,7 +67,7 @@ impl Failure {
         }
     }
 
-    /// A wait that timed out, with exit code [`Exit::WaitRanOut`].
+    /// Creates the failure for a wait that timed out. Its exit code is [`Exit::WaitRanOut`].
     pub fn ran_out(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::WaitRanOut,
@@ -164,9 +164,11 @@ pub fn render(error: &anyhow::Error) -> String {
 
 fn default_next(error: &anyhow::Error) -> Option<String> {
     match error.downcast_ref::<ConfigError>()? {
-        ConfigError::Read { .. } => {
-            Some("give --config a file that can be read; `host config default` prints one".into())
-        }
+        ConfigError::Read { .. } => Some(
+            "pass a readable file to --config; `host config default` prints a default \
+                  settings file"
+                .into(),
+        ),
         ConfigError::Syntax { .. } | ConfigError::Unknown { .. } => {
             Some("`host config default` prints a file with every setting".into())
         }

@@ -225,9 +225,11 @@ pub(super) fn follow(
             Err(error) => return Err(error.into()),
         };
         if rollout.id != begun.id {
-            return Err(Failure::new("another rollout has begun")
-                .next("`host guest show` shows the new rollout's progress")
-                .into());
+            return Err(Failure::new(
+                "stopped waiting for the rollout, because another rollout has begun",
+            )
+            .next("`host guest show` shows the new rollout's progress")
+            .into());
         }
         let line = progress(&rollout);
         bar.count(rollout.moved, rollout.partitions.into(), &rollout.stage);

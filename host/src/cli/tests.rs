@@ -139,7 +139,7 @@ fn invalid_command_lines_are_rejected() {
     let text = parse_line("host --port 1 status").unwrap_err().to_string();
     assert!(
         text.contains(
-            "--port starts a node and does not go before `status`; write `host status …`"
+            "--port only applies to starting a node and cannot precede `status`; write `host status …`"
         ),
         "{text}"
     );
@@ -408,7 +408,8 @@ fn node_error_response_is_printed_with_its_detail_code_and_hint() {
     let (exit, _, _) = FakeNode::answering(vec![(500, "oops".into())]).run("host status");
     let error = exit.unwrap_err();
     assert!(
-        render(&error).starts_with("error: the node answers 500 Internal Server Error to http://"),
+        render(&error)
+            .starts_with("error: the node returned 500 Internal Server Error for http://"),
         "{error:#}"
     );
     assert_eq!(exit_of(&error), Exit::Failed);

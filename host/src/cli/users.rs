@@ -137,7 +137,9 @@ impl UserArgs {
 fn read_password() -> anyhow::Result<Secret> {
     let input = std::io::stdin().lock();
     if input.is_terminal() {
-        let failure = Failure::usage("a terminal would show the password as it is typed");
+        let failure = Failure::usage(
+            "cannot read the password from a terminal, which would show it as it is typed",
+        );
         return Err(failure
             .next(r#"pass the password through a pipe: read -rs PASSWORD; echo "$PASSWORD" | host user …"#)
             .into());

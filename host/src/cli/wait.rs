@@ -174,14 +174,14 @@ fn ready(client: &Client) -> Result<Check, ClientError> {
     })
 }
 
-/// Says what it means that the readiness check with this name fails.
+/// Explains the failure of the readiness check with this name.
 fn explain_check(name: &str) -> &str {
     match name {
         "draining" => "the node is stopping",
         "cluster" => "the node has not found its cluster",
         "storage" => "the node's store has failed",
         "peers" => "the node is still connecting to the other members",
-        "vnodes" => "a guest does not start",
+        "vnodes" => "a guest failed to start",
         "replicas" => "the node's replicas are still catching up",
         unknown => unknown,
     }

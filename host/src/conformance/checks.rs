@@ -59,7 +59,7 @@ impl<'a> Run<'a> {
         self.broken.borrow().len() == self.guest.descriptor().commands.len()
     }
 
-    /// The commands that failed the arguments check, which later checks leave out.
+    /// The commands that failed the arguments check. Later checks skip them.
     pub(super) fn broken_commands(&self) -> BTreeSet<u16> {
         self.broken.borrow().clone()
     }
@@ -253,7 +253,7 @@ impl<'a> Run<'a> {
             same_replies(commands, &steps, &once, &again, ["first", "second"])?;
             let (rows, others) = (first.bytes(), second.bytes());
             if rows != others {
-                return Err("the same commands stored different bytes".into());
+                return Err("two runs of the same commands stored different bytes".into());
             }
             self.hash_map_orders(commands, &steps).map_err(|why| {
                 format!(

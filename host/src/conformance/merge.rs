@@ -19,7 +19,7 @@ const WRITERS: u64 = 3;
 /// Checks that `merge` is commutative, associative and idempotent.
 pub(super) fn laws(guest: &Arc<Guest>, left_out: BTreeSet<u16>) -> Verdict {
     if guest.descriptor().merge != MergePolicy::Custom {
-        return Verdict::Skipped("concurrent values are not merged by the guest".into());
+        return Verdict::Skipped("the guest does not merge concurrent values itself".into());
     }
     match samples(guest, &left_out).and_then(|samples| check(guest, &samples)) {
         Ok(verdict) => verdict,

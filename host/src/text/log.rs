@@ -1,4 +1,4 @@
-//! Escapes the lines of the node's log.
+//! Escapes control characters in the node's log lines.
 
 use std::fmt;
 use std::io::{self, Write};

@@ -11,8 +11,9 @@ use tokio::sync::watch;
 use super::disk::Shared;
 use super::{Commit, Durable};
 
-/// The journal's progress in one atomic: the commit, and the health in the lowest bit. Executors
-/// check it for every waiting reply, and would contend for the lock of a watch channel.
+/// The journal's progress, packed into one atomic: the commit number, with the health in the lowest
+/// bit. Executors check the progress for every waiting reply, so a watch channel would cause lock
+/// contention.
 #[derive(Debug)]
 pub(super) struct LatestDurable(AtomicU64);
 
@@ -38,7 +39,8 @@ impl LatestDurable {
     }
 }
 
-/// Tracks disk progress for code that holds back acknowledgements. Cheap to clone.
+/// Tracks which commits are durable, so that callers can delay acknowledgements until then. Cheap
+/// to clone.
 #[derive(Clone, Debug)]
 pub struct Acknowledge {
     progress: Option<watch::Receiver<Durable>>,

@@ -13,7 +13,7 @@ use super::StoreError;
 pub struct MemoryLimits {
     /// The limit for writes by commands.
     pub commands: u64,
-    /// The limit for rows from other replicas.
+    /// The higher limit, for rows that arrive from other replicas.
     pub replicas: u64,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct RowCache {
     budget: u64,
 }
 
-/// Key and object in one allocation.
+/// A cached row. Its key and object share one allocation.
 #[derive(Clone)]
 struct Entry {
     hash: u64,

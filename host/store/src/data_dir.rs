@@ -96,13 +96,13 @@ pub enum DataDirError {
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// One of the files.
+        /// The name of one file found in the directory.
         found: String,
     },
     /// The path is not a directory.
     #[error("{path} is not a directory; specify a directory, or a path that does not exist yet", path = .0.display())]
     NotADirectory(PathBuf),
-    /// The identity cannot be read.
+    /// The node's identity file is damaged.
     #[error(
         "the node's identity file {path} is damaged: {what}; restore it from a backup, or start \
          with an empty directory and let the other replicas repair this node",
@@ -217,12 +217,12 @@ impl DataDir {
         self.update(|identity| identity.format = identity.format.max(level.get().into()))
     }
 
-    /// The directory itself.
+    /// The path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The directory of the rows.
+    /// The directory that stores the rows.
     pub fn store_path(&self) -> PathBuf {
         self.path.join("store")
     }
@@ -255,7 +255,8 @@ pub fn track_feature_level(
     data_dir: &Arc<Mutex<DataDir>>,
     cluster: &Arc<Cluster>,
 ) -> impl Future<Output = ()> + use<> {
-    // The task must not keep the directory locked after the node has stopped.
+    // Hold a weak reference, so that the task does not keep the directory locked after the node has
+    // stopped.
     let data_dir = Arc::downgrade(data_dir);
     features::track(Arc::clone(cluster), move |level| {
         let data_dir = data_dir.upgrade();

@@ -338,7 +338,8 @@ impl Store for DiskStore {
         if batch.is_empty() {
             return Ok(Commit::NONE);
         }
-        // New rows may sort before the position where an interrupted `drop_rows` would resume.
+        // Forget where an interrupted `drop_rows` would resume, because the new rows may sort
+        // before that position.
         self.dropped = None;
         if self.shared.closing.load(Ordering::Relaxed) {
             return Err(StoreError::Closed);

@@ -89,7 +89,8 @@ pub struct Durable {
 pub enum Health {
     /// Writes are accepted.
     Good,
-    /// Writes are refused, except deletes if the disk is merely full. Reads still work.
+    /// Writes are refused, but reads still work. If the only problem is a full disk, deletes are
+    /// still accepted.
     ReadOnly {
         /// The file or directory that failed.
         path: PathBuf,
@@ -474,8 +475,8 @@ impl Disk {
                 });
             }
             if !known {
-                // A partition that is not in the catalog has no rows, but a crash may have left its
-                // old row count and size in the tables.
+                // Reset the row count and size. A partition that is not in the catalog has no rows,
+                // but a crash may have left its old totals in the tables.
                 slot.lock().found_empty();
             }
             stores.push(Box::new(DiskStore::new(
@@ -500,7 +501,8 @@ impl Disk {
     }
 
     fn forget(&self, service: &str, partitions: &[u16]) -> Result<(), StoreError> {
-        // The removal of the rows must be durable first, or a crash could leave them orphaned.
+        // Sync the journal first. If the removal of the rows were not durable, a crash could leave
+        // rows whose partition is no longer in the catalog.
         let last = self.shared.journal.lock().last;
         self.shared.journal.sync_and_wait(last)?;
         let mut catalog = self.shared.catalog();

@@ -273,7 +273,7 @@ pub(super) fn merge(shared: &Shared) {
         let mut state = flush.lock();
         if failure != state.merge_failure {
             if let Some(why) = &failure {
-                tracing::error!(why, "tables cannot be merged");
+                tracing::error!(why, "compaction failed: the store cannot merge its tables");
             }
             state.merge_failure = failure;
         }

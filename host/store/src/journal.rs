@@ -82,13 +82,14 @@ pub(super) struct State {
     pub(super) buffer: Vec<u8>,
     /// The number of the last commit that was appended.
     pub(super) last: u64,
-    /// Last commit on disk.
+    /// The number of the last commit that is on disk.
     pub(super) durable: u64,
     /// Whether the sync thread is idle and must be woken by the next append.
     pub(super) asleep: bool,
     /// Segments up to this one are fully synced and get no more records.
     pub(super) sealed: u64,
-    /// Commits up to this one must be synced now, regardless of the durability setting.
+    /// All commits up to and including this number must be synced now, regardless of the durability
+    /// setting.
     pub(super) sync_to: u64,
     /// A flush is waiting for the current segment to be sealed.
     pub(super) seal_wanted: bool,
@@ -213,20 +214,20 @@ impl Journal {
         self.wake.notify_one();
     }
 
-    /// Progress of the journal.
+    /// Subscribes to the journal's last durable commit.
     pub(super) fn progress(&self) -> watch::Receiver<Durable> {
         self.progress.subscribe()
     }
 
-    /// The same progress, for readers that do not wait.
+    /// The journal's latest durable progress, for callers that read it without waiting for changes.
     pub(super) fn latest(&self) -> Arc<LatestDurable> {
         Arc::clone(&self.latest)
     }
 
     /// Publishes the last durable commit to all waiters.
     pub(super) fn publish(&self, state: &State) {
-        // Both copies change under the channel's lock, so a reader who has seen one never finds the
-        // other behind it.
+        // Update `latest` under the watch channel's lock. A reader that has seen the new value in
+        // either place then never finds an older value in the other.
         self.progress.send_modify(|durable| {
             *durable = Durable {
                 commit: Commit(state.durable),
@@ -400,7 +401,7 @@ mod tests {
 
     #[test]
     fn journal_still_accepts_small_writes_while_the_disk_hangs() {
-        // There is no sync thread, so the buffer never drains.
+        // This journal has no sync thread, so its buffer never drains, as if the disk hung.
         let journal = Journal::new("nowhere".into(), Durability::Never, 1, 0, 0, 0);
         let append = |bytes| {
             let mut batch = Batch::new();

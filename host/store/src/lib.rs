@@ -83,8 +83,8 @@ pub struct RowKey<'a> {
 pub struct Commit(pub u64);
 
 impl Commit {
-    /// The commit before all others, which is always durable. Means that there is nothing to wait
-    /// for.
+    /// A placeholder that sorts before all real commits and is always durable. It means that there
+    /// is no commit to wait for.
     pub const NONE: Self = Self(0);
 }
 
@@ -255,7 +255,7 @@ pub trait Store: Send {
         Ok(Page::after(visited))
     }
 
-    /// A new id for a write. Once in 2^32 calls this waits for the disk, since an id must not be
+    /// Returns a new dot for a write. One call in 2^32 waits for the disk, to ensure that no dot is
     /// reused after a crash.
     fn next_dot(&mut self) -> Result<Dot, StoreError>;
 
@@ -273,7 +273,7 @@ pub trait Store: Send {
 }
 
 fn random() -> Result<u64, StoreError> {
-    // Zero and the highest numbers are reserved as sentinel values.
+    // Draw again if the number is zero or near `u64::MAX`. Those numbers are reserved as sentinels.
     loop {
         let number = getrandom::u64().map_err(StoreError::Random)?;
         if (1..u64::MAX - 1024).contains(&number) {

@@ -39,8 +39,8 @@ fn check_current(directory: &Path) -> Result<(), StoreError> {
     let path = directory.join("current");
     let bytes = match fs::read(&path) {
         Ok(bytes) => bytes,
-        // The file `current` is normally absent while there are no tables. If tables exist, it has
-        // been lost.
+        // It is normal for the `current` file to be missing if there are no tables. If tables
+        // exist, the file has been lost.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let tables = list(&directory.join("tables"))?;
             return Intact(tables.is_empty()).or_damaged(&path);

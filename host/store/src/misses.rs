@@ -37,8 +37,8 @@ impl Misses {
         self.deferred.as_ref().map_or(0, Vec::len)
     }
 
-    /// Lets reads wait for the disk again, and returns the disk loads for the reads that failed
-    /// meanwhile.
+    /// Allows reads to block on the disk again. Returns the disk loads needed by the reads that
+    /// failed while blocking was not allowed.
     pub fn take(&mut self) -> Vec<Load> {
         self.deferred.take().unwrap_or_default()
     }

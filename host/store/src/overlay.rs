@@ -32,11 +32,12 @@ struct Frozen {
 }
 
 impl Frozen {
-    /// Handles the first write to a row since the freeze. Returns the row's size as
-    /// [`Rows::put`] does.
+    /// Handles the first write to a row since the freeze. Returns the row's size as [`Rows::put`]
+    /// does.
     ///
-    /// The active rows hide the row from now on, so it is freed if the tables have it. Otherwise a
-    /// set of keys that is overwritten continuously would be in memory twice.
+    /// The active rows shadow the frozen copy of the row after this write, so that copy is freed if
+    /// it has been flushed to the tables. Otherwise, keys that are overwritten continuously would
+    /// be in memory twice.
     fn supersede(&mut self, row: RowKey<'_>) -> Option<Option<usize>> {
         let size = self
             .rows

@@ -111,7 +111,7 @@ pub(super) struct Reclaimer {
     /// The flush count that the next estimate expects. A higher count means that writers have
     /// triggered a flush since the last estimate.
     flushes: u64,
-    /// The number of further garbage estimates during which the write load counts as heavy.
+    /// The number of upcoming garbage estimates for which the write load still counts as heavy.
     busy_for: u32,
 }
 

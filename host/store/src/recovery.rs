@@ -197,7 +197,7 @@ impl Segment<'_> {
                 ),
             ));
         }
-        // Zeros are unused preallocated space.
+        // Do not warn if the rest of the segment is all zeros, which is unused preallocated space.
         if rest.iter().any(|byte| *byte != 0) {
             tracing::warn!(path = %self.path.display(), at, "truncating the torn end of the journal");
         }

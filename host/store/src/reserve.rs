@@ -22,7 +22,7 @@ const START_BYTES: u64 = 4 << 20;
 /// the node to start.
 pub(super) fn release_for_start(directory: &Path) {
     if free_bytes(directory) < START_BYTES {
-        // If there is no reserve, the start fails later with its own write error.
+        // Ignore errors. If there is no reserve file, the start fails later with a write error.
         drop(fs::remove_file(directory.join(FILE)));
     }
 }

@@ -118,7 +118,8 @@ impl Rows {
         self.put_at(chunk, at, row, object)
     }
 
-    /// Removes a row without leaving a marker. Returns the size of its key and object.
+    /// Removes a row without leaving a deletion marker. Returns the combined size of its key and
+    /// object.
     pub(super) fn remove(&mut self, row: RowKey<'_>) -> Option<usize> {
         let (chunk, at) = self.find(row);
         let at = at.ok()?;
@@ -233,12 +234,13 @@ impl Rows {
         }
     }
 
-    /// Finds a row, trying the cheapest ways first.
+    /// Finds a row, trying the cheapest lookup methods first.
     fn find(&self, row: RowKey<'_>) -> Place {
         if self.chunks.is_empty() {
             return (0, Err(0));
         }
-        // A prefetch leads to the first row with the hash, which helps only if it is the only one.
+        // A prefetch caches the position of the first row with this hash. Use that position only if
+        // no other row has the same hash.
         if let Some((chunk, at)) = self.recent.get(row.hash)
             && let Some(rows) = self.chunks.get(chunk)
             && !is_followed_by(rows, at, row.hash)
@@ -265,8 +267,9 @@ impl Rows {
         place
     }
 
-    /// The place of a row, if it is at a position, belongs there, or was moved on from there by one
-    /// insert.
+    /// Checks a guessed position for `row`. Returns the row's place if the row is at that position,
+    /// would be inserted there, or was shifted to the next position by an insert. Otherwise returns
+    /// `None`.
     #[inline]
     fn verify(&self, (chunk, at): (usize, usize), row: RowKey<'_>) -> Option<Place> {
         let rows = self.chunks.get(chunk)?;
@@ -308,7 +311,7 @@ impl Rows {
             interpolate(rows.len(), self.bounds(chunk), hash),
             hash,
         );
-        // Keys with the same tag have the same hash, so a binary search tells their rows apart.
+        // Keys with the same tag have the same hash, so find the row among them by binary search.
         let to = match is_followed_by(rows, from, hash) {
             true => rows.len(),
             false => rows.len().min(from + 1),
@@ -354,8 +357,9 @@ impl Rows {
         if let Some(rows) = self.chunks.get_mut(chunk)
             && rows.len() == CHUNK_ROWS
         {
-            // An append starts a new chunk, so that sorted inserts fill chunks. Other inserts split
-            // in half, even at a chunk's end, or descending keys would each get a chunk.
+            // An append starts a new chunk, so that ascending inserts fill their chunks. Any other
+            // insert splits the chunk in half, even at the chunk's end. Otherwise each key of a
+            // descending sequence would get its own chunk.
             let cut = if is_append { at } else { CHUNK_ROWS / 2 };
             let mut tail = Vec::with_capacity(CHUNK_ROWS - cut + GROWTH_ROWS);
             tail.extend(rows.drain(cut..));
@@ -417,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn descending_inserts_after_a_full_chunk_share_chunks() {
+    fn descending_inserts_after_a_full_chunk_do_not_create_a_chunk_per_row() {
         let mut rows = Rows::default();
         for hash in (0..CHUNK_ROWS as u64).chain((1000..2000).rev()) {
             rows.put(RowKey { hash, key: b"" }, None);
@@ -441,8 +445,9 @@ mod tests {
             }
         }
 
-        /// Keys with text before their tag have sketches that sort differently from the keys. Each
-        /// row is looked up before it is changed, so that the change starts from a cached position.
+        /// A sketch is the eight bytes after a key's tag, used to speed up comparisons. If keys
+        /// have text before their tag, the sketches may sort differently from the keys. The test
+        /// looks up each row before changing it, so that the change starts from a cached position.
         #[test]
         fn rows_of_large_tags_are_found_whether_or_not_their_sketches_are_in_order(
             steps in prop::collection::vec((0_u64..3, 0_u8..3, 0_u16..300, 0_u8..5), 1..1500),

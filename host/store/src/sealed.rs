@@ -11,8 +11,8 @@ use std::path::Path;
 use super::error::{StoreError, io_error};
 
 const SEAL: &str = "# checksum: ";
-/// The maximum file size. Far above any real file; it keeps an unrelated file from exhausting
-/// memory.
+/// The maximum file size, far above that of any valid file. The limit keeps an unrelated file from
+/// exhausting memory.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Replaces the file at `path`. On an error the old text is still there.
@@ -37,7 +37,9 @@ pub fn read(path: &Path) -> Result<Option<String>, StoreError> {
         what: what.into(),
     };
     match fs::metadata(path) {
-        Ok(about) if about.len() > BYTES_MAX => return Err(damaged("the file is far too large")),
+        Ok(about) if about.len() > BYTES_MAX => {
+            return Err(damaged("the file exceeds the size limit"));
+        }
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", path)(error)),

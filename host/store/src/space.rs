@@ -1,16 +1,16 @@
 //! Keeps enough of the disk free for deletes to work.
 //!
-//! A delete is a write, and its space comes back only after a flush and a rewrite of tables. The
-//! store therefore stops growing while it still has *headroom* for all three:
+//! A delete is a write, and it frees space only after a flush and a rewrite of tables. The store
+//! therefore stops growing while it still has *headroom* for the write, the flush and the rewrite:
 //!
 //! | Free space | [`Level`] | Effect |
 //! |---|---|---|
 //! | under twice the headroom | `Tight` | garbage is reclaimed eagerly |
 //! | under the headroom | `Full` | commands cannot add data; other writes are throttled |
-//! | under half of it | `Exhausted` | rows from other replicas cannot add data either |
+//! | under half the headroom | `Exhausted` | rows from other replicas cannot add data either |
 //!
-//! Throttling gives writers an *allowance* after each pass of the reclaimer, so that they cannot
-//! take the space that the next pass needs.
+//! Throttling gives writers an *allowance* of bytes after each pass of the reclaimer, so that they
+//! cannot use up the space that the next pass needs.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -229,7 +229,7 @@ impl Space {
         reserve.resize(bytes.max(reserve::BYTES_MIN), spare / 2);
     }
 
-    /// Releases the reserve. Returns whether that freed any space.
+    /// Releases the reserve file. Returns whether that freed any disk space.
     pub(super) fn release_reserve(&self) -> bool {
         self.state.lock().reserve.release()
     }

@@ -48,7 +48,7 @@ pub(super) struct Writer {
     target: u64,
     /// Whether the file has bytes that are not synced yet.
     unsynced: bool,
-    /// When the pending and unsynced bytes must be on disk.
+    /// The time by which the pending and unsynced bytes must be on disk.
     deadline: Option<Instant>,
     /// Whether the last record is not yet followed by a marker record that confirms its durability.
     unmarked: bool,
@@ -115,7 +115,8 @@ impl Writer {
                 shared.measure_space();
             }
             match done {
-                // More records may have arrived while an earlier write was retried.
+                // Stop only if the buffer is empty, because more records may have arrived while an
+                // earlier write was retried.
                 Ok(()) if work.stop && journal.lock().buffer.is_empty() => return,
                 Ok(()) => journal.set_failure(None),
                 Err(WriteError::Transient(why)) => {
@@ -133,7 +134,7 @@ impl Writer {
         }
     }
 
-    /// Waits for work and takes the buffer.
+    /// Waits until the journal must be written or synced, and takes its buffer.
     fn wait(&mut self, journal: &Journal) -> SyncSteps {
         let mut state = journal.lock();
         loop {
@@ -285,7 +286,7 @@ impl Writer {
             self.pending
                 .extend_from_slice(&head.encode(journal.salt, checksum(journal.salt, &[])));
             self.write(journal)?;
-            // A marker alone does not justify a sync.
+            // Do not schedule a sync only for the marker record.
             self.unsynced = false;
         }
         self.unmarked = false;
@@ -314,7 +315,7 @@ impl Writer {
 enum WriteError {
     /// A retry may succeed.
     Transient(String),
-    /// The journal has failed until the node restarts.
+    /// The failure is permanent: the journal is unusable until the node restarts.
     Final(String),
 }
 

@@ -375,7 +375,8 @@ impl Tables {
             let table_bytes = open.table_bytes(&self.settings);
             Ok((table_bytes, open.merge_bytes(table_bytes)))
         })?;
-        // A merge that fills the disk would make the journal fail.
+        // Skip the merge if the disk has too little free space, because a full disk would make
+        // journal writes fail.
         let needed = (merge_bytes / 3 * 4).max(self.retry_room.load(Ordering::Relaxed));
         let lacks_room = self.room() < needed;
         self.lacks_merge_room.store(lacks_room, Ordering::Relaxed);
@@ -464,7 +465,7 @@ impl Tables {
         *open = None;
         let changed = change();
         let opened = Open::new(&self.path, &self.settings, &self.cancellation);
-        // If reopening failed, the flag makes the next merge try to reopen the tables again.
+        // If reopening failed, set this flag so that the next merge tries again.
         self.has_partial_files
             .store(opened.is_err(), Ordering::Relaxed);
         self.publish(open.insert(opened?));
@@ -515,8 +516,8 @@ impl Cursor<'_> {
     }
 }
 
-/// Runs a fjall call and catches its panics. Its parsers check most input, but some damage fails an
-/// assertion, which must not abort this process.
+/// Runs a fjall call and catches its panics. fjall's parsers check most input, but some corrupt
+/// data triggers an assertion, which must not abort this process.
 fn catch_panics<T>(
     action: &'static str,
     path: &Path,
@@ -554,7 +555,8 @@ fn convert_error(action: &'static str, path: &Path, error: fjall::Error) -> Stor
     };
     match source.kind() {
         io::ErrorKind::WouldBlock => StoreError::WouldBlock,
-        // Reading a truncated or overwritten file causes these errors.
+        // Report these errors as corruption, because reading a truncated or overwritten file causes
+        // them.
         io::ErrorKind::UnexpectedEof
         | io::ErrorKind::InvalidData
         | io::ErrorKind::InvalidInput

@@ -3,7 +3,7 @@
 use crate::op::{Op, Serial};
 use crate::runner::Readiness;
 
-/// What the decision needs to know about the vnode.
+/// The vnode state that determines how its next request is served.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Status {
     /// Whether the vnode is on an executor, which must neither start a guest nor wait for the disk.
@@ -17,7 +17,7 @@ pub(crate) struct Status {
     pub(crate) typed_needs_disk: bool,
 }
 
-/// What the decision needs to know about the request.
+/// The properties of a request that determine how the vnode serves it.
 #[derive(Clone, Copy)]
 pub(crate) struct Head<'a> {
     pub(crate) op: Op<'a>,
@@ -31,27 +31,28 @@ pub(crate) struct Head<'a> {
 /// How a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// At once, without the guest: a request of a replica or of the strong protocol, or the start
-    /// of a quorum read.
+    /// Serve the request at once, without the guest. This applies to requests from other replicas,
+    /// to the strong replication protocol, and to the start of a quorum read.
     Serve,
-    /// A causal request has reached a strong copy.
+    /// With an error, because a causal request has reached a replica of a strong service.
     RefuseCausal,
-    /// Without the guest, but replicated like a command.
+    /// The request is served without the guest, but is replicated like a command.
     Serial,
-    /// On a disk thread.
+    /// Serve the request on a disk thread.
     Offload,
-    /// On the blocking pool, which starts the guest first.
+    /// The request runs on the blocking pool, which starts the guest first.
     Start,
-    /// After a quorum read of the whole tag. The earlier read covered only the declared keys,
-    /// because the command was expected to use the batch interface.
+    /// Run the command after a quorum read of the whole tag. The earlier read covered only the
+    /// declared keys, because the command was expected to use the batch interface.
     ReadTag,
-    /// Through the typed interface, with a commit of its own.
+    /// The command runs through the typed interface, with a commit of its own.
     Alone,
-    /// Through the typed interface, sharing a commit with the commands behind it.
+    /// Run the command through the typed interface. It shares a commit with the commands queued
+    /// after it.
     Turn,
-    /// Through the batch interface.
+    /// Run the command through the batch interface.
     Batch,
-    /// With the error of a guest that does not start.
+    /// The request is refused, with the error that keeps the guest from starting.
     RefuseDown,
 }
 
@@ -66,7 +67,8 @@ pub(crate) fn next_step(status: &Status, head: &Head<'_>) -> Next {
     match head.op {
         _ if is_inline && needs_disk => Next::Offload,
         Op::Write(_) | Op::Look(_) if status.is_strong => Next::RefuseCausal,
-        // The blocking pool runs every command through the typed interface.
+        // The blocking pool runs every command through the typed interface, which needs a quorum
+        // read of the whole tag.
         Op::Look(_) if !is_inline && head.lacks_tag_read => Next::ReadTag,
         Op::Look(_) | Op::Read(_) | Op::Write(_) | Op::Replicate(_) | Op::Event(_) => Next::Serve,
         Op::Serial(_) => Next::Serial,
@@ -89,7 +91,7 @@ mod tests {
     use crate::request::{Request, Work};
 
     #[test]
-    fn next_step_follows_from_the_kind_of_request_and_the_status() {
+    fn admission_chooses_the_next_step_from_the_request_kind_and_the_vnode_status() {
         let table = [
             (Work::Command, "", Batch),
             (

@@ -65,7 +65,7 @@ pub(crate) fn serve(
             )
     });
     if let Some(BackupRequest::Restore(_) | BackupRequest::Import(_)) = operation {
-        // The instance may have cached rows that are about to change.
+        // Stop the guest instance, because it may have cached rows that are about to change.
         runner.rest();
     }
     let policy = runner.version().guest.descriptor().merge;

@@ -47,7 +47,7 @@ pub struct Call {
     /// Guest versions whose vnodes must not share guest calls, each with the time at which that ban
     /// ends.
     unshared: Vec<(Weak<GuestVersion>, Instant)>,
-    /// The commands of the vnode that is currently applying its answers.
+    /// The commands of the vnode that is currently applying the guest's answers.
     requests: Vec<Box<Request>>,
     /// The answers that the host refused, by index in `requests`.
     refused: VecDeque<(usize, Failure)>,
@@ -81,7 +81,7 @@ impl Call {
         self.staged.len()
     }
 
-    /// The number of commands of the next vnode that applies its answers.
+    /// The number of commands in this call that belong to the next vnode to apply its answers.
     pub(crate) fn commands_of_part(&self) -> usize {
         self.parts.front().map_or(0, |part| part.commands)
     }
@@ -148,7 +148,8 @@ impl Call {
                     }
                     self.staged.push_back(request);
                 }
-                // `write_frame` has removed its partial frame, so earlier frames are intact.
+                // Only this command fails. `write_frame` has removed its partial frame, so the
+                // earlier frames are intact.
                 Err(failure) => out.refuse(runner.version(), request, &failure),
             }
         }
@@ -212,7 +213,8 @@ impl Call {
                 .record_call(commands, begun.elapsed());
         }
         if is_own && answers.is_err() {
-            // The instance is unusable, regardless of which command failed.
+            // Stop the instance: it is unusable after a failed call, regardless of which command
+            // failed.
             runner.stop();
         }
         answers
@@ -233,7 +235,8 @@ impl Call {
         std::mem::take(&mut self.requests)
     }
 
-    /// Counts the failure of a call with one vnode's commands, and drops the instances.
+    /// Handles the failure of a call that had only one vnode's commands: counts the failure, and
+    /// drops the vnode's own instance and the shared instance.
     pub(crate) fn abort(&mut self, runner: &mut GuestRunner, error: &GuestError, budget: Duration) {
         self.shared_instances.forget(runner.serving());
         runner.drop_instance(error, budget);

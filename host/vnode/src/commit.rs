@@ -1,5 +1,5 @@
-//! The one path from a commit to its replies. Batch calls, typed calls, coverage pages and serial
-//! requests all end here.
+//! The shared code path from a commit to its replies. Batch calls, typed calls, coverage pages and
+//! serial requests all use it.
 
 use tokio::time::Instant;
 use vnode_store::Commit;
@@ -37,7 +37,8 @@ impl<'a> Finished<'a> {
         }
     }
 
-    /// For a reply that does not tell how the guest's call ended, or whether there was one.
+    /// Overrides the outcome under which the command is counted. Use it if the reply does not show
+    /// how the guest call ended, or whether the guest was called.
     pub(crate) fn counted_as(self, ended: Option<Ended>) -> Finished<'a> {
         Finished { ended, ..self }
     }
@@ -52,7 +53,8 @@ pub(crate) struct Outbox<'a> {
 }
 
 impl Outbox<'_> {
-    /// Returns a command that may run now, and sets aside one that would overtake an earlier one.
+    /// Returns the request if it may run now. If it would overtake an earlier command, postpones it
+    /// and returns `None`.
     #[inline]
     pub(crate) fn in_order(&mut self, mut request: Box<Request>) -> Option<Box<Request>> {
         match self.order.enter(&mut request) {
@@ -63,8 +65,8 @@ impl Outbox<'_> {
         None
     }
 
-    /// Counts the requests of one commit, and hands their replies to the replication. If the commit
-    /// has failed, so do the requests that wrote.
+    /// Counts the requests of one commit in the statistics, and passes their replies on to
+    /// replication. If the commit has failed, fails the requests that wrote.
     pub(crate) fn conclude<'a>(
         &mut self,
         runner: &mut GuestRunner,
@@ -96,7 +98,7 @@ impl Outbox<'_> {
             .submit((runner, self.order), commit, answers, self.replies);
     }
 
-    /// [`conclude`](Self::conclude) for a request that had a commit to itself.
+    /// Like [`conclude`](Self::conclude), for a single request with its own commit.
     pub(crate) fn conclude_one(
         &mut self,
         runner: &mut GuestRunner,

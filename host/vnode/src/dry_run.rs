@@ -1,5 +1,5 @@
-//! Instances whose writes are discarded. Such an instance has no rows of its own, and borrows the
-//! vnode's for each call.
+//! Guest instances whose writes are discarded. A dry-run instance has no rows of its own, and
+//! borrows the vnode's rows for each call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,8 @@ pub(crate) fn start(
     started.map_err(|failed| failed.1)
 }
 
-/// Calls `run` while `instance` has the rows of the serving state `owner`.
+/// Lends the rows of the serving state `owner` to `instance`, calls `run`, and then moves the rows
+/// back.
 pub(crate) fn with_rows<T>(
     instance: &mut Instance,
     owner: &mut VnodeState,

@@ -17,7 +17,8 @@ use crate::shared_instances::SharedInstances;
 /// soft limit: commands are added until it is reached, so the last command may exceed it.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// A batch call that the serving version has answered, for another version to repeat.
+/// A batch call that the serving guest version has already answered. Another version can repeat the
+/// call from this data.
 pub(crate) struct GuestCall<'a> {
     pub(crate) requests: &'a [Box<Request>],
     pub(crate) frames: &'a [u8],
@@ -55,7 +56,7 @@ impl Mirror {
         }
     }
 
-    /// The frames and their number.
+    /// The encoded frames, and how many there are.
     pub(crate) fn frames(&self) -> (&[u8], usize) {
         (self.frames.bytes(), self.commands)
     }

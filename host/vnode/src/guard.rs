@@ -40,7 +40,7 @@ pub struct Assignment {
 pub type GuardState = Option<(u64, bool)>;
 
 impl Assignment {
-    /// An assignment without a guard.
+    /// Creates an assignment of `version` without a rollout guard.
     pub fn plain(version: Arc<GuestVersion>) -> Assignment {
         Assignment {
             version,

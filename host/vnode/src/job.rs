@@ -137,7 +137,7 @@ impl<'a> Job<'a> {
         }))
     }
 
-    /// The numbers of the job's commands.
+    /// The command numbers (ids) of all commands in the job.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u16> {
         let steps = self.steps.unwrap_or_default().iter();
         steps.map(|step| step.number).chain([self.number])

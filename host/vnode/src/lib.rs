@@ -3,27 +3,30 @@
 //!
 //! A command passes through these modules:
 //!
-//! 1. [`request`] is its envelope, and `op` the typed view of it.
-//! 2. `admission` decides how it runs, and `vnode` hands it on.
+//! 1. [`request`] defines the request that carries the command, and `op` a typed view of the
+//!    request.
+//! 2. `admission` decides how the command runs, and `vnode` dispatches it.
 //! 3. `batch` runs many commands in one guest [`call`]. `turn` runs many typed commands in one
-//!    commit, and `typed` runs one alone: a [`transaction`], or one with an [`origin`] or a token.
+//!    commit. `typed` runs a single command: a [`transaction`], or a command with an [`origin`] or
+//!    an idempotency token.
 //! 4. `commit` counts the commands of a commit, and `replication` holds their replies.
 //!
 //! The [`Vnode`] owns these parts:
 //!
-//! - `runner` has the guest's instance and the rows. [`guest_version`] is the version that it runs,
-//!   and [`service`] is what the vnodes of a service share.
+//! - `runner` holds the guest's instance and the rows. [`guest_version`] describes the version that
+//!   it runs, and [`service`] holds the state that the vnodes of a service share.
 //! - `trial` runs a second version, for a rollout's [`guard`] or a shadow's [`comparison`].
-//! - `replication` drives the copy of a [`strong`] range.
+//! - `replication` drives the replication of a [`strong`] range.
 //! - [`cold`] keeps executors from waiting for the disk.
-//! - `order` keeps a connection's commands in order while some have left the vnode.
+//! - `order` keeps a connection's commands in order while some of them wait outside the vnode.
 //!
-//! Some requests run no guest code: `rows` serves other replicas, in the formats of [`replica`] and
-//! [`tag`], and `serial` serves [`tasks`], [`backup`]s, watches and token reservations.
+//! Some requests run no guest code. `rows` serves other replicas, in the formats of [`replica`] and
+//! [`tag`]. `serial` serves [`tasks`], [`backup`]s, watches and token reservations.
 //!
 //! **Invariants.** A vnode is on one thread at a time, so its commands are serial. No write is
-//! visible before its batch is applied. After a trap or a timeout the instance is dropped and its
-//! state is kept. None of the commands in that call was applied, so each vnode retries its own.
+//! visible before its batch is applied. After a trap or a timeout, the instance is dropped and the
+//! vnode's state is kept. None of the commands in the failed call was applied, so each vnode that
+//! shared the call retries its own commands.
 
 mod admission;
 pub mod args;

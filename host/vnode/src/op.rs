@@ -1,5 +1,5 @@
-//! The typed view of a [`Request`](crate::request::Request): what it asks of a vnode, with its
-//! arguments still in the read buffer. Only [`codec`] knows how a request encodes that.
+//! The decoded operation of a [`Request`](crate::request::Request). Its arguments stay in the read
+//! buffer. Only [`codec`] depends on how a request encodes its operation.
 
 pub(crate) mod codec;
 
@@ -13,7 +13,8 @@ use self::codec::{Digests, EncodedOrigin, EncodedTransaction, Rows};
 pub(crate) enum Op<'a> {
     /// Runs guest code.
     Invoke(Invocation<'a>),
-    /// Starts the quorum read of an invocation, which then returns as [`Op::Invoke`].
+    /// Starts the quorum read for an invocation. After the read, the request is queued again as
+    /// [`Op::Invoke`].
     Look(Invocation<'a>),
     Read(ReplicaRead<'a>),
     Write(ReplicaWrite<'a>),
@@ -47,16 +48,17 @@ pub(crate) enum ReplicaRead<'a> {
     Page {
         cursor: &'a [u8],
     },
-    /// `root` is the requester's, if it has sent one.
+    /// Reads the leaves of the hash tree. `root` is the requester's root hash, if it has sent one.
     Leaves {
         root: Option<u64>,
     },
-    /// `leaf` is `None` if it is malformed.
+    /// Reads one page of a hash tree leaf. `leaf` is `None` if the request's leaf index is
+    /// malformed.
     Leaf {
         cursor: &'a [u8],
         leaf: Option<u16>,
     },
-    /// `before_ms` is `None` if it is malformed.
+    /// A request for one page of tombstones. `before_ms` is `None` if that argument is malformed.
     Tombstones {
         cursor: &'a [u8],
         before_ms: Option<u64>,
@@ -76,7 +78,8 @@ pub(crate) enum ReplicaWrite<'a> {
 /// A request that runs no guest code, but is ordered and replicated like a command.
 #[derive(Clone, Copy)]
 pub(crate) enum Serial<'a> {
-    /// Reserves an idempotency token, with this reply.
+    /// Reserves an idempotency token and stores `reply` for it. If the token already has a stored
+    /// reply, that reply is returned instead.
     Claim {
         reply: &'a [u8],
     },
@@ -112,7 +115,7 @@ impl Op<'_> {
 }
 
 impl Invocation<'_> {
-    /// Whether this is a single command without an origin or a token.
+    /// Whether this is a single command that has neither an `Origin` nor an idempotency token.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self.body, Body::Command) && self.origin.is_none() && !self.has_token

@@ -30,7 +30,8 @@ const SWEEP_MIN: usize = 64;
 struct Lane {
     hash: u64,
     sender: Sender,
-    /// `None` for the lane of refused writes, which the commands of every quorum follow.
+    /// The read quorum; `None` for the lane of writes that the local store has refused. Later
+    /// commands must follow those writes, whatever their own quorum.
     quorum: Option<u8>,
 }
 
@@ -78,11 +79,12 @@ fn carries(request: &Request, token: &Weak<()>) -> bool {
     matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token.as_ptr())
 }
 
-/// The earlier command that keeps a command from running.
+/// The state of an earlier command that blocks a later command from running.
 pub(crate) enum Earlier {
-    /// It waits for its read quorum, and holds this token.
+    /// The earlier command is waiting for its read quorum, and holds this token.
     Away(Weak<()>),
-    /// It is a write that the local store has refused, or it has followed one.
+    /// The earlier command is a write that the local store refused, or was forwarded to another
+    /// replica after such a write.
     Unstored,
 }
 
@@ -102,8 +104,8 @@ impl Order {
         }
     }
 
-    /// Makes the later commands of the same sender and tag follow a write that the local store has
-    /// refused, until another replica has answered it.
+    /// Records that the local store has refused this write. Until another replica has answered the
+    /// write, later commands with the same sender and tag are forwarded too.
     pub(crate) fn leave_unstored(&mut self, request: &mut Request) {
         if let Some((lane, rank)) = place(request) {
             self.reserve(
@@ -132,7 +134,8 @@ impl Order {
         }
     }
 
-    /// Returns `Ok` if a command may run now. Otherwise the command leaves the vnode.
+    /// Returns `Ok` if a command may run now. Otherwise returns why it must wait for an earlier
+    /// command, and reserves its place in the execution order.
     #[inline]
     pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Earlier> {
         match self.away.is_empty() {
@@ -160,7 +163,8 @@ impl Order {
             }
             self.away.remove(&last);
         }
-        // The command has come back if there was no other replica to follow the write to.
+        // This command may itself have been sent after a refused write, and returned because no
+        // other replica could run it. Release the place that it reserved then.
         self.release((unstored, rank), request);
         while let Some((&first, token)) = self.away.range((lane, None)..=place).next() {
             if first != place && is_alive(token) {
@@ -176,7 +180,8 @@ impl Order {
         Ok(())
     }
 
-    /// Frees a place, and takes its token from `request` if that carries it.
+    /// Removes the reservation for `place`. If `request` holds that reservation's token, removes
+    /// the token from it.
     fn release(&mut self, place: Place, request: &mut Request) {
         if (self.away.remove(&place)).is_some_and(|token| carries(request, &token))
             && let ReplyTo::Detour(own) = &mut request.reply_to
@@ -300,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_of_any_quorum_follow_a_refused_write_until_all_are_answered_elsewhere() {
+    fn commands_follow_a_refused_write_to_another_replica_until_all_of_them_are_answered() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
         (read.consistency.r, other.hash) = (3, 1);
@@ -317,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_keep_their_order_if_no_other_replica_takes_a_refused_write() {
+    fn commands_keep_their_order_if_a_refused_write_is_dropped_instead_of_forwarded() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let mut write = command(1, now);
         fixture.order.leave_unstored(&mut write);

@@ -17,8 +17,8 @@ pub use crate::op::codec::timeout_of_wait;
 use crate::op::codec::wait_reply;
 
 impl Origin {
-    /// The receipt of a task's command that must be skipped, because it has already run or its task
-    /// has changed. `hash` is that of the command's first key.
+    /// Returns a receipt if the command must be skipped, because it has already run or its task has
+    /// changed. `hash` is the hash of the command's first key.
     pub(crate) fn earlier_receipt(
         self,
         replica: &mut Replica,

@@ -256,7 +256,8 @@ fn same_reply(one: &Reply, other: &Reply) -> bool {
 
 fn reply_text(reply: &Reply) -> String {
     match reply {
-        // Parsing a long reply is not worth the time, since little of it is shown.
+        // Show a long reply as escaped bytes. Parsing it is not worth the time, since only a small
+        // part is shown.
         Ok(reply) if reply.len() > READ_MAX => escaped(reply),
         Ok(reply) => match Value::parse(reply, &ReplyLimits::default()) {
             Ok(value) => value.to_json().to_string(),

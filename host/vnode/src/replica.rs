@@ -73,7 +73,7 @@ pub enum Summed {
     NotYet,
     /// The replica's root equals the requester's.
     Same,
-    /// The roots differ, and these are the replica's leaves.
+    /// The roots differ. Contains the leaves of the replica's hash tree.
     Leaves(Leaves),
 }
 

@@ -20,15 +20,15 @@ use crate::strong::{Event, Status};
 
 /// How a vnode's commits reach the other replicas.
 pub(crate) enum Replication {
-    /// The vnode does not take part in strong replication. If it once did, its replica `has_log`
-    /// until the service is causal again.
+    /// The vnode does not take part in strong replication. `has_log` is true if it once did, and
+    /// stays true until the service is causal again.
     Causal {
         has_log: bool,
     },
     Strong(Box<Strong>),
 }
 
-/// A request's reply, on its way to the sender.
+/// An executed request and its result, which has yet to be sent as the reply.
 pub(crate) struct Answered<'a> {
     pub(crate) request: Box<Request>,
     pub(crate) result: Result<&'a [u8], Failure>,
@@ -36,7 +36,7 @@ pub(crate) struct Answered<'a> {
     pub(crate) wrote: bool,
 }
 
-/// The upkeep that a series of events has asked for, which is done once for all of them.
+/// Follow-up work that a series of events has requested. It is done once for the whole series.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Upkeep {
     is_notified: bool,
@@ -44,7 +44,8 @@ pub(crate) struct Upkeep {
 }
 
 impl Replication {
-    /// Takes over the replies of requests that share a `commit`, a range and a consistency.
+    /// Hands the replies of several requests to replication, which decides when to send them. The
+    /// requests must share a `commit`, a range and their consistency settings.
     #[inline]
     pub(crate) fn submit<'a>(
         &mut self,
@@ -185,7 +186,8 @@ impl Replication {
         }
     }
 
-    /// Does the upkeep, and then sends what the state machine has to send.
+    /// Does the work that `upkeep` requests, and then sends the strong state machine's pending
+    /// messages.
     pub(crate) fn advance(
         &mut self,
         runner: &mut GuestRunner,
@@ -251,7 +253,7 @@ fn submit_causal<'a>(
                 replies.rest_on(seen);
             }
             // Only the local store has failed, so another replica may run the command. A traced
-            // command stays, because its trace must show this replica's failure.
+            // command is not forwarded, because its trace must show this replica's failure.
             (Err(failure @ Failure::Store { .. }), _)
                 if request.replicates() && request.trace.is_none() =>
             {

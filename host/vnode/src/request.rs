@@ -326,7 +326,8 @@ impl Request {
         (self.arrived, self.id)
     }
 
-    /// A request without arguments that a task on this node makes now.
+    /// Creates a request without arguments for a task on this node. Its arrival time is the current
+    /// time.
     pub(crate) fn local(
         work: Work,
         range: PartitionId,
@@ -428,7 +429,7 @@ pub struct LinkEnd {
 pub struct Entrusted {
     /// The link over which the command was forwarded.
     pub end: LinkEnd,
-    /// The command's id on that link.
+    /// The command's id on the link `end`.
     pub id: u64,
     /// A RESP3 value.
     pub reply: Bytes,
@@ -495,8 +496,7 @@ pub enum ReplyTo {
     Primary(Box<Exchange>),
     /// Wraps the reply address of a command that later commands must not overtake; see [`Detour`].
     Detour(Box<Detour>),
-    /// The subscribers of a command's publications. The publications are delivered unless the reply
-    /// is an error.
+    /// Delivers a command's publications to their subscribers, unless the reply is an error.
     Subscribers(Box<[Publication]>),
 }
 

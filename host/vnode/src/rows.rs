@@ -37,8 +37,8 @@ const ANSWER_BYTES: usize = 128;
 
 type Answer = SmallVec<[u8; ANSWER_BYTES]>;
 
-/// Serves a [`ReplicaRead`] or [`ReplicaWrite`]. A merge also takes the merges that follow it in
-/// `mailbox`.
+/// Serves a [`ReplicaRead`] or [`ReplicaWrite`]. If the request is a merge, the merges that follow
+/// it in `mailbox` are served with it.
 pub(crate) fn serve(
     runner: &mut GuestRunner,
     request: Box<Request>,
@@ -76,7 +76,11 @@ pub(crate) fn serve(
                 replies.rest_on(last);
             }
         }
-        _ => debug_assert!(false, "{:?} is not a request of a replica", request.work),
+        _ => debug_assert!(
+            false,
+            "{:?} is not a replica-to-replica request",
+            request.work
+        ),
     }
     runner.stop_if_actor_changed(old_actor);
 }
@@ -161,13 +165,15 @@ fn write_listing((rows, next): (Digests, Vec<u8>), out: &mut Answer) {
     }
 }
 
-/// Appends bytes after their length (u32, little-endian). The store's limits keep it in range.
+/// Appends the length of `bytes` (u32, little-endian) and then the bytes. The store's limits ensure
+/// that the length fits.
 fn write_counted(bytes: &[u8], out: &mut Answer) {
     out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(0).to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
-/// Merges the objects of `first` and of the merges at the front of the mailbox, in one write batch.
+/// Merges the objects in `first`, and those in the merge requests at the front of the mailbox, in
+/// one write batch.
 fn merge(
     runner: &mut GuestRunner,
     first: Box<Request>,
@@ -200,8 +206,8 @@ fn merge(
                 .changes()
                 .any(|change| hashes.contains(&change.row.hash))
         {
-            // A second merge of a row must read the result of the first, so it waits for the
-            // next write batch.
+            // This request merges a row that is already in the batch. It must read the result of
+            // the earlier merge, so it waits for the next write batch.
             mailbox.push_front(request);
             break;
         }
@@ -305,7 +311,8 @@ pub(crate) fn cached_digest(runner: &mut GuestRunner, request: &Request) -> Opti
 
 /// Prefetches the rows that a request needs into the CPU cache.
 pub(crate) fn prefetch(store: &dyn Store, request: &Request, ahead: Ahead) {
-    // Decoding a command would load its arguments, which are not in the CPU cache yet.
+    // For a command, prefetch by the request's hash alone. Decoding the command would load its
+    // arguments, which are not in the CPU cache yet.
     if request.work.is_named() {
         return store.expect(request.hash, ahead);
     }

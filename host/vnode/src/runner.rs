@@ -17,7 +17,7 @@ use crate::figures::Figures;
 use crate::guest_version::GuestVersion;
 use crate::service::{CallSampler, Service};
 
-/// The released `--log` target of this module.
+/// The `--log` target of this module, kept as it was in earlier releases.
 const LOG: &str = "vnode::lifecycle";
 /// After a failed start, commands are refused for this long before the next attempt.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ struct Candidate {
     instance: Option<Result<Instance, GuestError>>,
 }
 
-/// A vnode's guest version, and the old version if that still serves.
+/// A vnode's assigned guest version, and the old version if the old version still serves commands.
 pub(crate) type Versions = (Arc<GuestVersion>, Option<Arc<GuestVersion>>);
 
 /// Whether a guest can run a command.
@@ -67,7 +67,8 @@ pub(crate) enum Readiness {
     Running,
     /// A start attempt is due.
     Stopped,
-    /// The guest did not start, or is withheld.
+    /// The guest failed to start, or the vnode refuses commands until it is assigned another guest
+    /// version.
     Down,
 }
 
@@ -78,9 +79,10 @@ pub(crate) struct GuestRunner {
     version: Arc<GuestVersion>,
     partition: PartitionId,
     guest: Guest,
-    /// While this is set, `guest` is an instance of the old version.
+    /// The new version under test during a guarded rollout. While this field is set, `guest` is an
+    /// instance of the old version.
     candidate: Option<Box<Candidate>>,
-    /// The guest has run since the last idle check.
+    /// Whether the guest has run since the last idle check.
     used: bool,
     /// The guest was stopped cleanly or never started, so the next start does not count as a
     /// restart.
@@ -132,10 +134,10 @@ impl GuestRunner {
         }
     }
 
-    /// Switches a resting guest to other versions, and starts it if `starts` is set.
+    /// Switches a stopped guest to `versions`, and starts it if `starts` is set.
     ///
     /// # Errors
-    /// If the assigned version does not start. The previous versions then stay.
+    /// If the assigned version does not start. The guest then keeps its previous versions.
     pub(crate) fn assign(&mut self, versions: Versions, starts: bool) -> Result<(), String> {
         let before = self.replace_versions(versions)?;
         let was_withheld = std::mem::take(&mut self.withheld);
@@ -367,7 +369,7 @@ impl GuestRunner {
         }
     }
 
-    /// Stops the instance, so that its next start does not count as a restart.
+    /// Stops the instance deliberately. Its next start does not count as a restart.
     pub(crate) fn rest(&mut self) {
         self.stop();
         self.resting = true;
@@ -399,8 +401,8 @@ impl GuestRunner {
         let (down, memory_bytes) =
             candidate.map_or((down, memory_bytes), |one| (None, one.memory_bytes()));
         let (version, digest) = (self.version.version(), self.version.digest());
-        // All vnodes share these `Arc`s, so cloning them after every call would make the threads
-        // contend on their reference counts.
+        // Clone these `Arc`s only if they have changed. All vnodes share them, so cloning after
+        // every call would make the threads contend on the reference counts.
         if !Arc::ptr_eq(&figures.digest, digest) {
             figures.version = Arc::clone(version);
             figures.digest = Arc::clone(digest);

@@ -347,8 +347,8 @@ impl Service {
         self.retired.load(Ordering::Acquire)
     }
 
-    /// Whether this node confirms the term of a strong range to its primary. A retired service
-    /// confirms none, because its layout does not follow the cluster map any further.
+    /// Whether this node confirms to a strong range's primary that `term` is current. A purged
+    /// service never confirms a term, because its layout is not updated from the cluster map.
     #[doc(hidden)]
     pub fn confirms(&self, range: PartitionId, term: u64) -> bool {
         !self.is_retired() && self.coordination.confirms(range, term)
@@ -439,7 +439,7 @@ impl Service {
         u16::try_from(self.known().commands.len()).unwrap_or(u16::MAX)
     }
 
-    /// The number of a command.
+    /// The number of the command called `name`, if the service has such a command.
     pub fn command_number(&self, name: &str) -> Option<u16> {
         let known = self.known();
         let mut commands = known.commands.iter();

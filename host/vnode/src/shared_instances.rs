@@ -19,7 +19,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 struct SharedInstance {
     guest_version: Weak<GuestVersion>,
-    /// `None` if the instance failed to start.
+    /// The instance; `None` if it failed to start.
     instance: Option<Instance>,
     started: Instant,
 }

@@ -30,7 +30,7 @@ pub struct Status {
     /// Whether this copy of the range is in sync; see
     /// [`Machine::is_in_sync`](vnode_ring::strong::Machine::is_in_sync).
     pub is_in_sync: bool,
-    /// Commands must stay in the mailbox.
+    /// Whether the vnode is paused, so that commands must stay in its mailbox.
     pub is_paused: bool,
     /// The vnode needs an [`Event::Tick`].
     pub is_busy: bool,

@@ -21,8 +21,8 @@ pub(crate) enum Conflict {
     /// The command overwrites a key without reading it, so an earlier command's write to that key
     /// is dropped.
     Replaced,
-    /// The command must wait for the next guest call. It would not see an earlier command's write,
-    /// or it writes a key that an earlier command reads.
+    /// The command must wait for the next guest call. Either it uses a key that an earlier command
+    /// writes and would not see that write, or it writes a key that an earlier command reads.
     MustWait,
 }
 
@@ -32,7 +32,8 @@ impl Touched {
         self.written.clear();
     }
 
-    /// Adds a command's keys, unless it must wait for the next call.
+    /// Records a command's keys and returns how it conflicts with earlier commands. Records nothing
+    /// if the command must wait for the next guest call.
     pub(crate) fn add(
         &mut self,
         guest_version: &GuestVersion,
@@ -47,7 +48,8 @@ impl Touched {
         let hashes = keys
             .map(|(nth, position)| request.hash_of(nth, request.words.get(position), placement));
         let writes = spec.writes();
-        // A command may name a key twice, so only the keys of earlier commands are checked.
+        // Check for conflicts only with the keys of earlier commands, because a command may name
+        // the same key twice.
         let (read, written) = (self.read.len(), self.written.len());
         let is_in =
             |hashes: &[u64], earlier, hash| hashes.iter().take(earlier).any(|other| *other == hash);

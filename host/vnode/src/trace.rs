@@ -29,8 +29,8 @@ pub struct Step {
 }
 
 impl Step {
-    /// Appends `[node, partition, kind, outcome, microseconds, version]`, or `[node, partition,
-    /// partial reply, version]`.
+    /// Appends this trace step as `[node, partition, kind, outcome, microseconds, version]`. For a
+    /// coverage command, the format is `[node, partition, partial reply, version]`.
     pub fn write(&self, out: &mut Vec<u8>) {
         let node = Value::bulk(self.node.as_str());
         let partition = Value::Int(self.partition.into());

@@ -101,11 +101,11 @@ impl Trial {
         }
     }
 
-    /// Repeats a batch call on the other version, before the serving version's `answers` are
-    /// applied. `took` is the serving version's run time.
+    /// Repeats a batch call on the guard's or the shadow's guest version, before the serving
+    /// version's `answers` are applied. `took` is the serving version's run time.
     ///
     /// # Errors
-    /// If the commands must run again one by one.
+    /// Fails if the commands must be rerun one by one.
     pub(crate) fn follow(
         &mut self,
         runner: &mut GuestRunner,
@@ -123,7 +123,7 @@ impl Trial {
     }
 }
 
-/// Runs a job on the serving instance only, and commits it.
+/// Runs a job on the serving instance only, and commits the job's writes.
 fn serve(
     runner: &mut GuestRunner,
     job: &Job<'_>,

@@ -19,8 +19,8 @@ use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 use crate::typed::{self, Retry};
 
-/// A turn takes no further command after this many commands, this long, or this many bytes of
-/// replies.
+/// The limits of one turn, which is a series of commands that share a commit. The turn accepts no
+/// further command once it reaches the command count, the duration or the total reply size.
 const COMMANDS_MAX: usize = 32;
 const TURN_FOR: Duration = Duration::from_millis(1);
 const REPLY_BYTES_MAX: usize = 64 * 1024;
@@ -39,7 +39,7 @@ struct Step {
     wrote: bool,
 }
 
-/// The commands that a turn leaves to the blocking pool.
+/// The commands that a turn did not finish, and that must run again on the blocking pool.
 pub(crate) enum Unfinished {
     One(Box<Request>, Retry),
     /// The commit has failed.
@@ -47,8 +47,9 @@ pub(crate) enum Unfinished {
 }
 
 impl Turn {
-    /// Runs `first` and the commands that follow it, and commits. `next` takes the head of the
-    /// mailbox if that can run in a turn and passes the given test.
+    /// Runs `first` and the commands that follow it, then commits their writes. `next` pops the
+    /// first request of the mailbox if that request can run in a turn and satisfies the given
+    /// predicate.
     pub(crate) fn run(
         &mut self,
         runner: &mut GuestRunner,
@@ -75,7 +76,8 @@ impl Turn {
             let Some(state) = runner.peek().map(Instance::peek) else {
                 break;
             };
-            // The clock is read only if there is a next command.
+            // Read the clock inside the callback, so that it is read only if there is a next
+            // command.
             let clock = std::cell::Cell::new(now);
             head = next(runner, &|next| {
                 clock.set(Instant::now());
@@ -92,7 +94,8 @@ impl Turn {
         unfinished
     }
 
-    /// Runs one command on top of the earlier ones. Returns it if its call had no result.
+    /// Runs one command, which sees the writes of the turn's earlier commands. Returns the request
+    /// if its guest call stopped without a result.
     fn step(
         &mut self,
         (runner, version): (&mut GuestRunner, &GuestVersion),
@@ -137,7 +140,7 @@ impl Turn {
     ) -> Option<Unfinished> {
         let mut committed = runner.commit();
         if let Err(failure) = committed {
-            // The instance may have cached writes that were not applied.
+            // Stop the instance, because it may have cached writes that were not applied.
             runner.stop();
             let ([only], None) = (&mut *self.ran, &stopped) else {
                 let ran = self.ran.drain(..).map(|step| step.request);

@@ -90,7 +90,7 @@ pub(crate) fn invoke(
                 serial::remember(runner, memo.as_ref(), &reply).and(Err(refusal))
             }
             Ok(Done::Store(error)) => {
-                // The instance may have cached writes that were not applied.
+                // Stop the guest instance, because it may have cached writes that were not applied.
                 runner.stop();
                 Err(Failure::of_store(&error, runner.partition()))
             }
@@ -111,8 +111,8 @@ pub(crate) fn invoke(
     })
 }
 
-/// Stops the instance after a call without a result. Returns the command's failure, unless the
-/// command can be retried.
+/// Stops the instance after a guest call that returned no result. Returns the command's failure,
+/// unless the command can be retried.
 pub(crate) fn recover(
     runner: &mut GuestRunner,
     stopped: Stopped,
@@ -147,7 +147,8 @@ pub(crate) fn recover(
     }
 }
 
-/// The reply to a failed command. If the guest refused or failed a task, that is an error receipt.
+/// Builds the reply to a failed command. If the command is a task and the guest caused the failure,
+/// the reply is an error receipt. Otherwise the failure itself is returned.
 fn reject(
     runner: &mut GuestRunner,
     request: &Request,

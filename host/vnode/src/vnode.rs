@@ -1,6 +1,8 @@
-//! The [`Vnode`]: the owner of one partition's parts, and the methods that manage its guest.
+//! Defines [`Vnode`], which holds the state of one partition, and the methods that manage its
+//! guest.
 //!
-//! `commands` runs its mailbox, and `storage` has the work on its rows that needs no guest.
+//! The `commands` module runs the requests in the mailbox. The `storage` module has the row
+//! operations that need no guest.
 
 mod commands;
 mod storage;
@@ -127,8 +129,8 @@ impl Vnode {
         self.runner.check_idle()
     }
 
-    /// Stops a guest that [`check_idle`](Self::check_idle) has found idle, unless it was used
-    /// since.
+    /// Stops a guest that [`check_idle`](Self::check_idle) has found idle, unless the guest was
+    /// used after that check.
     pub fn stop_if_idle(&mut self) {
         if !self.runner.is_used() && !self.trial.has_shadow() {
             self.terminate("the instance is idle", TERMINATE_WITHIN);

@@ -62,7 +62,7 @@ impl fmt::Display for GuestBacktrace {
 /// One function on the stack, as named in the component.
 struct Call<'a> {
     function: &'a str,
-    /// File and line.
+    /// The source file and line number.
     line: Option<(&'a str, u32)>,
 }
 

@@ -40,7 +40,7 @@ impl FrameWriter {
         self.bytes.shrink_to(KEPT_BYTES_MAX);
     }
 
-    /// The frames so far.
+    /// The frames written so far.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -113,7 +113,7 @@ pub enum Answer<'a> {
     Ok {
         /// Effects in the order the guest made them.
         effects: Effects<'a>,
-        /// One RESP3 value, unchecked.
+        /// The reply. It should be one RESP3 value, but has not been validated yet.
         reply: &'a [u8],
     },
     /// The guest refused the command.

@@ -51,8 +51,9 @@ impl TypedCommand {
     }
 }
 
-/// The WIT record `command`. The generated type owns its fields, which would cost every call a copy
-/// of its arguments. Each instance checks this type against the guest's when it starts.
+/// A borrowed form of the WIT record `command`. The generated type owns its fields, so using it
+/// would copy the arguments on every call. When an instance starts, this type is checked against
+/// the guest's type.
 #[derive(ComponentType, Lower)]
 #[component(record)]
 pub(super) struct Lowered<'a> {

@@ -107,7 +107,8 @@ impl ComponentStore {
             cache.keep(guest);
         }
         let path = self.path(guest.digest())?;
-        // Compares the contents, so that a damaged file is replaced.
+        // Skip the write only if the existing file has the same contents, so that a damaged file is
+        // replaced.
         if std::fs::read(&path).is_ok_and(|there| there == bytes) {
             return Ok(());
         }

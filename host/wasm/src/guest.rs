@@ -79,11 +79,11 @@ pub enum LoadError {
          needs"
     )]
     Import {
-        /// The import.
+        /// The name of the import.
         import: String,
     },
     /// The component does not export the `vnode` interface, or exports another version of it.
-    #[error("{found}; this host serves {expected}")]
+    #[error("{found}; this host supports {expected}")]
     World {
         /// A description of what the component exports instead.
         found: String,

@@ -34,7 +34,7 @@ pub struct LogEntry {
     pub message: String,
 }
 
-/// Some consecutive entries of a [`GuestLog`].
+/// A page of consecutive entries of a [`GuestLog`].
 #[derive(Debug)]
 pub struct LogPage {
     /// The entries, oldest first.

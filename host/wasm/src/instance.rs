@@ -69,7 +69,8 @@ pub struct Instance {
     store: Store<VnodeState>,
     guest: Bound,
     handlers: Handlers,
-    /// The node's name, which a call cannot borrow from the store that it runs in.
+    /// A copy of the node's name. A guest call borrows the wasmtime store mutably, so it cannot
+    /// also borrow the name from that store.
     node: String,
     uses_effects: bool,
 }
@@ -159,7 +160,7 @@ impl Instance {
         self.store.data_mut()
     }
 
-    /// Like [`state`](Self::state), for inspection.
+    /// Like [`state`](Self::state), but read-only.
     #[doc(hidden)]
     #[inline]
     pub fn peek(&self) -> &VnodeState {
@@ -295,7 +296,7 @@ impl Instance {
         committed.map_or_else(Done::Store, |commit| Done::Ok(result, commit))
     }
 
-    /// [`handle`](Self::handle) without the commit.
+    /// Like [`handle`](Self::handle), but does not commit the command's writes.
     pub fn prepare(
         &mut self,
         command: &TypedCommand,
@@ -317,7 +318,8 @@ impl Instance {
         command.with_ref(|command| self.run(&command, (Instant::now(), budget), out))
     }
 
-    /// [`prepare_next`](Self::prepare_next) for a borrowed command, whose budget starts at `begun`.
+    /// Like [`prepare_next`](Self::prepare_next), but borrows the command. The time budget starts
+    /// at `begun`.
     #[doc(hidden)]
     pub fn run(
         &mut self,
@@ -338,7 +340,7 @@ impl Instance {
         Ok(Ok(()))
     }
 
-    /// [`coverage`](Self::coverage) without the commit.
+    /// Like [`coverage`](Self::coverage), but does not commit.
     pub fn prepare_page(
         &mut self,
         command: &TypedCommand,
@@ -348,7 +350,7 @@ impl Instance {
         command.with_ref(|command| self.run_page(&command, cursor, budget))
     }
 
-    /// [`prepare_page`](Self::prepare_page) for a borrowed command.
+    /// Like [`prepare_page`](Self::prepare_page), but takes a borrowed command.
     #[doc(hidden)]
     pub fn run_page(
         &mut self,
@@ -433,7 +435,8 @@ fn call<R>(
     answer
 }
 
-/// Converts the guest's refusal. It reaches a client, so it is sanitized to a valid one-line error.
+/// Converts an error that the guest returned. The error is sent to a client, so it is sanitized to
+/// a valid one-line error.
 fn refused<T>(error: contract::Error) -> Result<Prepared<T>, GuestError> {
     Ok(Err(super::sanitize_refusal(&error.code, &error.message)))
 }

@@ -28,7 +28,7 @@ pub(super) struct Migration {
 }
 
 impl Migration {
-    /// Finds out which migrations a guest supports, by calling it with no rows.
+    /// Detects which migrations a guest supports, by calling its migration export with no rows.
     pub(super) fn probe(
         engine: &Engine,
         pre: &bindings::GuestEffectsPre<Scratch>,

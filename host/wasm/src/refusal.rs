@@ -123,7 +123,7 @@ pub enum Refusal {
         /// The schema that the guest writes.
         own: u32,
     },
-    /// The guest's migrate failed.
+    /// The guest's `migrate` function failed.
     #[error("migrating a value from schema {written} to {wanted} failed: {error}")]
     Migrate {
         /// The source schema.

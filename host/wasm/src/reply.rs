@@ -63,7 +63,8 @@ pub(super) fn encode(
     }
 }
 
-/// Writes one node. Returns the number of members for an aggregate, and 0 for any other node.
+/// Writes one node of a flattened reply as RESP3. Returns the number of members for an aggregate,
+/// and 0 for any other node.
 fn write_node(node: &Node, out: &mut Vec<u8>) -> Result<u64, GuestError> {
     let members = |count: u32| usize::try_from(count).unwrap_or(usize::MAX);
     match node {

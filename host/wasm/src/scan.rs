@@ -21,7 +21,7 @@ const TAG_ROWS_MAX: usize = 1000;
 pub(super) struct Rows<'a, W: Iterator<Item = (&'a Vec<u8>, &'a Write)>, R, V> {
     /// Returns whether a key's object is live, and appends its value if values are requested.
     pub(super) read: R,
-    /// The command's own writes after the start of the page, in order.
+    /// The running command's uncommitted writes to rows after the start of the page, in order.
     pub(super) written: Peekable<W>,
     /// The cursor of the last stored row that was visited.
     pub(super) reached: Vec<u8>,

@@ -26,7 +26,8 @@ pub(super) fn bytes(object: &Object) -> usize {
     }
 }
 
-/// Checks the siblings after a client's write. Merges between replicas are never refused.
+/// Checks the total size of a key's siblings after a client's write. Merges between replicas are
+/// never refused.
 pub(super) fn check(object: &Object, limits: &Limits) -> Result<(), SiblingsTooBig> {
     let max = (limits.memory_bytes_max / MEMORY_SHARE).min(limits.reply_bytes_max);
     match bytes(object) {

@@ -88,8 +88,8 @@ pub struct Scope {
     pub writes: bool,
     /// The wall-clock time on the receiving node, in milliseconds.
     pub now_ms: u64,
-    /// The seed of the command's `wasi:random` stream. In a `TypedCommand`, it is instead the
-    /// `seed` that the guest finds in the command's context.
+    /// The seed of the command's `wasi:random` stream. In a `TypedCommand`, this field instead
+    /// holds the `seed` that is passed to the guest in the command's context.
     pub seed: u64,
 }
 
@@ -103,7 +103,7 @@ pub struct VnodeState {
     /// Whether the running guest call contains commands from several vnodes.
     shared: bool,
     pub(super) random: Random,
-    /// Selects the order of the guest's hash maps.
+    /// The seed that determines the iteration order of the guest's hash maps.
     pub(super) hash_seed: u64,
     /// The guest's log lines are dropped.
     pub(super) quiet: bool,
@@ -318,7 +318,8 @@ impl VnodeState {
         self.replica.roll_back();
     }
 
-    /// Moves on to another command of a batch and keeps what earlier ones have staged.
+    /// Switches to the scope of another command in the batch. The writes that earlier commands have
+    /// staged are kept.
     #[inline]
     pub fn set_scope(&mut self, scope: Scope) {
         self.scope = scope;

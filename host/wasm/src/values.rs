@@ -73,7 +73,7 @@ impl Schemas {
 /// The schema and bytes that are stored for a guest's write. No bytes means a deletion.
 pub(super) type Stored<'a> = (u32, Option<Cow<'a, [u8]>>);
 
-/// Converts values between a guest and the store.
+/// Converts values between the guest's schema and the stored schema.
 pub struct Values {
     guest: Arc<Guest>,
     schemas: Arc<Schemas>,
@@ -275,9 +275,9 @@ impl Values {
         };
         let ceiling = self.schemas.ceiling();
         let back_to = self.guest.migration().map_or(own, |able| able.back_to());
-        // The value is also stored unconverted if the guest cannot downgrade it to the newest
-        // allowed schema. That happens if the guest was deployed by force, or if the allowed schema
-        // is about to be raised.
+        // Store the value unconverted if its schema is allowed, or if the guest cannot downgrade it
+        // to the newest allowed schema. The second case occurs if the guest was deployed by force,
+        // or if the allowed schema is about to be raised.
         if own <= ceiling || back_to > ceiling {
             return Ok((own, Some(Cow::Borrowed(value))));
         }

@@ -1,4 +1,5 @@
-//! Counts what a command costs, and checks the counts against the committed baseline.
+//! Measures the cost of each command, such as its instruction count, and checks it against the
+//! committed baseline.
 
 mod baseline;
 mod profile;
@@ -18,7 +19,7 @@ use crate::system::{self, Process, output, program};
 
 const BASELINE: &str = "host/benches/costs.txt";
 const KEYS: u64 = 64;
-/// For this long after a join, even blind writes to a causal service read first.
+/// How long after a join every write to a causal service, even a blind one, is preceded by a read.
 const JOIN_SETTLES: Duration = Duration::from_secs(16);
 
 /// The name, service, command and pipeline length of each row.
@@ -47,7 +48,8 @@ pub(crate) fn run(bench: &Bench) {
         let mut counted = None;
         for (name, service, command, pipeline) in ROWS {
             let name = format!("{size}, {name}");
-            // Over HTTP, the background work of a cluster would run on the counted threads.
+            // Skip the HTTP row on a cluster, because the cluster's background work would run on
+            // the threads that are measured.
             if (command == DEPOSIT_IN_HTTP && count > 1) || !bench.selects(&name) {
                 continue;
             }
@@ -67,17 +69,17 @@ pub(crate) fn run(bench: &Bench) {
         bench.dir.join("profiles").display()
     );
     if bench.record {
-        std::fs::write(file, baseline.to_string()).expect("the baseline is written");
+        std::fs::write(file, baseline.to_string()).expect("the baseline file should be writable");
     } else if !bench.quick {
         assert!(
             risen.is_empty(),
-            "above {BASELINE}; `make costs-baseline` rewrites it\n{}",
+            "costs exceed the baseline in {BASELINE}; run `make costs-baseline` to update it\n{}",
             risen.join("\n")
         );
     }
 }
 
-/// A cluster under callgrind.
+/// A cluster whose nodes run under callgrind.
 struct Counted<'a> {
     bench: &'a Bench,
     nodes: Nodes,
@@ -95,7 +97,8 @@ impl<'a> Counted<'a> {
             program(name, &format!("Debian's {package}"));
         }
         let dumps = tempfile::tempdir().expect("a temporary folder");
-        // Under valgrind, prctl reports the address of a vDSO that is not mapped.
+        // Use strace to make prctl fail. Under valgrind, prctl would report the address of a vDSO
+        // that is not mapped.
         let wrapper = "strace -D -f -qq -o /dev/null --seccomp-bpf -e trace=prctl \
             -e inject=prctl:error=EINVAL valgrind -q --tool=callgrind --instr-atstart=no \
             --fair-sched=yes --separate-threads=yes --compress-strings=no \
@@ -105,9 +108,10 @@ impl<'a> Counted<'a> {
             "--callgrind-out-file={}/%p",
             dumps.path().display()
         ));
-        // In memory a sync takes no time, so the disk does not decide what one sync covers.
+        // Keep the data in memory, where a sync takes no time. The number of writes per sync then
+        // does not depend on the disk's speed.
         let data = tempfile::tempdir_in("/dev/shm").expect("a folder in /dev/shm");
-        // Valgrind has address space for few instances.
+        // Use a small ring, because Valgrind has address space for only a few guest instances.
         let flags = "--ring-size 8 --executors 1 --request-timeout 60s --command-budget 10s";
         let nodes = bench.build().cluster(&["redis", "wallet", "kv"], flags);
         let nodes = nodes.wrapped(wrapper, data).grown_to(count);
@@ -126,7 +130,8 @@ impl<'a> Counted<'a> {
         if service == "kv" && self.nodes.len() > 1 && !self.bench.quick {
             std::thread::sleep(JOIN_SETTLES.saturating_sub(self.started.elapsed()));
         }
-        // While valgrind translates code for the first time, a node may seem down to the others.
+        // Retry each command, because a node may appear down to its peers while valgrind translates
+        // its code for the first time.
         let mut client = self.nodes[0].client();
         let write = (command == GET).then_some(SET);
         for template in write.into_iter().chain([command]) {
@@ -142,7 +147,8 @@ impl<'a> Counted<'a> {
         self.nodes.resp(&format!("{service}.{command}"))
     }
 
-    /// Counts one row in each round, and keeps the last round's profiles.
+    /// Measures the costs per command for the report row `name`, with one sample per round. Keeps
+    /// the callgrind profiles of the last round.
     fn sample(&self, name: &str, target: Target, pipeline: u64) -> Vec<Counts> {
         let mut session = self
             .bench
@@ -168,7 +174,8 @@ impl<'a> Counted<'a> {
             let [instructions, allocations, calls, writes] = Profile::total(&profiles);
             assert!(
                 instructions > 0.0 && allocations > 0.0,
-                "the binary needs its symbols"
+                "callgrind counted no instructions or no allocations; build the host binary with \
+                 symbols"
             );
             let messages = writes - (self.segments_to_clients() - before);
             [instructions, allocations, calls, messages].map(|count| count / commands as f64)
@@ -176,13 +183,14 @@ impl<'a> Counted<'a> {
         (0..self.bench.rounds).map(round).collect()
     }
 
-    /// Sends each pipeline only when all nodes have finished with the previous one, so that no
-    /// two share a pass, a sync or a message.
+    /// Sends each pipeline only after all nodes have finished the previous one. Two pipelines
+    /// therefore never share an executor pass, a disk sync or a message.
     fn step_through(&self, session: &mut Session, commands: u64, pipeline: u64) {
         for _ in 0..commands / pipeline {
             session.send_in_order(pipeline);
-            // A thread may wake one that has already been looked at, hence the second look.
-            tests::eventually("the nodes to rest", || {
+            // Check twice, because a thread may wake another thread that the first check has
+            // already seen as idle.
+            tests::eventually("the nodes to become idle", || {
                 (self.rests() && self.rests()).then_some(())
             });
         }
@@ -213,10 +221,11 @@ impl<'a> Counted<'a> {
             .for_each(Process::finish);
     }
 
-    /// Has callgrind write and reset its counts, and moves the profile of each thread to `folder`.
+    /// Tells callgrind to dump and reset its counts, then moves the profile of each thread to
+    /// `folder`.
     fn dump(&self, folder: &Path) -> Vec<Profile> {
         self.control("dump");
-        // The folder is missing in the first run.
+        // Ignore the error: the folder does not exist in the first run.
         drop(std::fs::remove_dir_all(folder));
         std::fs::create_dir_all(folder).expect("a folder");
         let files = self.dumps.path().read_dir().expect("the dumps").flatten();

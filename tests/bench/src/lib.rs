@@ -33,19 +33,19 @@ use crate::scenarios::Scenario;
 /// Measures a host binary beside other systems. See host/benches/README.md.
 #[derive(Parser)]
 pub struct Bench {
-    /// What to measure
+    /// The scenarios to run
     #[arg(required = true)]
     scenarios: Vec<Scenario>,
     /// The binary to measure
     #[arg(long, value_name = "BINARY", value_parser = file, default_value = "target/dist/host")]
     host: PathBuf,
-    /// Another build, which takes turns with the first in every row
+    /// A second build to compare with; each benchmark row alternates between the two builds
     #[arg(long, value_name = "BINARY", value_parser = file)]
     against: Option<PathBuf>,
-    /// Only the rows whose names have all these words, such as "three SET"; repeatable
+    /// Run only the rows whose names contain all these words, such as "three SET"; repeatable
     #[arg(long, value_name = "WORDS")]
     rows: Vec<String>,
-    /// Rounds of each row
+    /// How many times to measure each row of the results table
     #[arg(long, default_value = "3", default_value_if("quick", "true", "1"))]
     #[arg(value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
@@ -56,7 +56,7 @@ pub struct Bench {
     /// Use tiny sizes, only to check that a scenario works
     #[arg(long)]
     quick: bool,
-    /// Leave out the other systems
+    /// Measure only the host, not the systems that it is compared with
     #[arg(long)]
     no_peers: bool,
     /// Where the servers keep their data, and the runner its caches and output
@@ -65,7 +65,7 @@ pub struct Bench {
     /// Rewrite the baseline of `costs` instead of checking against it
     #[arg(long, conflicts_with = "quick")]
     record: bool,
-    /// Further flags of every node
+    /// Additional flags to pass to every node
     #[arg(last = true)]
     flags: Vec<String>,
 }
@@ -90,7 +90,7 @@ impl Bench {
         }));
         self.configure_harness();
         // workerd keeps three files open for each object.
-        rlimit::increase_nofile_limit(u64::MAX).expect("the limit of open files is raised");
+        rlimit::increase_nofile_limit(u64::MAX).expect("raise the open-file limit");
         println!("{}", system::machine());
         for build in self.builds() {
             println!("{}: {}", build.name(), build.describe());
@@ -101,8 +101,8 @@ impl Bench {
         assert!(row::any_selected(), "no row matches --rows");
     }
 
-    /// The harness reads its binary and its temporary folder from the environment. Only a new
-    /// process image can set those without `unsafe`.
+    /// Re-executes this process with `HOST_BINARY` and `TMPDIR` set for the test harness, unless
+    /// they are already set. Setting them in the running process would need `unsafe`.
     fn configure_harness(&self) {
         let wanted = [("HOST_BINARY", &self.host), ("TMPDIR", &self.dir)];
         let is_set = |(name, path): &(&str, &PathBuf)| {
@@ -127,7 +127,7 @@ impl Bench {
         Build::new(self, 0, &self.host)
     }
 
-    /// The full size of something, or its size under `--quick`.
+    /// Returns `quick` if `--quick` is set, and otherwise `full`.
     fn size<T>(&self, full: T, quick: T) -> T {
         if self.quick { quick } else { full }
     }

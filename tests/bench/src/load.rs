@@ -17,7 +17,8 @@ use crate::Bench;
 use crate::row::{Figures, percentile};
 use crate::wire::{Protocol, Request, Slot, write_digits};
 
-/// Values are random slices of this, so that tables cannot compress them.
+/// Random letters. Benchmark values are random slices of this buffer, so that the store's tables
+/// cannot compress them.
 static LETTERS: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut dice = Dice::new(1);
     (0..1 << 20)
@@ -50,7 +51,7 @@ impl Target {
         Target { servers, ..self }
     }
 
-    /// Has each connection run this RESP command first.
+    /// Makes each connection send the RESP command `command` before any other request.
     pub(crate) fn login(self, command: &'static str) -> Target {
         Target {
             login: Some(command),
@@ -59,7 +60,7 @@ impl Target {
     }
 }
 
-/// The shape of a load.
+/// The parameters of a benchmark workload.
 #[derive(Clone, Copy)]
 pub(crate) struct Load {
     pub(crate) connections: usize,
@@ -155,17 +156,17 @@ fn open(address: SocketAddr, target: &Target) -> TcpStream {
     TcpStream::from_std(stream)
 }
 
-/// The open connections of a load.
+/// The open connections of a running benchmark workload.
 pub(crate) struct Session {
     load: Load,
     target: Target,
     request: Request,
     poll: Poll,
     connections: Vec<Connection>,
-    /// `None` while keys are chosen at random.
+    /// The next key to use when keys are sent in order; `None` while keys are chosen at random.
     next_key: Option<u64>,
     random: u64,
-    /// Of each pipeline, in milliseconds.
+    /// The latency of each pipeline, in milliseconds.
     latencies: Vec<f64>,
 }
 
@@ -176,7 +177,8 @@ impl Session {
         self.run(count, Duration::MAX)
     }
 
-    /// Sends until either limit is reached, awaits all replies, and returns their rate.
+    /// Sends commands until `count` have been sent or `duration` has elapsed. Waits for all
+    /// replies, and returns the reply rate.
     fn run(&mut self, count: u64, duration: Duration) -> f64 {
         let (start, mut sent) = (Instant::now(), 0);
         for index in 0..self.connections.len() {
@@ -210,11 +212,15 @@ impl Session {
     }
 
     /// Sends a pipeline of at most `limit` requests, and returns its length.
-    #[expect(clippy::cast_possible_truncation, reason = "the bounds are lengths")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        reason = "the random numbers are below collection lengths, which fit in usize"
+    )]
     fn send(&mut self, index: usize, limit: u64) -> u64 {
         let connection = &mut self.connections[index];
         let own_keys = &self.target.servers[connection.server].1;
-        // Knuth's linear congruential generator. `Dice` is compiled without optimisation.
+        // Use Knuth's linear congruential generator instead of `Dice`, which is compiled without
+        // optimisation.
         let mut below = |bound: u64| {
             self.random = self
                 .random
@@ -266,10 +272,11 @@ impl Connection {
         }
     }
 
-    /// Reads what has arrived, and returns whether that completes the pipeline.
+    /// Reads the available replies, and returns whether the whole pipeline has been answered.
     fn receive(&mut self, target: &Target, buffer: &mut [u8]) -> bool {
         let mut read = buffer.len();
-        // A short read has emptied the socket, which saves the call that would say so.
+        // Stop after a short read. The socket is then empty, so another read would only return
+        // `WouldBlock`.
         while read == buffer.len() {
             read = match self.stream.read(buffer) {
                 Ok(read @ 1..) => read,

@@ -1,4 +1,4 @@
-//! Starts clusters of a build of the host, and asks them about themselves.
+//! Starts clusters from a given build of the host, and queries their state.
 
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,8 @@ impl<'a> Build<'a> {
         format!("{}, {digest:.12}", version.trim())
     }
 
-    /// A cluster without nodes yet. A guest is a path, or the name of one in this repository.
+    /// Creates a cluster that has no nodes yet. Each of `guests` is a path, or the name of a guest
+    /// in this repository.
     pub(crate) fn cluster(self, guests: &[&str], flags: &str) -> Nodes {
         let guests = guests.iter().flat_map(|guest| match *guest {
             "kv" | "ping" | "counter" | "redis" => ["--vnode", guest].map(str::to_owned),
@@ -68,7 +69,8 @@ impl<'a> Build<'a> {
     }
 }
 
-/// The same cluster for each build, started when a row first needs it.
+/// One identically configured cluster for each build. A cluster starts when a benchmark first uses
+/// it.
 pub(crate) struct Hosts<'a> {
     start: Box<dyn Fn(Build) -> Nodes + 'a>,
     started: [OnceCell<Nodes>; 2],
@@ -94,7 +96,8 @@ pub(crate) struct Nodes {
     program: PathBuf,
     args: Vec<String>,
     wrapper: Vec<String>,
-    /// Compiled guests, kept between runs. The harness's cache would lack those for valgrind's CPU.
+    /// The cache of compiled guests, kept between runs. The test harness's cache is not used,
+    /// because it lacks guests compiled for the CPU that valgrind emulates.
     cache: PathBuf,
     folder: tempfile::TempDir,
 }
@@ -108,7 +111,7 @@ impl std::ops::Deref for Nodes {
 }
 
 impl Nodes {
-    /// Runs the nodes through a command, with their data in `folder`.
+    /// Sets a wrapper command under which the nodes are started, and stores their data in `folder`.
     pub(crate) fn wrapped(self, wrapper: Vec<String>, folder: tempfile::TempDir) -> Nodes {
         Nodes {
             wrapper,
@@ -127,7 +130,7 @@ impl Nodes {
         self
     }
 
-    /// Starts one more node. Its join is committed, or else only staged.
+    /// Starts one more node. Its join is committed if `commit` is true, and otherwise only staged.
     pub(crate) fn add(&mut self, commit: bool) {
         let cache = self.data(self.len()).join("cache");
         std::fs::create_dir_all(&self.cache).expect("a folder");
@@ -139,21 +142,23 @@ impl Nodes {
         self.nodes.push(node);
         let is_new = |file: std::fs::DirEntry| !self.cache.join(file.file_name()).exists();
         if self.len() == 1 && cache.read_dir().expect("a cache").flatten().any(is_new) {
-            // A running node may still write to its cache, and the compiler's memory would count as
-            // the node's.
+            // Stop the node before copying its cache, because a running node may still write to it.
+            // The restart also keeps the compiler's memory out of the node's measured memory.
             self.stop("TERM");
             tests::copy(&cache, &self.cache);
             self.nodes.push(self.launch(0, &[]));
         }
     }
 
-    /// Starts the first node without compiled guests, and returns the milliseconds that it takes.
+    /// Starts the first node without a cache of compiled guests. Returns the startup time in
+    /// milliseconds.
     pub(crate) fn start_uncached(&self) -> f64 {
         let mut node = None;
         time(|| node = Some(self.launch(0, &[])))
     }
 
-    /// Ends the only node with a signal, and returns the milliseconds that its next start takes.
+    /// Stops the cluster's only node with `signal` and starts it again. Returns the startup time in
+    /// milliseconds.
     pub(crate) fn restart(&mut self, signal: &str) -> f64 {
         self.stop(signal);
         time(|| self.nodes.push(self.launch(0, &[])))
@@ -187,7 +192,7 @@ impl Nodes {
         self.folder.path().join(format!("node{}", index + 1))
     }
 
-    /// The build's own CLI.
+    /// Creates a CLI command that runs this build's `host` program against the first node.
     pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         let endpoint = format!("http://{}", self[0].http);
@@ -258,7 +263,7 @@ impl Nodes {
             .sum()
     }
 
-    /// A size in the first node's `status` file, in MiB.
+    /// The memory figure `name` (such as `VmRSS`) from the first node's `/proc/PID/status`, in MiB.
     pub(crate) fn memory(&self, name: &str) -> f64 {
         system::of_process(self[0].pid(), "status", name)
     }
@@ -278,7 +283,8 @@ impl Nodes {
             / MIB
     }
 
-    /// Lets the first node rest, and then returns its percentage of a core over as long again.
+    /// Waits `duration` for the first node to become idle, then measures its CPU use for another
+    /// `duration`. Returns a percentage of one core.
     pub(crate) fn idle_cpu(&self, duration: Duration) -> f64 {
         let ticks_after_rest = || {
             std::thread::sleep(duration);
@@ -289,7 +295,8 @@ impl Nodes {
                 .sum::<f64>()
         };
         let before = ticks_after_rest();
-        // A tick is a hundredth of a second.
+        // A clock tick is a hundredth of a second, so ticks per second equal the CPU usage in
+        // percent.
         (ticks_after_rest() - before) / duration.as_secs_f64()
     }
 }

@@ -67,7 +67,8 @@ fn npm_binary(folder: &Path, name: &str) -> Command {
         );
         std::fs::write(folder.join("installed.json"), wanted).expect("a manifest");
     }
-    // The package for this platform has the binary itself, without a launcher.
+    // Run the binary from the platform-specific npm package directly, bypassing the launcher
+    // script.
     let pattern = format!("*-linux-*/bin/{name}");
     Command::new(output(Command::new("find").arg(folder).args(["-path", &pattern])).trim())
 }
@@ -81,7 +82,8 @@ impl Peer {
         self.processes[0].pid()
     }
 
-    /// Valkey with an append-only file, and asynchronous replicas for the further `copies`.
+    /// Starts Valkey with an append-only file. If `copies` is above 1, the additional copies are
+    /// asynchronous replicas.
     pub(crate) fn valkey(copies: usize, appendfsync: &str) -> Peer {
         let server = |at: SocketAddr| {
             let mut command = program("valkey-server", "conda-forge's valkey-server");
@@ -119,7 +121,7 @@ impl Peer {
         }
     }
 
-    /// Tarantool, which replies when all `copies` have synced a write.
+    /// Starts `copies` Tarantool servers. A write is acknowledged once all of them have synced it.
     pub(crate) fn tarantool(copies: usize) -> Peer {
         let addresses = Vec::from_iter((0..copies).map(|_| address()));
         let server = |at: &SocketAddr| {
@@ -186,7 +188,8 @@ impl Peer {
         }
     }
 
-    /// Restate, installed in `packages`, with its object in a Node.js process.
+    /// Starts Restate, which is installed in `packages`. Its wallet object runs in a Node.js
+    /// process.
     pub(crate) fn restate(packages: &Path) -> Peer {
         let node = || program("node", "conda-forge's nodejs");
         let version = tests::finish(node().args(["-e", "Promise.withResolvers()"]));

@@ -7,10 +7,10 @@ use crate::system::Process;
 
 pub(crate) struct Probe(Process);
 
-/// What the clients of a probe saw.
+/// The failure count, throughput and latencies that a probe's clients measured.
 pub(crate) struct Seen {
     pub(crate) failed: f64,
-    /// The remaining figures are of the workload's first operation.
+    /// This field and the following ones describe only the workload's first operation.
     pub(crate) per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
@@ -18,8 +18,8 @@ pub(crate) struct Seen {
 }
 
 impl Probe {
-    /// Starts to send to `nodes`, and waits for the first line of progress. `command` is a template
-    /// for `--command`, unless `flags` name a workload.
+    /// Starts `host bench run` against `nodes`, and waits for its first progress line. `command` is
+    /// the template for `--command`; pass `None` if `flags` select a workload.
     pub(crate) fn start(nodes: &[Node], command: Option<&str>, flags: &str) -> Probe {
         let mut bench = tests::command();
         bench.args(["--endpoint", &format!("http://{}", nodes[0].http)]);
@@ -39,7 +39,7 @@ impl Probe {
         Probe(process)
     }
 
-    /// Ends the load after `action`. A wrong reply fails the run.
+    /// Runs `action`, then stops the load and returns its results. A wrong reply fails the run.
     pub(crate) fn during(mut self, action: impl FnOnce()) -> Seen {
         action();
         tests::signal("INT", &self.0.pid().to_string());

@@ -1,4 +1,5 @@
-//! A row of a table: measures several sides in turn, and prints their medians and ratios.
+//! One row of the benchmark table. It measures the systems under comparison in turn, and prints
+//! their medians and ratios.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -12,7 +13,8 @@ pub(crate) type Figures = Vec<(&'static str, f64)>;
 type Measure<'a> = Box<dyn Fn() -> Figures + 'a>;
 
 thread_local! {
-    /// The table's last header, which is repeated only when the sides change.
+    /// The table header that was printed last. A header is printed again only when the compared
+    /// systems change.
     static HEADER: RefCell<String> = RefCell::default();
     static ANY_SELECTED: Cell<bool> = Cell::default();
 }
@@ -35,7 +37,8 @@ impl Bench {
         selected
     }
 
-    /// A row in which each build of the host is one side.
+    /// Creates a table row that compares the builds of the host, by running `measure` on each
+    /// build.
     pub(crate) fn row<'a>(
         &'a self,
         name: &str,
@@ -73,13 +76,13 @@ pub(crate) struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    /// Adds a side that the host is compared with.
+    /// Adds a named measurement against which the host is compared.
     pub(crate) fn beside(mut self, name: &'static str, measure: impl Fn() -> Figures + 'a) -> Self {
         self.sides.push((name, Box::new(measure)));
         self
     }
 
-    /// Adds another system, unless `--no-peers` is given.
+    /// Adds a measurement of another system for comparison, unless `--no-peers` is given.
     pub(crate) fn peer(self, name: &'static str, measure: impl Fn() -> Figures + 'a) -> Self {
         match self.bench.no_peers {
             true => self,
@@ -87,12 +90,14 @@ impl<'a> Row<'a> {
         }
     }
 
-    /// Measures all rounds, after one that warms up. Returns each side's first median.
+    /// Runs one warm-up round, then measures all rounds. Returns the median of the first figure for
+    /// each compared system.
     pub(crate) fn run(self) -> Vec<(&'static str, f64)> {
         self.measure(1, self.bench.rounds.into())
     }
 
-    /// Measures all rounds without warming up, for sides that start their own nodes.
+    /// Measures all rounds without a warm-up round. Use it when a warm-up would not help, such as
+    /// when each measurement starts its own nodes.
     pub(crate) fn run_cold(self) {
         self.measure(0, self.bench.rounds.into());
     }
@@ -108,7 +113,7 @@ impl<'a> Row<'a> {
         let count = self.sides.len();
         let mut results = vec![Vec::new(); count];
         for round in 0..warm_ups + rounds {
-            // Each round starts with another side, so that none always follows the same one.
+            // Rotate the order in each round, so that the same side is not always measured first.
             for side in (0..count).map(|turn| (round + turn) % count) {
                 let figures = self.sides[side].1();
                 results[side].extend((round >= warm_ups).then_some(figures));
@@ -151,7 +156,8 @@ fn column(rounds: &[Figures], index: usize) -> Vec<f64> {
     rounds.iter().map(|figures| figures[index].1).collect()
 }
 
-/// Formats a number with at least three significant digits, from 1 up.
+/// Formats a number with two decimals below 10, one below 100, and none otherwise. Values of 1 or
+/// more thus keep at least three significant digits.
 fn number(value: f64) -> String {
     let decimals = [10.0, 100.0].iter().filter(|bound| value < **bound).count();
     format!("{value:.decimals$}")
@@ -167,7 +173,8 @@ pub(crate) fn percentile(mut values: Vec<f64>, percent: usize) -> f64 {
     values[(values.len() * percent).div_ceil(100) - 1]
 }
 
-/// The median of the rounds' ratios, in which a change of the machine's speed cancels out.
+/// The median of the per-round ratios `ours / theirs`. Dividing within each round cancels out
+/// changes in the machine's speed between rounds.
 fn ratio(ours: &[f64], theirs: &[f64]) -> f64 {
     median(
         ours.iter()
@@ -193,12 +200,12 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_compares_figures_of_the_same_round() {
+    fn benchmark_ratio_compares_measurements_from_the_same_round() {
         assert_eq!(ratio(&[2.0, 20.0, 6.0], &[1.0, 10.0, 12.0]), 2.0);
     }
 
     #[test]
-    fn rows_are_selected_by_whole_words() {
+    fn benchmark_row_filter_matches_whole_words() {
         assert!(has_all("three nodes, SET, P16", "set, three"));
         assert!(!has_all("three nodes, SET, P16", "SET P1"));
         assert!(!has_all("one node, HSET", "SET"));

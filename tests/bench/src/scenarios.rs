@@ -27,21 +27,21 @@ pub(crate) fn deposit_over_http(nodes: &Nodes) -> Target {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Scenario {
-    /// Strong services beside Valkey and Tarantool
+    /// Strong services compared with Valkey and Tarantool
     Durable,
-    /// Causal services with default settings beside Valkey
+    /// Causal services with default settings, compared with Valkey
     Defaults,
-    /// Deposits beside workerd, Restate, Valkey and etcd
+    /// Deposits compared with workerd, Restate, Valkey and etcd
     Platforms,
-    /// Writes of the redis guest beside Valkey, and large collections
+    /// Writes of the redis guest compared with Valkey, and large collections
     Redis,
-    /// One counter in Rust, Python and TypeScript
+    /// The same counter guest in Rust, Python and TypeScript
     Languages,
-    /// Start time, memory and KEYS
+    /// Startup time, memory use and the KEYS command
     Start,
-    /// Data beyond the cache
+    /// A data set larger than the cache
     Large,
-    /// Range reads in a large tag, its handoff and its repair
+    /// Range reads in a large tag, and the handoff and repair of that tag
     Ranges,
     /// Pending timers, their lateness, and the rate of messages
     Timers,
@@ -51,7 +51,7 @@ pub(crate) enum Scenario {
     Failover,
     /// Deploys, guards and repeated rollouts
     Rollouts,
-    /// What access control and a backup cost clients
+    /// The overhead of access control and of a backup for clients
     Production,
     /// Instructions, allocations, system calls and peer messages per command
     Costs,

@@ -1,4 +1,4 @@
-//! The machine, its programs, and what `/proc` says about a process.
+//! Describes the machine, finds installed programs, and reads process statistics from `/proc`.
 
 use std::path::Path;
 use std::process::{Child, Command};
@@ -6,7 +6,8 @@ use std::time::Instant;
 
 pub(crate) const MIB: f64 = 1024.0 * 1024.0;
 
-/// The line to report with any result.
+/// Describes the machine in one line, to accompany benchmark results: cores, CPU model, load and
+/// date.
 pub(crate) fn machine() -> String {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let model = field("/proc/cpuinfo", "model name").unwrap_or("unknown processor".into());
@@ -37,7 +38,8 @@ pub(crate) fn of_process(pid: u32, file: &str, name: &str) -> f64 {
     number.parse::<f64>().expect("a number") / scale
 }
 
-/// The fields of a `stat` file from the state on. Empty if the thread has exited.
+/// The fields of the `stat` file in `folder`, starting at the thread state. Empty if the thread has
+/// exited.
 pub(crate) fn stat(folder: &Path) -> Vec<String> {
     let text = std::fs::read_to_string(folder.join("stat")).unwrap_or_default();
     let (_, fields) = text.rsplit_once(')').unwrap_or_default();
@@ -102,7 +104,7 @@ impl Process {
         self.child.id()
     }
 
-    /// Reads a file in the process's folder. `log` has its output.
+    /// Reads a file in the process's folder. The file named `log` contains the process's output.
     pub(crate) fn read(&self, file: &str) -> String {
         std::fs::read_to_string(self.folder.path().join(file)).unwrap_or_default()
     }
@@ -138,7 +140,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process may already have exited.
+        // Ignore errors, because the process may already have exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }

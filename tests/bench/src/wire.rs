@@ -18,7 +18,8 @@ pub(crate) enum Protocol {
     Iproto,
 }
 
-/// A placeholder. Its discriminant fills its place while the request is encoded.
+/// A placeholder in a request template. While the template is encoded, the variant's discriminant
+/// marks the placeholder's bytes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Slot {
     Key = 1,
@@ -64,7 +65,8 @@ impl Protocol {
         let (length, ok) = match self {
             Protocol::Resp => resp_reply(input)?,
             Protocol::Http => http_reply(input)?,
-            // The length, and then a map whose first entry is the status. Both have 32 bits.
+            // A reply starts with its length, followed by a map whose first entry is the status.
+            // The length and the status are 32-bit integers.
             Protocol::Iproto => {
                 let length = u32::from_be_bytes(*input.get(1..)?.first_chunk()?);
                 (5 + length as usize, input.get(8..12)? == [0; 4])
@@ -80,7 +82,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Appends the request to `output`, and has `fill` write each placeholder.
+    /// Appends the request to `output`, and calls `fill` to write each placeholder.
     pub(crate) fn append(&self, output: &mut Vec<u8>, mut fill: impl FnMut(Slot, &mut [u8])) {
         let start = output.len();
         output.extend_from_slice(&self.bytes);
@@ -137,7 +139,7 @@ fn resp_reply(input: &[u8]) -> Option<(usize, bool)> {
     while remaining > 0 {
         remaining -= 1;
         match line(input, &mut at)? {
-            // A null has the length -1.
+            // A null has the length -1, which is treated as no payload.
             [b'$', length @ ..] => at += count(length, 10).map_or(0, |length| length + 2),
             [b'*', length @ ..] => remaining += count(length, 10).unwrap_or(0),
             [b'+' | b':', ..] => {}
@@ -172,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_is_framed_only_when_it_is_complete_and_errors_are_recognised() {
+    fn reply_parser_waits_for_a_complete_reply_and_recognises_errors() {
         let chunked =
             b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\na\r\n0123\r\n6789\r\n0\r\n\r\n";
         let replies: [(Protocol, &[u8], bool); 10] = [
@@ -202,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn placeholders_are_filled_in_place() {
+    fn benchmark_request_encoder_fills_in_template_placeholders() {
         let mut output = b"+".to_vec();
         let fill = |slot, place: &mut [u8]| write_digits(place, slot as u64);
         Resp.encode("SET k{key}{any} {value}", 13)

@@ -149,7 +149,8 @@ fn s3_puts_have_checksums_and_are_retried_and_a_dead_endpoint_is_reported() {
     let puts = bucket.join().unwrap();
     assert!(puts.iter().all(|put| put.contains("x-amz-checksum-sha256")));
 
-    // The bucket's port is closed now.
+    // The mock S3 server has stopped, so the next command cannot connect and must fail after its
+    // retries.
     let said = text(&backup(&node, &settings[..3], &["list", AT]));
     assert!(said.contains("after 3 retries"), "{said}");
 }

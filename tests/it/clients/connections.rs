@@ -1,4 +1,4 @@
-//! Idle clients cannot use up the file descriptors that the node needs.
+//! Tests that idle clients cannot use up the file descriptors that the node needs.
 
 use std::net::TcpStream;
 

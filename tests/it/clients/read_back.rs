@@ -1,4 +1,4 @@
-//! Every value that a write accepts can be read back.
+//! Tests that every value that a write accepts can be read back.
 
 use serde_json::{Value, json};
 use tests::resp::{Protocol, Reply, line};

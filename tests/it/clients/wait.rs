@@ -1,4 +1,4 @@
-//! `WAIT` counts the replicas that really have a connection's writes.
+//! Tests that `WAIT` counts only the replicas that have a connection's writes.
 
 use std::time::{Duration, Instant};
 

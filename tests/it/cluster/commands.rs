@@ -122,7 +122,7 @@ fn a_trace_names_the_node_and_the_partition_of_each_step() {
     let mut client = cluster.node(1).client();
     let counted = client.run("VNODE.TRACE EXISTS k1 k2 nokey").items();
     assert_eq!(counted[0], Reply::Int(2));
-    // Three keys with three replicas each.
+    // The trace has nine items: three keys with three replicas each.
     assert_eq!(counted[1].clone().items().len(), 9);
     assert!(client.run("VNODE.TRACE PING").is_error("ERR"));
 }

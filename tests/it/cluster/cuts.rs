@@ -6,7 +6,7 @@ use tests::{Cluster, Node, agree, eventually, up};
 
 use super::{get_everywhere, retry_until_ok, set_and_get_everywhere};
 
-/// With a single replica, a trace shows which node stored a key.
+/// Flags for a single replica per key, so that a trace shows which node stored a key.
 const ONE_REPLICA: &[&str] = &["--storage", "memory", "--n", "1"];
 
 /// Starts a cluster in a network that can be partitioned, waits until its Raft voters are in place,

@@ -21,14 +21,14 @@ fn members_ring_and_data_survive_killing_all_nodes() {
     cluster.agree();
     assert_eq!(shares(&cluster.node(2).json("/v1/cluster")), before);
     get_everywhere(&cluster, "k", 60);
-    // Membership changes work again too.
+    // Check that membership changes also work after the restart.
     let third = cluster.node(3);
     third.must(&["cluster", "location", "node1@test", "rack 1"]);
     cluster.node(2).must(&["cluster", "clear"]);
 }
 
 #[test]
-fn cluster_serves_while_a_node_is_dead_and_the_node_returns_with_its_data() {
+fn cluster_keeps_serving_while_a_node_is_down_and_the_node_restarts_with_its_data() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 100);
     cluster.kill(3);
@@ -117,7 +117,8 @@ fn a_command_that_timed_out_while_connecting_is_not_sent_later() {
     let given_up = here.run(&format!("VNODE.WITH TIMEOUT 100 -- SET {} new", keys[0]));
     signal("CONT", &stopped);
     assert!(matches!(given_up, Reply::Error(_)), "{given_up:?}");
-    // Commands on a link stay in order, so the abandoned write would have run before this one.
+    // Commands on a link stay in order. If the abandoned write had been sent, it would have run
+    // before this SET.
     assert_eq!(
         retry_until_ok(&mut here, &format!("SET {} v", keys[1])),
         Reply::ok()

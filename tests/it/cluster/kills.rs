@@ -166,7 +166,8 @@ impl Scenario {
                 let back = |node: &&Node| up(&view).contains(&node.name.as_str());
                 others[..others.len() - 1].iter().all(back).then_some(())
             });
-            // The restarted members may still be electing a leader, and refuse the join until then.
+            // Retry the join, because the restarted members refuse it until they have elected a
+            // leader.
             let first = self.cluster.node(1).http.to_string();
             eventually("the node to be admitted to the cluster", || {
                 joiner.cli(&["cluster", "join", &first]);

@@ -359,8 +359,8 @@ fn a_node_removed_after_a_resize_restarts_alone_with_the_resized_ring() {
     let view = cluster.node(3).json("/v1/cluster");
     assert_eq!(view["ring_size"], json!(32));
     assert_eq!(view["members"].as_array().map(Vec::len), Some(1), "{view}");
-    // The removed node lacks some keys: on a ring of 32, not every preflist includes all three
-    // nodes.
+    // The removed node lacks some keys: on a ring of 32 partitions, not every preference list
+    // includes all three nodes.
     let mut client = cluster.node(3).client();
     let held = retry_until_ok(&mut client, "KEYS k*").items();
     assert!(held.len() > KEYS / 2, "{} of {KEYS}", held.len());

@@ -271,7 +271,8 @@ fn guests_are_notified_of_a_handoff_and_can_postpone_it() {
         let bag = retry_until_ok(&mut client, &format!("UNPACK bag-{n}"));
         assert_eq!(bag, "things".into());
     }
-    // If a vnode is busy when its transfer finishes, its guest's hook is called later.
+    // Wait for the guest's hooks, which are called later if a vnode is busy when its transfer
+    // finishes.
     cluster.node(1).await_printed("handoff finished", 32);
     cluster.node(1).await_printed("deleted", 1);
     let ended = cluster.take(1).terminate();

@@ -141,7 +141,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The process may have exited already.
+        // Ignore errors, because the process may have exited already.
         drop(self.0.kill());
         drop(self.0.wait());
     }

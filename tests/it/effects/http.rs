@@ -1,4 +1,5 @@
-//! HTTP requests go only where the operator allows, and their responses come back as commands.
+//! Tests that guests can send HTTP requests only to allowed endpoints, and that the responses are
+//! delivered as commands.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -183,7 +184,7 @@ fn restored_effects_can_start_paused_and_keep_their_idempotency_keys() {
 }
 
 #[test]
-fn a_restore_keeps_a_causal_sender_paused_and_the_keys_of_requests_that_it_causes_later() {
+fn restore_keeps_a_causal_sender_paused_and_preserves_idempotency_keys_of_later_requests() {
     let (url, requests) = endpoint(&["200 OK"; 2]);
     let (live, drill) = (couriers(1, &["--allow-http", &url]), couriers(1, &[]));
     let (node, backup) = (live.node(1), tempfile::tempdir().unwrap());
@@ -201,7 +202,8 @@ fn a_restore_keeps_a_causal_sender_paused_and_the_keys_of_requests_that_it_cause
     let said = drill.node(1).must(&restore);
     assert!(said.contains("relay are paused"), "{said}");
 
-    // Only the sender is resumed, so the chain ends only if the restore left `courier` running.
+    // Resume only `relay`. The chain of effects then completes only if the restore has not paused
+    // `courier`.
     let [first, second] = [&live, &drill].map(|cluster| {
         assert!(requests.try_recv().is_err());
         cluster.node(1).must(&["effects", "resume", "relay"]);

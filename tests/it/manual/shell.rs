@@ -98,7 +98,8 @@ impl Shell {
         );
     }
 
-    /// Replaces each documented port that follows a space, `:` or `=`.
+    /// Replaces each port from the documentation with the port that the test uses. A port is
+    /// recognised only after a space, `:` or `=`.
     fn with_real_ports(&mut self, text: &str) -> String {
         text.split_inclusive([' ', ':', '='])
             .map(|word| {

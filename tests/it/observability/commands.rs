@@ -1,4 +1,4 @@
-//! The slow log and hot keys.
+//! Tests the slow log and hot key reporting.
 
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node, Starter, arg, eventually, guest};

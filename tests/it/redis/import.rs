@@ -219,7 +219,8 @@ fn import_lists_skipped_keys_and_overwrites_only_with_replace() {
     run(&mut from, "XADD events * a 1; RPUSH taken new; SET fine 1");
     from.call(&["SET", "huge", &huge]);
     from.call(&["SET", &long_key, "1"]);
-    // The first pages of this list are written before its last item is found to be too large.
+    // The import writes the first pages of this list before it finds that the last item is too
+    // large.
     let items = (0..1500).map(|n| n.to_string()).chain([huge]);
     fill(&mut from, "RPUSH", "late", items);
     run(&mut from, "SELECT 3; SET elsewhere 1");

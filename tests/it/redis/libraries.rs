@@ -77,7 +77,7 @@ impl Scenario {
 
 impl Drop for Scenario {
     fn drop(&mut self) {
-        // The process may have exited already.
+        // Ignore errors, because the process may already have exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }

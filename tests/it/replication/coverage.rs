@@ -114,7 +114,7 @@ fn emptied(cluster: &Cluster, keys: &BTreeSet<String>) {
     covered(cluster, &BTreeSet::new(), "after CLEAR");
     let mut client = cluster.node(1).client();
     for key in keys {
-        // A replica outside the write quorum may still be applying the delete.
+        // Poll, because a replica outside the write quorum may still be applying the delete.
         tests::eventually(&format!("{key} to be gone"), || {
             let held = replicas(&mut client, key, "kv");
             let empty =

@@ -45,7 +45,8 @@ fn a_resumed_node_does_not_run_commands_that_timed_out() {
     let soon = ["--request-timeout", "1s", "--command-budget", "1s"];
     let cluster = Cluster::of(3, &[MEMORY, &soon].concat());
     let mut client = cluster.node(1).client();
-    // The short timeout is already a fault: a busy machine can exceed it.
+    // Retry even these first writes, because a busy machine can exceed the short timeout without
+    // any injected fault.
     for n in 0..100 {
         set_despite_fault(&mut client, &format!("k{n}"), "old");
     }
@@ -70,7 +71,8 @@ fn commands_that_timed_out_in_a_partition_do_not_run_after_it_heals() {
         return;
     };
     let mut client = cluster.node(1).client();
-    // The short timeout is already a fault: a busy machine can exceed it.
+    // Retry these writes, because a busy machine can exceed the short request timeout even before
+    // the network is cut.
     for n in 0..100 {
         set_despite_fault(&mut client, &format!("k{n}"), "old");
     }
@@ -264,7 +266,8 @@ fn a_write_does_not_wait_for_an_unreachable_replica() {
     }
 }
 
-/// Riak had this bug: after a restart it did not start the vnodes that held hints.
+/// Guards against a bug that Riak had: after a restart, it did not start the vnodes that held
+/// hints.
 #[test]
 fn hints_survive_a_restart_of_the_fallback_node_that_stores_them() {
     let mut cluster = without_the_third();
@@ -302,7 +305,7 @@ fn hints_survive_a_restart_of_the_fallback_node_that_stores_them() {
     assert_values_everywhere(&cluster, "k", 100);
 }
 
-/// Riak had this bug: it abandoned a hinted handoff after one failure.
+/// A regression test for a bug that Riak had: it abandoned a hinted handoff after one failure.
 #[test]
 fn hinted_handoff_resumes_after_the_owner_is_killed_while_receiving() {
     let mut cluster = without_the_third();
@@ -322,7 +325,7 @@ fn hinted_handoff_resumes_after_the_owner_is_killed_while_receiving() {
         });
         cluster.kill(3);
         seen_down(&cluster, &[3]);
-        // Hints that remain show that the kill interrupted the handoff.
+        // If node 1 still has hints, the kill interrupted the handoff.
         interrupted += usize::from(!hints(cluster.node(1)).is_empty());
         if interrupted == 2 {
             break;
@@ -415,7 +418,7 @@ const UNSYNCED: &[&str] = &[
 #[test]
 fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() {
     let mut cluster = Cluster::faulty(3, UNSYNCED).joined();
-    // Anti-entropy would bring the lost writes back.
+    // Disable anti-entropy, because it would restore the lost writes.
     (1..=3).for_each(|node| cluster.fail_at(node, "anti-entropy", usize::MAX));
     let mut client = cluster.node(1).client();
     let key = first_of(&mut client, "kv", "node3@test");
@@ -442,7 +445,8 @@ fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() 
     // Connect to node 3 directly. Another node may not have reconnected to node 3 yet, and would
     // send the write to the next replica instead.
     let mut client = cluster.node(3).client();
-    // A restarted node leaves its commands to the next replica until it has taken its ranges back.
+    // A restarted node forwards its commands to the next replica until it resumes coordinating its
+    // ranges, so wait for that.
     eventually("node 3 to run the commands of its ranges", || {
         (call(&mut client, ALONE, &["COUNT", &counted]) != 2.into()).then_some(())
     });

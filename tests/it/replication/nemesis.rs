@@ -28,7 +28,7 @@ const NODES: u32 = 5;
 const CLIENTS: u32 = 2;
 
 #[test]
-fn random_faults_lose_and_duplicate_no_acknowledged_write() {
+fn random_faults_neither_lose_nor_duplicate_acknowledged_writes() {
     for seed in seeds() {
         campaign(seed);
     }

@@ -1,4 +1,4 @@
-//! Changing `--n` or `--vnode` loses no row.
+//! Tests that changing `--n` or `--vnode` loses no rows.
 
 use tests::resp::Reply;
 use tests::{Cluster, Starter, eventually};

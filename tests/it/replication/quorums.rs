@@ -470,7 +470,7 @@ fn forwarded_writes_do_not_leak_a_links_in_flight_slots() {
     let key = keys
         .find(|key| is_forwarded(key))
         .expect("some key has a matching preflist");
-    // A link allows 65 536 requests in flight.
+    // Send 70 000 writes, which is more than the 65 536 requests that a link allows in flight.
     for round in 0..70 {
         let writes = (0..1000).map(|nth| line(&format!("SET {key} {round}-{nth}")));
         let replies = client.pipeline(&writes.collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! A node whose data directory is replaced by an older copy.
+//! Tests a node whose data directory is replaced by an older copy.
 
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ fn copy_of_third(cluster: &mut Cluster) -> PathBuf {
     backup
 }
 
-/// Stops the cluster and starts only the third node, from the copy.
+/// Stops the cluster, restores node 3 from `backup`, and starts only that node.
 fn restore_alone(cluster: &mut Cluster, backup: PathBuf) {
     (1..=3).for_each(|number| stop(cluster, number));
     replace(&cluster.node(3).data, &backup);

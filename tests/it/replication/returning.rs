@@ -1,4 +1,5 @@
-//! The first moments after a node restarts in a running cluster, before it has contacted its peers.
+//! Tests the period just after a node restarts in a running cluster, before it has contacted its
+//! peers.
 
 use tests::resp::{Client, Reply};
 use tests::{Cluster, copy, eventually, signal};

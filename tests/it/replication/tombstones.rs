@@ -116,7 +116,8 @@ fn tombstone_gc_waits_for_a_down_member_so_that_no_deleted_key_returns() {
 #[test]
 #[allow(clippy::cast_precision_loss, reason = "a small number")]
 fn restarting_a_node_that_was_removed_while_down_resurrects_no_deleted_key() {
-    // Rows retained after a handoff would also block tombstone GC.
+    // Disable retention, because rows that a former owner retains after a handoff would block
+    // tombstone GC.
     let at_once = ["--transfers-retention", "0s"];
     let mut cluster = Cluster::of(4, &[ALWAYS, &NO_GRACE, &at_once].concat());
     let mut client = cluster.node(1).client();

@@ -292,7 +292,7 @@ fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn the_second_release_refuses_a_backup_whose_timers_need_feature_level_3() {
+fn the_second_release_refuses_to_restore_a_backup_whose_timers_need_feature_level_3() {
     let (release, folder) = (Release::second(), tempfile::tempdir().unwrap());
     let source = crate::effects::couriers(1, &[]);
     let timer = "TIMER k t 3600000 0 TIMER k t 0 0 HOOK k url";

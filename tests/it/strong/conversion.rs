@@ -1,4 +1,5 @@
-//! Converting a causal service with data to a strong one. Commands that span ranges keep working.
+//! Tests converting a causal service that has data to a strong service. Commands that span ranges
+//! must keep working.
 
 use tests::resp::{Reply, line};
 use tests::{Cluster, Node};

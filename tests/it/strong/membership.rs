@@ -54,7 +54,7 @@ fn a_strong_write_to_a_joining_node_is_either_refused_or_survives_the_join() {
     for node in cluster.nodes() {
         deploy(node, "vault", &["--consistency", "strong"]);
     }
-    // The join cannot finish while its seed is paused.
+    // Pause the seed, so that the join cannot finish.
     cluster.end_at(2, "join-begun", 1);
     signal("STOP", &seed.pid().to_string());
     let request = format!(r#"{{"action": "join", "address": "{}"}}"#, seed.peer);

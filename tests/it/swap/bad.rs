@@ -71,7 +71,7 @@ fn a_version_that_traps_on_some_keys_is_stopped_at_the_canaries() {
 }
 
 #[test]
-fn a_version_that_never_returns_is_stopped_at_the_canaries() {
+fn a_version_that_loops_forever_is_rolled_back_in_the_canary_stage() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-loop");
     let why = call_until_rollback(&cluster, |n| format!("BALANCE bad{n}"));
@@ -180,7 +180,8 @@ fn a_version_that_uses_more_guest_time_is_stopped_at_the_canaries() {
     let flags: Vec<&str> = flags.split(' ').collect();
     let cluster = cluster(3, &flags);
     begin(cluster.node(1), "clerk-slower");
-    // Send many commands: few reach the canaries, and the gate needs hundreds of timings.
+    // Send many commands, because only a few of them reach the canaries and the gate needs hundreds
+    // of timings.
     let mut client = cluster.node(1).client();
     let all: Vec<_> = (0..1000).map(|n| line(&format!("ADD k{n} 1"))).collect();
     let why = eventually("the rollout to be rolled back", || {

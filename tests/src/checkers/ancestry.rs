@@ -42,7 +42,7 @@ impl Ancestry {
         })
     }
 
-    /// These writes and their ancestors.
+    /// The given writes and all their ancestors.
     pub(crate) fn past(&self, of: impl IntoIterator<Item = u64>) -> Past<'_> {
         let numbers = of.into_iter().filter_map(|id| self.numbers.get(&id));
         self.reach(numbers.copied().collect())

@@ -51,7 +51,7 @@ pub struct Convergence {
     pub nodes: usize,
     /// The number of ranges reported.
     pub ranges: usize,
-    /// The number of copies reported.
+    /// The number of range copies that the nodes reported.
     pub copies: usize,
     /// The number of nodes that did not report. Any missing node makes the verdict undecided.
     pub nodes_missing: usize,

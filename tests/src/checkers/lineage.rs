@@ -51,7 +51,7 @@ pub struct Version {
     pub key: String,
     /// The version's id.
     pub id: u64,
-    /// The operation that wrote it, if there was one.
+    /// The operation that wrote this version, if any.
     pub written: Option<Operation>,
 }
 

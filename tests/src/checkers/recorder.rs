@@ -67,7 +67,8 @@ impl Recorder {
     }
 
     fn operations(&self) -> MutexGuard<'_, Vec<Operation>> {
-        // The recorded operations stay valid even if one client's thread panicked.
+        // Ignore lock poisoning: the recorded operations stay valid even if a client's thread
+        // panicked.
         let operations = self.operations.lock();
         operations.unwrap_or_else(PoisonError::into_inner)
     }

@@ -18,7 +18,7 @@ pub struct VaultState {
     pub writer: i64,
     /// The id of the second-to-last write, or 0 if there is none.
     pub previous: i64,
-    /// Two accounts between which money moves.
+    /// The balances of the two accounts between which money is transferred.
     pub accounts: [i64; 2],
 }
 
@@ -73,7 +73,7 @@ pub struct VaultCall {
 }
 
 impl VaultCall {
-    /// The state in the reply, if there was one.
+    /// The vault's state from the reply; `None` unless the command succeeded.
     pub fn state(&self) -> Option<VaultState> {
         match self.outcome {
             VaultOutcome::Done(state) => Some(state),

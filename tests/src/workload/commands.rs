@@ -26,7 +26,8 @@ pub fn plans(turns_per_round: u64) -> [Plan; 5] {
     let plan = |kind, prefix: &str, reads_percent| Plan {
         prefix: prefix.into(),
         reads_percent,
-        // The kv guest's deletes carry no context, so the checker cannot tell what they supersede.
+        // Send no deletes. The kv guest's deletes carry no context, so the checker cannot determine
+        // which versions they supersede.
         deletes_percent: 0,
         turns_per_round: Some(turns_per_round),
         ..Plan::new(kind)
@@ -40,7 +41,7 @@ pub fn plans(turns_per_round: u64) -> [Plan; 5] {
     ]
 }
 
-/// A client of the built-in guests.
+/// A workload client that sends commands to the built-in guests.
 #[derive(Default)]
 pub struct Session {
     /// The causal context from the last read of each register.
@@ -201,7 +202,7 @@ pub fn keys(history: &History) -> Vec<(&'static str, String)> {
 /// The final contents of all keys of a run, grouped by checker.
 #[derive(Clone, Debug, Default)]
 pub struct End {
-    /// The elements of each set, of whatever kind.
+    /// The elements of each set, for all kinds of set.
     pub sets: BTreeMap<String, BTreeSet<u64>>,
     /// The values of each causal register.
     pub registers: BTreeMap<String, BTreeSet<u64>>,

@@ -1,4 +1,4 @@
-//! Hashes.
+//! The Redis hash commands.
 
 use guest_sdk::prelude::*;
 

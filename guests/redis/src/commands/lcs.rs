@@ -9,7 +9,7 @@ use crate::storage::{Head, Type};
 /// The limit on the product of the two string lengths, which bounds time and memory.
 const CELLS_MAX: usize = 4 << 20;
 
-/// Consecutive bytes of the subsequence that are also consecutive in both strings.
+/// A run of bytes in the longest common subsequence that is contiguous in both input strings.
 struct Run {
     starts: [usize; 2],
     len: usize,

@@ -23,8 +23,9 @@ impl Timeout {
         Ok(Self(timeout.ok_or("timeout is out of range")?))
     }
 
-    /// Returns `reply`, and blocks if it is nil. The host then runs the command again when one of
-    /// its keys changes, and the client gets the nil only after the timeout.
+    /// Returns `reply`, and makes the command wait if the reply is nil. The host then runs the
+    /// command again when one of its keys changes. The client receives the nil only after the
+    /// timeout.
     pub(super) fn wait_if_nil(self, reply: Reply) -> Result<Reply> {
         if reply == Reply::Nil {
             effects::wait(self.0)?;
@@ -73,7 +74,7 @@ impl MultiPop {
         self.pop(command, &self.parse(command, 1)?)
     }
 
-    /// Runs the blocking form, whose first argument is a timeout.
+    /// Runs the blocking variant of the pop command, whose first argument is a timeout.
     pub(super) fn run_blocking(&self, command: &Command) -> Result<Reply> {
         let request = self.parse(command, 2)?;
         Timeout::parse(command.bytes(1)?)?.wait_if_nil(self.pop(command, &request)?)

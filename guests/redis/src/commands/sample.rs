@@ -1,4 +1,4 @@
-//! HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
+//! The commands that pick random members: HRANDFIELD, SRANDMEMBER and ZRANDMEMBER.
 
 use guest_sdk::prelude::*;
 

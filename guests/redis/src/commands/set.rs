@@ -1,4 +1,4 @@
-//! Sets.
+//! The Redis commands for sets.
 
 use std::collections::BTreeSet;
 

@@ -89,7 +89,7 @@ fn get(command: &Command) -> Result<Reply> {
 #[derive(Clone, Copy)]
 enum Expiry<'a> {
     Default,
-    /// The option without an argument: KEEPTTL for SET, or PERSIST for GETEX.
+    /// The expiry option that takes no argument: KEEPTTL for SET, or PERSIST for GETEX.
     Keyword,
     At(Time, &'a [u8]),
 }

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use super::codec::{Reader, put_bytes, put_number};
 
-/// The size above which a node is split, if it has enough entries.
+/// The size in bytes above which a tree node is split, if it has enough entries.
 pub(super) const PAGE_BYTES: usize = 1536;
 /// The size of the trailer that ends a stored node. The trailer holds the node's entry count and
 /// height.

@@ -115,7 +115,7 @@ impl<'a> Tree<'a> {
         Ok(all)
     }
 
-    /// Replaces the entry at `target`, or inserts one. Returns whether it is new.
+    /// Replaces the entry at `target`, or inserts a new one. Returns true if it inserted the entry.
     pub(crate) fn put(&mut self, target: Target, entry: Entry) -> Result<bool> {
         self.edit(target, |leaf, span| {
             leaf.splice(span.clone(), &Node::leaf([entry]));

@@ -22,7 +22,7 @@ pub struct Arguments(pub Vec<Argument>);
 pub enum Argument {
     /// UTF-8 text.
     Text(String),
-    /// Any bytes.
+    /// Arbitrary bytes, encoded as Base64.
     Binary(Binary),
     /// A floating-point number, or an integer that does not fit in 64 bits. It is refused, because
     /// parsing may have lost digits. Integers that fit in 64 bits are converted to decimal text

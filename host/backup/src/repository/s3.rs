@@ -25,7 +25,7 @@ const PROBE_RETRIES: usize = 3;
 pub(super) struct Bucket {
     /// The main client, which retries for minutes.
     pub(super) store: AmazonS3,
-    /// A client that gives up quickly.
+    /// A client with few retries, so that a wrong address fails fast.
     pub(super) probe: AmazonS3,
     pub(super) prefix: Path,
 }

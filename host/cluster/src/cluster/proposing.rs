@@ -182,7 +182,7 @@ impl Cluster {
     async fn propose_here(&self, proposal: &Proposal, until: Instant) -> Proposed {
         let consensus = self.consensus();
         if let Some(outcome) = consensus.outcome(proposal.id) {
-            // An earlier attempt was committed after it had timed out.
+            // An earlier attempt at this proposal timed out, but was committed afterwards.
             return Proposed::Done(outcome);
         }
         if consensus.has_lost_quorum() {

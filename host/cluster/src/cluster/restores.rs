@@ -52,7 +52,8 @@ impl Cluster {
         self.memory.lock().rows_are_restored()
     }
 
-    /// Notes that every restored row has been brought up to date.
+    /// Records that all rows that were restored from an older copy of the data directory are up to
+    /// date.
     #[doc(hidden)]
     pub fn note_rows_current(&self) {
         self.memory.lock().note_rows_current();
@@ -71,7 +72,7 @@ impl Cluster {
                 "the data directory was restored from an older copy; refusing commands until \
                  another member answers, see `host status`"
             ),
-            (true, false) => tracing::info!("this restored node has stopped refusing commands"),
+            (true, false) => tracing::info!("this restored node accepts commands again"),
             _ => {}
         }
         result

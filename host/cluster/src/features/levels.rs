@@ -53,7 +53,7 @@ pub(crate) struct Levels {
 }
 
 impl Levels {
-    /// The levels of a node that knows nothing about the other members yet.
+    /// The feature levels of a node that has no information about the other members yet.
     pub(crate) fn initial(supported: FeatureLevel) -> Levels {
         Levels {
             supported,

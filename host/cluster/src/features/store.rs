@@ -50,7 +50,7 @@ impl FeatureStore {
         })
     }
 
-    /// This node's levels in `cluster`.
+    /// This node's feature levels in `cluster`.
     pub(crate) fn levels(&self, cluster: Option<ClusterId>) -> Levels {
         match *lock(&self.record) {
             Some(record) if Some(record.cluster) == cluster => Levels {

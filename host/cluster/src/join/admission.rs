@@ -24,7 +24,7 @@ impl fmt::Debug for JoinCredentials {
 /// Why the credentials of a joining node were not accepted.
 #[derive(Debug)]
 pub enum NotAdmitted {
-    /// The credentials are wrong, or not an admin's.
+    /// The credentials are wrong, or do not belong to an admin.
     Denied(String),
     /// The credentials could not be checked now; a retry may succeed.
     NotYet(String),

@@ -208,7 +208,9 @@ impl Discovery {
         };
         if is_relevant {
             if state.callers.len() >= MEMBERS_MAX && !state.callers.contains_key(&caller.address) {
-                return Answer::Failed(format!("more than {MEMBERS_MAX} nodes are starting"));
+                return Answer::Failed(format!(
+                    "too many nodes are starting at once; the limit is {MEMBERS_MAX}"
+                ));
             }
             if state
                 .callers

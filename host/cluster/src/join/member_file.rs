@@ -21,8 +21,9 @@ use crate::rpc::{Answer, ControlRequest};
 use crate::standing::StandingFile;
 
 const SUFFIX: &str = ".member";
-const HEADER: &str = "# The data directory of this name belongs to a member of a cluster. If it is \
-                      emptied, the node\n# refuses commands until it rejoins or this file is deleted.\n";
+const HEADER: &str = "# The data directory with the same name as this file belongs to a cluster \
+                      member. If it is emptied,\n# the node refuses commands until it rejoins or \
+                      this file is deleted.\n";
 /// Size limit of the member file, large enough for the maximum number of members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// How often a node that has lost its data directory checks whether its old membership has ended,
@@ -33,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 struct Content {
     cluster: ClusterId,
     node: NodeName,
-    /// An epoch at which the cluster had these members.
+    /// An epoch at which the cluster had the members listed in this file.
     epoch: u64,
     /// The peer addresses of the other members.
     others: BTreeMap<NodeName, String>,
@@ -117,7 +118,7 @@ impl MemberFile {
         file
     }
 
-    /// Keeps the file up to date, for as long as the node runs.
+    /// Keeps the member file up to date for as long as the node runs.
     pub async fn keep(self) {
         while let Some(lost) = self.check() {
             if self.is_obsolete(&lost).await {
@@ -241,8 +242,8 @@ impl MemberFile {
         is_gone
     }
 
-    /// Whether the membership in the file has ended: either the cluster no longer lists this node,
-    /// or all other members respond and have left that cluster.
+    /// Whether the membership recorded in the member file has ended. It has if the cluster no
+    /// longer lists this node, or if all other members respond and have left that cluster.
     async fn is_obsolete(&self, lost: &Content) -> bool {
         let (name, tls) = (&self.cluster.name, self.cluster.me.tls());
         let (mut is_unlisted, mut all_left) = (false, !lost.others.is_empty());

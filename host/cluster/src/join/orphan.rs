@@ -21,15 +21,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) enum Evidence {
     /// The member file names a cluster of which the data directory has no record.
     MemberFile,
-    /// A member of this cluster has dialled the node. Deleting the member file does not undo this.
+    /// A member of the cluster with this id has dialled the node. Deleting the member file does not
+    /// clear this evidence.
     Call(ClusterId),
 }
 
-/// Whether this node is an orphan, and why.
+/// Whether this node is an orphan, and the evidence for it. An orphan has lost its data directory
+/// but still counts as a member of its cluster.
 #[derive(Default)]
 pub(crate) struct OrphanState {
     evidence: watch::Sender<Option<Evidence>>,
-    /// Whether there is evidence. Every command reads this, so it must take no lock.
+    /// Whether `evidence` is set. Every command checks this flag, so reading it must not take a
+    /// lock.
     is_orphaned: AtomicBool,
 }
 
@@ -38,7 +41,7 @@ impl OrphanState {
         self.evidence.subscribe()
     }
 
-    /// Records whether the member file shows a lost membership.
+    /// Records whether the member file names a cluster of which the data directory has no record.
     pub(super) fn note_member_file(&self, is_lost: bool) {
         self.update(|known| match known {
             Some(Evidence::Call(_)) => known,
@@ -54,12 +57,12 @@ impl OrphanState {
         })
     }
 
-    /// Forgets all evidence, because the node has joined a cluster.
+    /// Clears the evidence that this node is an orphan, because it has joined a cluster.
     pub(super) fn clear(&self) {
         self.update(|_| None);
     }
 
-    /// Returns whether the evidence has changed.
+    /// Replaces the evidence with the result of `next`, and returns whether it has changed.
     fn update(&self, next: impl FnOnce(Option<Evidence>) -> Option<Evidence>) -> bool {
         self.evidence.send_if_modified(|evidence| {
             let next = next(*evidence);
@@ -109,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deleting_the_member_file_ends_the_orphan_state_unless_a_member_has_called() {
+    fn deleting_the_member_file_ends_the_orphan_state_unless_a_member_has_dialled_the_node() {
         let state = OrphanState::default();
         let is_orphaned = || state.is_orphaned.load(Ordering::Relaxed);
         for is_lost in [true, false] {

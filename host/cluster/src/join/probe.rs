@@ -25,7 +25,7 @@ pub(crate) struct Introduction {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Role {
-    /// The node has not decided on a cluster.
+    /// The node has not yet decided whether to join a cluster or create one.
     Starting {
         /// Whether the node's ring size is already fixed, by its data directory or its settings.
         has_ring: bool,

@@ -26,7 +26,7 @@ struct Move {
 }
 
 impl Relocations {
-    /// Where to dial a member.
+    /// Returns the address at which to dial a member.
     pub(crate) fn address_of(&self, node: &NodeName, member: &Member) -> String {
         let listed = &member.card.addresses.peer;
         let mut moves = self.moves();
@@ -45,7 +45,8 @@ impl Relocations {
 }
 
 impl Cluster {
-    /// Begins a round of probes, if a member is unreachable or the map lacks this node's address.
+    /// Begins a round of probes if a member is unreachable, or if the cluster map has an outdated
+    /// address for this node.
     pub fn begin_search(&self) -> Option<Prober> {
         let map = self.map()?;
         let has_moved = map.members().get(&self.name)?.card.addresses != self.card.addresses;

@@ -94,7 +94,7 @@ impl Cluster {
         match self.propose(event).await {
             Ok(epoch) => Answer::Proposed(Ok(epoch)),
             Err(ProposeError::Unknown) => Answer::Unknown,
-            // There is no leader yet, or `view` was out of date.
+            // The caller should retry: either there is no leader yet, or `view` was out of date.
             Err(error) => Answer::NotYet(error.to_string()),
         }
     }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn survivor_becomes_sole_voter_only_if_the_lost_voter_could_not_commit_without_it() {
+    fn survivor_becomes_sole_voter_only_if_the_lost_voter_could_not_commit_without_the_survivor() {
         let cases: [(&[&[u64]], bool); 8] = [
             (&[&[1, 2]], true),
             (&[&[1], &[1, 2]], true),

@@ -27,7 +27,7 @@ const LEAPS_GROW: u64 = 16;
 /// yet exhausting all incarnations would take hours of continuous refutations.
 const LEAP_MAX: u64 = 1 << 47;
 
-/// Tracks the last refutation and the pending one.
+/// Tracks this node's last and pending refutations of a claim that it is down.
 #[derive(Debug, Default)]
 pub(super) struct Refutations {
     /// The time and the incarnation increment of the last refutation.

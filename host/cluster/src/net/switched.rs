@@ -20,7 +20,7 @@ use crate::simulation;
 /// Turmoil's write half has no `try_write`, so both halves share the whole stream.
 type Shared = Arc<Mutex<turmoil::net::TcpStream>>;
 
-/// An address on either network.
+/// An address on the real or the simulated network.
 pub trait Address: tokio::net::ToSocketAddrs + turmoil::ToSocketAddrs {}
 
 impl<A: tokio::net::ToSocketAddrs + turmoil::ToSocketAddrs> Address for A {}
@@ -241,7 +241,8 @@ impl OwnedWriteHalf {
         }
     }
 
-    /// Never resolves in the simulator, which reports a closed connection only to a reader.
+    /// Waits until the socket is ready for `interest`. In the simulator this never resolves,
+    /// because the simulator reports a closed connection only to a reader.
     pub async fn ready(&self, interest: Interest) -> Result<Ready> {
         match self {
             Self::Real(half) => half.ready(interest).await,
@@ -249,7 +250,8 @@ impl OwnedWriteHalf {
         }
     }
 
-    /// Does nothing in the simulator, which always delivers what was sent.
+    /// Sets `SO_LINGER` to zero. Does nothing in the simulator, which always delivers data that was
+    /// sent.
     pub fn set_zero_linger(&self) -> Result<()> {
         match self {
             Self::Real(half) => half.as_ref().set_zero_linger(),

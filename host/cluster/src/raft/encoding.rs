@@ -26,7 +26,8 @@ pub enum EncodingError {
         #[source]
         source: bincode::error::EncodeError,
     },
-    /// The bytes are not a value of this kind, or come from another version.
+    /// The bytes do not encode a value of the expected kind, or were written by another host
+    /// version.
     #[error("cannot decode a {what}; do both sides run the same version?")]
     Decode {
         /// The expected kind of value.

@@ -61,7 +61,7 @@ pub enum FrameError {
     TooLarge {
         /// The file.
         path: PathBuf,
-        /// The size that was found or was to be written.
+        /// The size of the file or frame that was found, or that was about to be written.
         bytes: u64,
     },
 }

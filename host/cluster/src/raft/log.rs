@@ -172,7 +172,7 @@ impl Log {
         }
     }
 
-    /// The last entry purged from the front.
+    /// The id of the last entry that was purged from the front of the log.
     #[must_use]
     pub fn purged(&self) -> Option<LogId> {
         self.lock().content.purged
@@ -231,7 +231,7 @@ impl Log {
         Ok(())
     }
 
-    /// Locks the log. A panic under the lock would leave the file intact.
+    /// Locks the log. The file stays intact even if a thread panics while it holds the lock.
     fn lock(&self) -> MutexGuard<'_, Open> {
         self.open.lock()
     }
@@ -259,13 +259,13 @@ impl Content {
         behind
     }
 
-    /// Refuses entries that would leave a gap.
+    /// Rejects entries that would leave a gap in the log.
     fn check(&self, path: &Path, record: &Record) -> Result<(), LogError> {
         let (Record::Entries(entries) | Record::Start { entries, .. }) = record else {
             return Ok(());
         };
         let indexes = entries.iter().map(|entry| entry.log_id.index);
-        // The first new entry may overwrite existing ones; see `take`.
+        // The first new entry may overwrite existing entries; `take` removes those.
         let first = indexes.clone().next().unwrap_or_default();
         let next = self.last().map_or(first, |id| id.index + 1);
         for (expected, found) in (first.min(next)..).zip(indexes) {
@@ -417,8 +417,8 @@ impl RaftLogStorage<TypeConfig> for Log {
     /// Purges entries in memory only; the next write removes them from the file.
     ///
     /// When openraft installs the leader's snapshot, it purges the log first, and makes no other
-    /// write until the snapshot is on disk. If the node crashes in between, the log file must still
-    /// have the entries.
+    /// write until the snapshot is on disk. If the node crashes before the snapshot is on disk, the
+    /// log file must still have the purged entries.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let mut open = self.lock();
         open.content.entries.retain(|index, _| *index > upto.index);

@@ -37,8 +37,8 @@ pub enum OpenError {
         #[source]
         source: std::io::Error,
     },
-    /// Snapshots exist but the log is missing. The vote was lost with it, and voting twice could
-    /// elect two leaders.
+    /// Snapshots exist but the Raft log is missing. The log held the node's vote, so the node could
+    /// vote twice in one term, which could elect two leaders.
     #[error(
         "{} has snapshots but no log; restore the directory from a backup, or empty it and let \
          the node join again",

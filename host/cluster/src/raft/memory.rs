@@ -111,7 +111,7 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    /// The state for a member that has run before.
+    /// Creates the state for a member that is restarting, from its stored record.
     pub(crate) fn resumed(record: Record, run: u64) -> Memory {
         Memory {
             found: Some(record.mark.count),

@@ -143,7 +143,8 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Locks the newest snapshot. A panic under the lock would leave it valid.
+    /// Locks the newest snapshot. The snapshot stays valid even if a thread panics while it holds
+    /// the lock.
     fn lock(&self) -> MutexGuard<'_, Option<Snapshot>> {
         self.newest.lock()
     }

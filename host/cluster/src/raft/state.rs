@@ -23,7 +23,7 @@ pub struct Proposal {
 /// The replicated state, identical on all nodes that have applied the same entries.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct State {
-    /// None until a cluster is founded.
+    /// The cluster map; `None` until a cluster is founded.
     pub(super) map: Option<Arc<ClusterMap>>,
     pub(super) outcomes: Outcomes,
 }

@@ -47,7 +47,7 @@ pub struct Member {
 /// The current Raft membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Seats {
-    /// The leader, which makes the change.
+    /// The Raft leader, which makes the membership changes.
     pub leader: u64,
     /// The voters.
     pub voters: BTreeSet<u64>,

@@ -316,7 +316,7 @@ proptest! {
         let rest = valid.difference(&seats.voters).map(|id| votes_at(&members[id].location)).min();
         let most = seats.voters.iter().filter(|id| **id != seats.leader).map(|id| votes_at(&members[id].location)).max();
         if let (Some(rest), Some(most)) = (rest, most) {
-            prop_assert!(most <= rest + 1, "{most} votes at one location, {rest} at another");
+            prop_assert!(most <= rest + 1, "unbalanced voters: one location has {most} votes, but another has only {rest}");
         }
     }
 }

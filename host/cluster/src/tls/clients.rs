@@ -41,7 +41,7 @@ impl ClientTls {
         })
     }
 
-    /// The configuration for the next connection.
+    /// The TLS configuration for the next client connection.
     pub fn config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.current.get().config)
     }

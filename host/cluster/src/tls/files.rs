@@ -15,7 +15,7 @@ use super::{
 type Names = [&'static str; 3];
 
 const OWN_NAMES: Names = [CA_FILE, CERTIFICATE_FILE, KEY_FILE];
-/// The names in a Kubernetes TLS secret.
+/// The file names in a Kubernetes TLS secret.
 const SECRET_NAMES: Names = ["ca.crt", CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE];
 
 pub(super) const CA_NEXT: &str = "put the cluster's CA certificate in that file as PEM; \

@@ -35,7 +35,8 @@ impl Ca {
         Ca { pem, issuer }
     }
 
-    /// A directory with a certificate for these URIs; `touch` adjusts its parameters.
+    /// Creates a directory with a certificate for `uris`. `touch` may adjust the certificate's
+    /// parameters before it is signed.
     fn directory(&self, uris: &[&str], touch: impl FnOnce(&mut CertificateParams)) -> TempDir {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         let uri = |uri: &&str| SanType::URI((*uri).try_into().unwrap());
@@ -191,7 +192,7 @@ fn ca_file_with_both_the_old_and_the_new_ca_loads() {
     assert!(Tls::load(folder.path(), &node("a")).is_ok());
 }
 
-/// Two ends of a connection.
+/// Returns both ends of a new TCP connection.
 async fn sockets() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let dialled = TcpStream::connect(listener.local_addr().unwrap());

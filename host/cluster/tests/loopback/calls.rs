@@ -1,4 +1,4 @@
-//! Calls and messages between healthy nodes.
+//! Tests of RPCs and one-way messages between healthy nodes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -46,7 +46,8 @@ impl Ca {
     }
 }
 
-/// A node that uses these certificates, which may belong to another node.
+/// Creates the peer connections of a node with the certificates in `tls`, which may have been
+/// issued to another node.
 fn peers(node: &str, tls: Option<Arc<Tls>>) -> Arc<Peers> {
     let me = Arc::new(Me::new(name(node), Some(CLUSTER), tls));
     Peers::new(me, SmallRng::seed_from_u64(1)).0

@@ -124,7 +124,7 @@ async fn member_losing_response(directory: &Path, lost: usize) -> (Arc<Cluster>,
     (cluster, address)
 }
 
-/// A node that has staged its join with `member`.
+/// Starts a node and stages its join to the cluster of `member`.
 async fn joiner(directory: &Path, member: &str) -> Arc<Cluster> {
     let joiner = open(directory, "joiner", "127.0.0.1:1").await;
     assert!(!joiner.is_joining());

@@ -113,7 +113,7 @@ pub(super) async fn serve_at(
     Served { address, task }
 }
 
-/// Nodes a and b, where a knows b's address.
+/// Creates nodes a and b, and gives node a the address of node b.
 pub(super) async fn pair() -> (Arc<Peers>, Arc<MockHandler>, Served) {
     let (a, b, handler) = (peers("a"), peers("b"), MockHandler::new());
     let served = serve_at("127.0.0.1:0", &b, &handler).await;
@@ -129,7 +129,7 @@ pub(super) async fn a_and_listener() -> (Arc<Peers>, TcpListener) {
     (a, listener)
 }
 
-/// Calls b with a generous deadline.
+/// Sends an RPC from node a to node b, with a generous deadline.
 pub(super) async fn call(a: &Peers, body: &[u8]) -> Result<Vec<u8>, PeerError> {
     a.call(&name("b"), body.to_vec(), soon()).await
 }

@@ -1,4 +1,4 @@
-//! Copies of a node's directory.
+//! Copies a node's directory.
 
 use std::fs;
 use std::path::Path;

@@ -189,7 +189,7 @@ async fn act(
 ) -> Result<(), String> {
     let event = match action {
         Action::Join(node) => {
-            // The node has no rows, because `run` clears them when a membership ends.
+            // Pass `false` because the node has no rows: `run` clears them when a membership ends.
             let joined = cluster.join(&address(node), false).await;
             if let Err(error @ JoinError::Cluster(_)) = &joined {
                 panic!("{}: {error}", setup.name);

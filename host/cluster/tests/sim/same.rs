@@ -1,5 +1,6 @@
-//! The same seed gives the same run. Each run has its own process, because tokio drops a crashed
-//! node's tasks in an order that depends on how many tasks the process has spawned.
+//! Tests that two simulation runs with the same seed are identical. Each run has its own process,
+//! because tokio drops a crashed node's tasks in an order that depends on how many tasks the
+//! process has spawned.
 
 use std::process::Command;
 

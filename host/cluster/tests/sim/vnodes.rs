@@ -47,7 +47,8 @@ impl Model {
         }
     }
 
-    /// Sets whether copies to other nodes are in progress or complete.
+    /// Sets whether handoff copies to other nodes are still in progress (`true`) or complete
+    /// (`false`).
     pub(crate) fn set_carries(&self, carries: bool) {
         self.state.lock().unwrap().carries = carries;
     }

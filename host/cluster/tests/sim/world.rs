@@ -179,7 +179,7 @@ impl World {
         }
     }
 
-    /// The map as a node knows it.
+    /// The cluster map that `node` currently has.
     pub(crate) fn map(&self, node: &str) -> Option<Arc<ClusterMap>> {
         self.board().live.get(node)?.cluster.map()
     }

@@ -135,7 +135,8 @@ impl Resizer {
                 continue;
             };
             let successor = split.target(source, change.row.hash);
-            // Rows are ordered by hash, so most have the same target as the previous row.
+            // Rows are ordered by hash, so a batch has few distinct targets and a linear search is
+            // enough.
             match shares.iter_mut().find(|(other, _)| *other == successor) {
                 Some((_, share)) => share.pass_on(change.row, object),
                 None => {

@@ -41,7 +41,7 @@ pub(crate) fn open_cells(runtime: &Runtime, size: RingSize) -> Result<(), Failur
     match runtime.scheduler.cells().open(size) {
         true => Ok(()),
         false => Err(Failure::Usage(
-            "the ring was resized too often since this node started; restart the node".into(),
+            "the ring was resized too many times since this node started; restart the node".into(),
         )),
     }
 }

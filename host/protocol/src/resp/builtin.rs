@@ -46,7 +46,7 @@ pub struct Builtin {
     pub key: Option<u32>,
     /// Whether the command may run before the client has authenticated.
     pub before_auth: Gate,
-    /// Subcommands; empty for most.
+    /// The subcommands; empty for most commands.
     pub subcommands: &'static [Builtin],
     run: Run,
 }
@@ -54,7 +54,7 @@ pub struct Builtin {
 /// Whether a command needs an authenticated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gate {
-    /// Runs without authentication.
+    /// The command is allowed before the client has authenticated.
     Open,
     /// Refused with NOAUTH until the client has authenticated.
     Locked,
@@ -63,9 +63,9 @@ pub enum Gate {
 /// How a built-in is executed.
 #[derive(Clone, Copy, Debug)]
 enum Run {
-    /// Executed in this crate by the given function.
+    /// The given function executes the command in this crate.
     Local(fn(&mut Call<'_>) -> After),
-    /// Returned to the caller for the node to execute.
+    /// The command is returned to the caller, and the node executes it.
     Node(NodeCommand),
     /// Execution is delegated to the subcommand that the request names.
     Subcommand,
@@ -124,7 +124,7 @@ pub enum Next {
     Guest(GuestCommand),
 }
 
-/// What happens to connections after a reply.
+/// Which connections to close after a command's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum After {
     /// All connections stay open.
@@ -136,7 +136,7 @@ pub enum After {
     Kill(Vec<u64>),
 }
 
-/// One call of a built-in.
+/// One invocation of a built-in command.
 struct Call<'a> {
     words: Words<'a>,
     session: &'a mut Session,
@@ -219,7 +219,7 @@ pub fn dispatch_if(
         write::error(
             out,
             "ERR",
-            "this is the Redis port; HTTP has one of its own",
+            "this is the Redis port; send HTTP requests to the HTTP port",
         );
         return Next::Replied(After::Close);
     }

@@ -83,7 +83,7 @@ pub enum ProtocolError {
     /// A line that is longer than `inline_bytes_max`.
     #[error("too big inline request")]
     InlineTooBig,
-    /// A quote that is not closed, or closed in the middle of a word.
+    /// A quote is not closed, or its closing quote is in the middle of a word.
     #[error("unbalanced quotes in request")]
     UnbalancedQuotes,
     /// The request is well formed but exceeds a size limit.
@@ -157,8 +157,8 @@ impl Args {
         (!self.inline).then_some(&self.spans)
     }
 
-    /// The arguments themselves. `buf` is the buffer that was parsed, with the request still at its
-    /// front.
+    /// Returns the parsed arguments. `buf` is the buffer that was parsed, and must still start with
+    /// the request.
     pub fn of<'a>(&'a self, buf: &'a [u8]) -> Words<'a> {
         Words {
             spans: &self.spans,

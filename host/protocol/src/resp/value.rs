@@ -29,7 +29,7 @@ pub enum Value {
     Bulk(Vec<u8>),
     /// A verbatim string: text tagged with its format.
     Verbatim {
-        /// Three letters, `txt` or `mkd`.
+        /// The three-letter format: `txt` for plain text or `mkd` for Markdown.
         format: [u8; 3],
         /// The text.
         text: String,

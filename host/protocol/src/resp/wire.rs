@@ -54,7 +54,7 @@ pub enum ReplyError {
     #[error("reply is nested more than {DEPTH_MAX} levels deep")]
     TooDeep,
     /// The reply has more than `values_max` values.
-    #[error("reply of more than {0} values")]
+    #[error("reply has more than {0} values")]
     TooMany(usize),
     /// The reply is longer than `bytes_max`.
     #[error("reply of {bytes} bytes, the limit is {max}")]

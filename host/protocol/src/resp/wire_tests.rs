@@ -146,7 +146,8 @@ proptest! {
         let verdict = checked(&bytes);
         let mut out = Vec::new();
         transcode(bytes.as_bytes(), Protocol::Resp2, &mut out);
-        // The reference decoder cannot represent every map and set.
+        // Skip inputs that may contain a map or a set, because the reference decoder cannot
+        // represent all of those.
         if verdict.is_ok() && !bytes.contains(['%', '~']) {
             let (_, consumed) = redis_protocol::resp3::decode::complete::decode(bytes.as_bytes()).unwrap().unwrap();
             prop_assert_eq!(consumed, bytes.len());

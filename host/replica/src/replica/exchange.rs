@@ -93,8 +93,8 @@ impl Replica {
 
     /// Tombstone GC: stages the removal of a tombstone if it still has this digest.
     ///
-    /// Unlike [`forget`](Self::forget) this keeps the actor: the caller has checked that no replica
-    /// holds a version that the tombstone replaced.
+    /// Unlike [`forget`](Self::forget), this does not switch to a new actor. That is safe because
+    /// the caller has checked that no replica holds a version that the tombstone replaced.
     pub fn reap(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
         self.rows.reap(row, digest)
     }

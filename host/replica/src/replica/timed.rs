@@ -1,4 +1,4 @@
-//! The methods for what happens after a command: tasks, notifications and the expiry of rows.
+//! The `Replica` methods for work that follows a command: tasks, notifications and row expiry.
 
 use std::mem;
 use std::sync::Arc;

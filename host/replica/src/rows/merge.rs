@@ -90,7 +90,8 @@ impl RowStore {
         Ok(())
     }
 
-    /// Stages the values of `earlier`, if the row still has the digest `expected`.
+    /// Stages a write that restores the row's values from the encoded object `earlier`, if the row
+    /// still has the digest `expected`. Returns whether the write was staged.
     pub(crate) fn restore(
         &mut self,
         row: RowKey<'_>,

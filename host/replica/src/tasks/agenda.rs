@@ -117,7 +117,7 @@ impl Schedule {
         (taken, idle.map(|(_, due_ms)| *due_ms).min())
     }
 
-    /// Waits until some range's due time has moved earlier.
+    /// Waits until the next due time of any range is moved to an earlier time.
     pub async fn advanced(&self) {
         self.has_advanced.notified().await;
     }

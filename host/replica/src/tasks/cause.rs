@@ -19,13 +19,14 @@ use super::{Kind, TaskId, digest};
 pub struct Cause(pub u64);
 
 impl Cause {
-    /// The cause of a message's command, from the message's stream id and identity.
+    /// Computes the cause of the command that a message runs, from the message's stream id and
+    /// identity.
     pub fn of_message(stream: u64, identity: u64) -> Cause {
         Cause(digest(&stream.to_le_bytes(), &identity.to_le_bytes()))
     }
 }
 
-/// Derives the identities of the tasks that one command makes.
+/// Derives the identities of the tasks that one command creates.
 pub(super) struct Descendants {
     cause: Option<Cause>,
     /// The number of tasks that the command has created so far in each queue.

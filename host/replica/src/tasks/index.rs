@@ -131,7 +131,8 @@ impl TaskQueues {
         index.map_or(0, |index| index.queues.len_of(id))
     }
 
-    /// Whether the messages of the tag with this hash may have piled up during a backup.
+    /// Whether the tag with this hash may have a backlog of messages, because a backup paused their
+    /// delivery.
     pub(crate) fn is_behind(&self, ring_size: RingSize, hash: u64) -> bool {
         let index = self.ranges.get(&ring_size.range_of(hash));
         index.is_some_and(|index| index.is_behind)

@@ -28,8 +28,8 @@ impl Due {
     /// Corrects a due time that was set by a clock that was ahead: the original delay is counted
     /// from `now_ms` instead. Returns `None` if no correction is needed.
     pub(super) fn corrected(self, now_ms: u64) -> Option<Due> {
-        // A due time long before the time at which it was set (`since_ms`) was not computed as a
-        // delay, so it needs no correction.
+        // If the due time is long before the time at which it was set (`since_ms`), it was not
+        // computed from a delay, so it needs no correction.
         let is_delay = self.at_ms.saturating_add(SKEW_MAX_MS) >= self.since_ms;
         (is_delay && is_ahead(self.since_ms, now_ms)).then(|| Due {
             at_ms: now_ms.saturating_add(self.at_ms.saturating_sub(self.since_ms)),
@@ -105,7 +105,8 @@ impl Queues {
         });
     }
 
-    /// Whether a due time set at `since_ms` may come from a clock that jumped ahead.
+    /// Whether `since_ms`, the time at which a due time was set, is so far ahead that the clock may
+    /// have jumped.
     pub(super) fn is_clock_jump(&self, since_ms: u64) -> bool {
         is_ahead(since_ms, self.latest_ms)
     }

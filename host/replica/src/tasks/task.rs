@@ -182,7 +182,7 @@ pub enum Action {
         /// The command.
         run: Invocation,
     },
-    /// Makes a request.
+    /// Sends an HTTP request.
     Http {
         /// The request.
         request: HttpRequest,
@@ -235,8 +235,8 @@ impl Task {
     pub(super) fn new(action: Action, set_ms: u64, is_sequenced: bool) -> Task {
         let due_ms = match action {
             Action::Timer { at_ms, .. } => at_ms,
-            // Due immediately. Use 0 rather than the current time, so that the task is not delayed
-            // if a node with a slower clock takes over the range.
+            // Messages and HTTP requests are due immediately. Use 0 rather than the current time,
+            // so that the task is not delayed if a node with a slower clock takes over the range.
             Action::Message { .. } | Action::Http { .. } => 0,
         };
         Task {
@@ -293,7 +293,7 @@ impl Task {
     }
 }
 
-/// A task as its row holds it.
+/// The stored form of a task.
 pub(super) struct Row {
     pub(super) task: Task,
     /// The identity of the task's next run, from which idempotency keys are derived; see

@@ -1,4 +1,4 @@
-//! Counting the keys of a range while they change.
+//! Tests counting the keys of a range while they change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -45,7 +45,7 @@ fn a_follower_that_installs_the_log_has_the_same_rows_and_position() {
 }
 
 #[test]
-fn the_largest_log_position_is_stored_whole() {
+fn the_largest_log_position_is_stored_without_truncation() {
     let mut replica = replica();
     let position = Some(Position {
         term: u64::MAX,

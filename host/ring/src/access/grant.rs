@@ -66,7 +66,7 @@ pub struct Grant {
 pub enum Resource<'a> {
     /// Cluster state, excluding stored data.
     Cluster,
-    /// The data of any service.
+    /// The data of all services.
     AllServices,
     /// Any key of this service.
     Service(&'a str),

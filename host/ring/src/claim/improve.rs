@@ -76,9 +76,9 @@ impl Judge<'_> {
 /// A change of one partition's owner.
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// Swaps owners with this other partition.
+    /// Swaps the partition's owner with the owner of the given partition.
     Swap(usize),
-    /// Gives the partition to this node.
+    /// Assigns the partition to the given node.
     Give(usize),
 }
 

@@ -52,7 +52,7 @@ pub(super) fn hand_out(
     }
 }
 
-/// How far each node is from its quota.
+/// The number of partitions that each node owns, and its quota.
 struct Needs {
     owned: Vec<usize>,
     quotas: Vec<usize>,

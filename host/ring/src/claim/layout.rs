@@ -21,8 +21,8 @@ pub(super) enum Pattern {
     /// Assigns partitions to the groups round-robin; the last round may be incomplete. This works
     /// best if the number of groups equals the replica count.
     Diagonal,
-    /// Spaces each group's partitions evenly. This works best if there are fewer groups than
-    /// replicas.
+    /// Spaces each group's partitions evenly around the ring. This layout works best if there are
+    /// fewer groups than replicas.
     Even,
 }
 

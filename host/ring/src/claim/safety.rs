@@ -151,8 +151,8 @@ fn unavoidable_by_location(members: &Members, partitions: usize, n: usize) -> us
 fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     let groups = limits.len();
     if groups <= n {
-        // Every group should appear in every preference list, but each of its partitions appears in
-        // only n lists.
+        // Every group should appear in every preference list, but each partition of a group appears
+        // in only n lists. Count the lists that the smallest group cannot appear in.
         let missing = limits
             .iter()
             .map(|limit| partitions.saturating_sub(n * limit))

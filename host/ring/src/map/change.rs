@@ -29,7 +29,8 @@ pub enum Change {
         /// The joining node.
         by: NodeName,
     },
-    /// The node is lost: the other members take its partitions at once, without their data.
+    /// Removes a node that is permanently lost. The other members take over its partitions
+    /// immediately, without the data that it stored.
     ForceRemove,
     /// Sets the node's location; `None` clears it.
     Location(Option<String>),

@@ -81,9 +81,9 @@ pub enum MapError {
          `host cluster join` first"
     )]
     NotJoining {
-        /// The node that was to replace another.
+        /// The proposed replacement node.
         by: NodeName,
-        /// That node's status.
+        /// The membership status of node `by`.
         status: MemberStatus,
     },
     /// The joining node already replaces another member.
@@ -91,7 +91,7 @@ pub enum MapError {
     AlreadyReplacement {
         /// The replacement node.
         by: NodeName,
-        /// The node that it replaces.
+        /// The node that `by` replaces.
         node: NodeName,
     },
     /// There is nothing to plan.
@@ -102,7 +102,7 @@ pub enum MapError {
         "plan {found} is outdated, the current plan is {current}; run `host cluster plan` again"
     )]
     StalePlan {
-        /// The plan that was to be committed.
+        /// The id of the plan that the caller tried to commit.
         found: PlanId,
         /// The id of the current plan.
         current: PlanId,

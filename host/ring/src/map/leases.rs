@@ -84,8 +84,8 @@ pub struct Switch {
     /// Every service of the lease, with the commands that clients may call without a service
     /// prefix. `None` leaves the service in the removed state.
     pub services: BTreeMap<String, Option<BTreeSet<String>>>,
-    /// The services whose timers, messages and HTTP requests are to be paused, if they use any. A
-    /// service that was already paused stays paused either way.
+    /// The services whose effects (timers, messages and HTTP requests) are to be paused, if they
+    /// use any. A service that is already paused stays paused, even if it is not listed.
     pub paused: BTreeSet<String>,
 }
 

@@ -158,7 +158,7 @@ fn members_after(
     for Staged { node, change } in changes {
         match change {
             Change::Join => after.set_status(node, MemberStatus::Valid)?,
-            // Fails if the node was marked down after the change was staged.
+            // `set_status` fails if the node was marked down after the change was staged.
             Change::Leave | Change::Replace { .. } => {
                 after.set_status(node, MemberStatus::Leaving)?
             }

@@ -74,19 +74,20 @@ impl ResizeStage {
     }
 }
 
-/// A change to a resize. Each carries the resize's id, so that it cannot affect a later resize.
+/// An event in a ring resize. Each event carries the resize's id, so that it cannot affect a later
+/// resize.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResizeEvent {
     /// A member has copied its rows to their partitions on the new ring.
     Filled {
-        /// The resize.
+        /// The id of the resize.
         id: u64,
         /// The member.
         node: NodeName,
     },
     /// The new ring replaces the old one.
     Flipped {
-        /// The resize.
+        /// The id of the resize.
         id: u64,
     },
     /// A member has deleted all the rows that it stored under the unused ring's partitions.
@@ -144,7 +145,7 @@ pub enum ResizeError {
          `host cluster clear`"
     )]
     Alone,
-    /// Transfers must finish before a resize.
+    /// A resize cannot start while transfers are in progress.
     #[error(
         "{count} partitions are moving; resize the ring once `host transfers` shows no transfers"
     )]
@@ -263,7 +264,7 @@ impl Resize {
         }
     }
 
-    /// Whether a member has copied its rows.
+    /// Whether a member has copied its rows to the partitions of the new ring.
     #[must_use]
     pub fn has_filled(&self, node: &NodeName) -> bool {
         matches!(&self.stage, ResizeStage::Filling { filled, .. } if filled.contains(node))
@@ -345,7 +346,7 @@ pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName
     };
     let split = Split::new(map.ring.size(), to, n).ok_or(ResizeError::Replicas { n })?;
     let initial_owners = match split.doubles() {
-        // Doubling always yields an owner for every partition.
+        // The default is never used, because doubling always yields an owner for every partition.
         true => split.owners_after(owners).unwrap_or_default(),
         // When two partitions merge, initially assign the merged partition to one of their owners,
         // so that only the other partition has to move.

@@ -19,7 +19,7 @@ const U32_FOLLOWS: u8 = 252;
 const U64_FOLLOWS: u8 = 253;
 /// An option's tag when there is no value.
 const NO_VALUE: u8 = 0;
-/// An option's tag when there is a value.
+/// The tag byte that marks an optional value as present.
 const VALUE_FOLLOWS: u8 = 1;
 /// The tag of a value that is preceded by its schema number. Values in `FIRST_SCHEMA` use
 /// `VALUE_FOLLOWS` and omit the number.
@@ -130,7 +130,7 @@ impl<'a> Reader<'a> {
         Ok((FIRST_SCHEMA, self.take(what)?))
     }
 
-    /// Checks that everything has been read.
+    /// Fails if any input is left unread.
     pub(super) fn finish(self, what: &'static str) -> Result<(), ObjectError> {
         match self.rest.len() {
             0 => Ok(()),
@@ -232,7 +232,8 @@ mod tests {
             .prop_map(|(first, second, rest)| [&[first, second][..], &rest].concat())
     }
 
-    /// Integers of every encoded length, and those at which the length changes.
+    /// Generates integers of every encoded length, and integers near the boundaries between
+    /// lengths.
     fn integer() -> impl Strategy<Value = u64> {
         let any_length = (any::<u64>(), 0..64_u32).prop_map(|(number, shift)| number >> shift);
         prop_oneof![

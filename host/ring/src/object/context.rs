@@ -52,7 +52,7 @@ impl fmt::Display for Dot {
 /// A context covers a dot when it holds the dot's actor at that sequence number or above.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
-    /// Strictly ascending by actor.
+    /// The highest sequence number of each actor, sorted by actor and without duplicates.
     entries: Vec<(Actor, u64)>,
 }
 

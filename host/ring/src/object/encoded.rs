@@ -58,8 +58,8 @@ impl<'a> ObjectRef<'a> {
         }
     }
 
-    /// Parses the common object, whose context is just the dot of its only version. Returns `None`
-    /// for any other bytes.
+    /// Fast path that parses the most common kind of object: one version, with a causal context
+    /// that holds only that version's dot. Returns `None` for any other input.
     #[inline]
     fn parse_plain(bytes: &'a [u8]) -> Option<ObjectRef<'a>> {
         let start = Reader::new(bytes.strip_prefix(&[FORMAT, 1])?);
@@ -311,7 +311,7 @@ pub(super) struct Versions<'a> {
 }
 
 impl<'a> Versions<'a> {
-    /// Validates the versions, and also returns the last of them.
+    /// Parses and validates an object's versions. Returns them together with the last version.
     fn parse(
         reader: &mut Reader<'a>,
         context: Entries<'a>,

@@ -13,11 +13,11 @@ use super::{Dot, ObjectRef, VersionRef, codec};
 /// The outcome of [`merge_encoded`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merged {
-    /// The result equals our copy: theirs adds nothing, or both are equal.
+    /// The result equals our copy, which already contains everything in their copy.
     Ours,
     /// The result equals their copy: ours adds nothing.
     Theirs,
-    /// Each copy adds something; the merged object was written to the output.
+    /// Each copy has something that the other lacks. The merged object was written to the output.
     Both,
 }
 
@@ -178,7 +178,7 @@ mod tests {
         let ours = ObjectRef::parse(ours).unwrap();
         let theirs = ObjectRef::parse(theirs).unwrap();
         let merged = merge_encoded(&ours, &theirs, &mut out);
-        // The common cases must not allocate.
+        // The merge may allocate only if the result combines both objects.
         assert_eq!(out.capacity() > 0, merged == Merged::Both);
         (merged, out)
     }

@@ -235,8 +235,8 @@ fn a_client_cannot_grow_a_causal_context_without_bound() {
         Err(ObjectError::TooManyActors { count: 1025 })
     ));
     assert_eq!(object, full, "a rejected write changes nothing");
-    // Even with a full context, a vnode with a new actor must be able to write, and a client must
-    // be able to overwrite what it has read.
+    // Even if the context has the maximum number of actors, a vnode with a new actor must be able
+    // to write, and a client must be able to overwrite what it has read.
     let token = ClientContext::from(object.context().clone()).to_token(b"k");
     let seen = ClientContext::from_token(&token, b"k").unwrap().context;
     write(&mut object, &seen, (Actor(3000), 1), "w");

@@ -15,9 +15,9 @@ pub enum RolloutError {
     UnderWay {
         /// The service.
         service: String,
-        /// The target version of that rollout.
+        /// The target version of the rollout in progress.
         version: String,
-        /// That rollout's stage, as text.
+        /// The stage of the rollout in progress, as text.
         stage: String,
     },
     /// The service has no rollout in progress, or one with another id.
@@ -44,12 +44,12 @@ pub enum RolloutError {
         service: String,
         /// The node that serves another version, or "the cluster" if the map records one.
         node: String,
-        /// The digest being served.
+        /// The digest of the guest version that is being served.
         found: String,
         /// The expected digest.
         wanted: String,
     },
-    /// The new version cannot read what is stored.
+    /// The new version cannot read the stored values.
     #[error(
         "version {version} cannot read the stored values: they have schema {written}, but it reads \
          only schema {reads_from} and later. Pass --force to proceed anyway"
@@ -94,7 +94,7 @@ pub enum RolloutError {
     /// The event refers to a step other than the current one.
     #[error("the rollout is at step {current}, not {found}")]
     Stale {
-        /// The step in the event.
+        /// The rollout step that the event refers to.
         found: u32,
         /// The rollout's current step.
         current: u32,

@@ -122,12 +122,12 @@ impl Compared {
 /// The commands whose results are allowed to differ between versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
-    /// No command may differ.
+    /// No command's results may differ between the two versions.
     #[default]
     Nothing,
     /// Any command may differ.
     Anything,
-    /// The named commands may differ.
+    /// Only the results of the named commands may differ.
     Of(BTreeSet<String>),
 }
 

@@ -8,7 +8,7 @@ use super::{NAMES_MAX, SERVICES_MAX};
 /// is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ServiceError {
-    /// The name is taken.
+    /// A service with this name already exists.
     #[error(
         "the cluster already has a service named {0}; replace its guest with `host guest upgrade`, \
          change it with `host service set`, or deploy under another name with --as"

@@ -1,5 +1,5 @@
-//! Services that come from a backup. They count as removed until all their rows are loaded, so no
-//! client calls them and none of their tasks runs.
+//! Services that are being restored from a backup. They count as removed until all their rows are
+//! loaded, so no client calls them and none of their tasks runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

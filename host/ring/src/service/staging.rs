@@ -82,8 +82,8 @@ impl Services {
         name: &str,
         members: BTreeSet<u64>,
     ) -> Result<String, ServiceError> {
-        // The staged service must have a later generation than the service that it replaces. That
-        // fails only if a joining node has added the service during the restore.
+        // The staged service must have a later generation than the service that it replaces. This
+        // check fails only if a joining node has added the service during the restore.
         let replaced = self.get(name).map_or(0, |entry| entry.generation);
         let staged = self.staged(name);
         let staged = staged.filter(|(_, one)| one.is_hosted() && one.generation > replaced);

@@ -58,8 +58,8 @@ impl Group {
             }
     }
 
-    /// Whether a node that has this group in its map confirms `term` for a read (rule 5). `started`
-    /// is its [`Context::started`](super::Context::started).
+    /// Whether a node confirms `term` for a read (rule 5), given that its cluster map has this
+    /// group. `started` is the node's [`Context::started`](super::Context::started).
     #[doc(hidden)]
     #[must_use]
     pub fn confirms(&self, term: u64, started: u64) -> bool {

@@ -16,7 +16,7 @@ use super::{
 pub struct Context {
     /// This node.
     pub me: MemberId,
-    /// The range's entry in the newest map that the node has.
+    /// The range's replication group, according to this node's newest cluster map.
     pub group: Group,
     /// A cluster map epoch that was current at some time after this node started. The node takes
     /// part only in terms above this epoch. It therefore cannot contradict what it acknowledged
@@ -134,13 +134,14 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Notes that the rows may lack writes which this node has acknowledged.
+    /// Records that this replica was restored from an older copy, and so may lack writes that it
+    /// has acknowledged.
     #[doc(hidden)]
     pub fn note_restored(&mut self) {
         self.is_restored = true;
     }
 
-    /// The machine's current knowledge about its range.
+    /// The state machine's current context for its range.
     #[must_use]
     pub fn context(&self) -> &Context {
         &self.context
@@ -362,15 +363,16 @@ impl<R> Machine<R> {
             };
         if primary.is_handing_over && context.can_reconfigure {
             // The primary has proposed a successor. If that proposal is committed, a command that
-            // ran now would never get its reply, so accept no more commands in this term.
+            // starts after it would never get its reply. So accept no more commands in this term.
             let next_term = || group.with_members(group.members.clone());
             self.proposal.get_or_insert_with(next_term);
             self.is_draining = true;
         }
     }
 
-    /// Whether a request that this primary sends `to` a follower changes nothing there. If so, that
-    /// node need not pass it to its machine, and [`Group::confirms`] gives the answer.
+    /// Whether `request`, which this primary sends to the follower `to`, would leave the follower's
+    /// state unchanged. If so, the follower's node can answer with [`Group::confirms`] instead of
+    /// passing the request to its state machine.
     #[doc(hidden)]
     #[must_use]
     pub fn only_confirms(&self, to: MemberId, request: &Request) -> bool {

@@ -61,7 +61,7 @@ pub struct Span {
 /// A page of the primary's rows, which replace all of a follower's rows in `spans`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Page {
-    /// The spans.
+    /// The intervals of rows that this page replaces.
     pub spans: Vec<Span>,
     /// The rows, in the store's encoding.
     pub rows: Vec<u8>,
@@ -88,14 +88,14 @@ pub enum Body {
     Summarize,
     /// Asks the follower to apply log entries. A request without entries only confirms the term.
     Append {
-        /// The position that the follower must be at.
+        /// The log position that the follower must have in order to apply the entries.
         from: Position,
         /// All log entries after `from`.
         batches: Vec<Batch>,
         /// Every in-sync member has the log entries up to this number.
         settled: u64,
     },
-    /// Replace rows that may differ (rule 8).
+    /// Replaces the follower's rows that may differ from the primary's (rule 8).
     Overwrite {
         /// The log entries written since the last page.
         batches: Vec<Batch>,
@@ -111,7 +111,7 @@ pub enum Body {
 pub struct Report {
     /// The copy's log position; `None` if the copy is new or partly overwritten.
     pub position: Option<Position>,
-    /// The copy has been in sync at some time since its node started. Its rows therefore cannot
+    /// Whether the copy has been in sync at any time since its node started. If so, its rows cannot
     /// come from an outdated disk image.
     pub trusted: bool,
 }

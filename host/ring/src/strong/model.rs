@@ -113,7 +113,7 @@ struct State {
     faults: u8,
     /// The nodes whose disks were restored or emptied, one bit each.
     forgetful: u8,
-    /// The restored nodes that know they were restored, one bit each.
+    /// A bit set of the nodes that have detected that their disk was restored.
     aware: u8,
     is_violated: bool,
     has_failed_over: bool,
@@ -140,8 +140,7 @@ enum Fault {
     TimeOut(usize),
     DelayAnswer(usize),
     DelayProposal,
-    /// One tick passes, after which every copy that has not responded to the node counts as too
-    /// slow.
+    /// One tick passes. Every follower that has not responded to the node then counts as too slow.
     Tick,
     /// Toggles whether the node suspects another node of being down.
     Suspect(MemberId),
@@ -300,7 +299,8 @@ impl State {
         }
     }
 
-    /// Answers a confirmation round, which the node's machine does not see.
+    /// Answers a request to confirm `term` for a read. The request bypasses the node's state
+    /// machine.
     fn confirm(&mut self, id: MemberId, term: u64) -> Answer {
         self.await_term(id, term);
         let context = self.node(id).machine.context();
@@ -464,7 +464,7 @@ fn context(me: MemberId, group: &Group, started: u64, down: Vec<MemberId>) -> Co
     }
 }
 
-/// The bounds of one check.
+/// The bounds of one model-checking run.
 #[derive(Clone, Copy)]
 struct Bounds {
     removed: Option<Rule>,

@@ -39,8 +39,8 @@ impl Lists {
         lists
     }
 
-    /// Appends the list of the next range. `owners` has each partition's owner, or `None` if it is
-    /// down.
+    /// Appends the preference list of the next range. `owners` has each partition's owner, or
+    /// `None` if that owner is down.
     fn add(
         &mut self,
         map: &ClusterMap,

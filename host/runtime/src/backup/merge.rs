@@ -21,7 +21,7 @@ pub(super) fn append(batch: &mut Batch, row: RowKey<'_>, object: Option<&[u8]>) 
 
 pub(super) fn merge<'a>(pages: impl Iterator<Item = &'a [u8]>) -> Result<Merged<'a>, ObjectError> {
     let mut pages = Vec::from_iter(pages);
-    // Replicas nearly always return identical pages.
+    // Skip duplicate pages before merging. Replicas nearly always return identical pages.
     pages.dedup();
     let mut merged = Merged::new();
     for Change { row, object, .. } in pages.into_iter().flat_map(Changes::new) {

@@ -286,7 +286,7 @@ impl Task {
         let form = command_table
             .details(command.target)
             .resp2_form(command.words.len());
-        // Boxed to keep the future of every connection's task small.
+        // Box the timer, to keep the future of every connection's task small.
         let timer = Box::new(SlowTimer::start(
             &self.runtime,
             command.target,

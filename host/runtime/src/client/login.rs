@@ -68,7 +68,8 @@ impl Task {
     ) -> Next {
         let state = &mut *self.connection.state.borrow_mut();
         let (login, session) = (&mut state.login, &mut state.session);
-        // A built-in command sees credentials only after `log_in` has verified them.
+        // The password check only tests whether the client is logged in, because `log_in` verifies
+        // credentials before a built-in command sees them.
         let is_verified: &PasswordCheck<'_> = &|_, _| login.caller().is_some();
         let password = login.is_required().then_some(is_verified);
         let next = self.info.with_facts(table, now_ms, clients, |facts| {
@@ -107,7 +108,8 @@ impl Task {
         Ok((command, token))
     }
 
-    /// Answers an `AUTH` or `HELLO` that has credentials. A failure leaves the login as it was.
+    /// Handles an `AUTH` or `HELLO` that has credentials. If authentication fails, the connection
+    /// keeps its current login.
     pub(super) async fn log_in(
         &self,
         credentials: &Credentials,

@@ -53,7 +53,7 @@ pub(super) fn service_of<'a>(
             .and_then(|name| runtime.registry.service(name)),
         _ => {
             return Err(Failure::Usage(
-                "syntax error; expected SERVICE name or nothing after the key".into(),
+                "syntax error; only `SERVICE name` may follow the key".into(),
             ));
         }
     };

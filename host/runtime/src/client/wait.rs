@@ -1,4 +1,5 @@
-//! The connection's side of `WAIT`: records its writes, and blocks until enough replicas have them.
+//! Implements `WAIT` for a connection: records the connection's writes, and blocks until enough
+//! replicas have them.
 
 use std::time::Duration;
 
@@ -100,7 +101,7 @@ impl Task {
         self.connection.state.borrow().dead || net::has_hung_up(self.connection.writer.socket())
     }
 
-    /// Returns when the client has hung up or been killed, or the node drains.
+    /// Waits until the client disconnects or is killed, or the node starts to drain.
     async fn abandoned(&self) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;

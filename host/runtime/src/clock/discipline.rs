@@ -8,12 +8,13 @@ use std::iter::once;
 
 /// Two clocks agree if they differ by no more than this.
 pub(super) const TOLERANCE_MS: u64 = 2_000;
-/// Bounds on how long a node waits before it accepts a jump in a majority of the system clocks.
-/// Within these bounds, it waits as long as it had been using its current time before the jump.
+/// The minimum and maximum time that a node waits before it follows a jump in a majority of the
+/// members' system clocks. Within these bounds, the wait equals how long the node had been using
+/// its current time before the jump.
 const STEP_DELAY_MIN_MS: u64 = 10_000;
 const STEP_DELAY_MAX_MS: u64 = 300_000;
-/// How long a newly adopted time stays provisional. It covers the gap between a boot and the first
-/// NTP reply.
+/// How long a newly adopted time stays provisional. This period covers the gap between a boot and
+/// the first NTP reply.
 const PROBATION_MS: u64 = 60_000;
 
 /// The clocks of another member.
@@ -30,7 +31,7 @@ pub(super) enum Basis {
     /// The time comes from the local system clock and has not been checked.
     #[default]
     Unchecked,
-    /// No majority agrees on a time, and the node has kept its own time after a timeout.
+    /// No majority agreed on a time before the timeout, so the node kept its own time.
     Assumed,
     /// No majority agrees on a time now, and the node has adopted a peer's verified time.
     Adopted,
@@ -77,8 +78,8 @@ impl Discipline {
         self.basis
     }
 
-    /// Marks the time as unchecked after the node has changed clusters, since only the previous
-    /// cluster had confirmed it.
+    /// Marks the node's time as unverified. Called when the node changes clusters, because only the
+    /// previous cluster had confirmed the time.
     pub(super) fn distrust(&mut self, uptime_ms: u64) {
         *self = Discipline {
             time: self.time,
@@ -180,7 +181,8 @@ mod tests {
             }
         }
 
-        /// Runs for `for_ms` with the given system clocks, and returns each node's time.
+        /// Simulates `for_ms` milliseconds with the given system clocks, and returns each node's
+        /// time.
         fn run(&mut self, systems: &[i64], for_ms: u64) -> Vec<i64> {
             for _ in 0..for_ms / 1000 {
                 self.uptime_ms += 1000;

@@ -56,13 +56,13 @@ impl KeyOrder {
         self.only_one == Some(hash)
     }
 
-    /// Tracks a command that is not blocked.
+    /// Records the key use of a command that does not have to wait for an earlier command.
     pub(crate) fn add(&mut self, hash: u64, next: KeyUse) {
         self.only_one = self.keys.insert(hash, next).is_none().then_some(hash);
         self.several |= next.several;
     }
 
-    /// Resets the tracking, once every command has been answered.
+    /// Forgets all tracked keys and routes. Call this once every command has been answered.
     pub(crate) fn clear(&mut self) {
         self.keys.clear();
         self.only_one = None;

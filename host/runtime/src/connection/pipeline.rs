@@ -31,7 +31,8 @@ pub(crate) struct Pipeline {
     silent_since: Option<Instant>,
 }
 
-/// What to do with the output of a connection.
+/// Whether to send a connection's buffered replies, hold them back, or send them with the first
+/// error turned into a timeout.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Send,
@@ -116,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn first_error_is_sent_as_timeout_if_its_pipeline_does_not_end_in_time() {
+    fn first_error_is_sent_as_timeout_if_the_rest_of_its_pipeline_takes_too_long() {
         let (mut pipeline, now) = (Pipeline::default(), Instant::now());
         assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
         let verdict = pipeline.judge(REFUSED, false, || now + HOLD_MAX);

@@ -72,7 +72,8 @@ impl Timings {
         self.answered.push(seq);
     }
 
-    /// Forgets the answered commands, and calls `slow` for those that took at least `threshold`.
+    /// Stops tracking the answered commands, and calls `slow` for each one that took at least
+    /// `threshold`.
     pub(crate) fn check(
         &mut self,
         now: Instant,

@@ -82,7 +82,8 @@ impl Delivery {
 
     pub(super) fn deliver(&mut self, to: ReplyTo, reply: &[u8]) {
         match to {
-            // A task that was cancelled no longer needs its reply.
+            // Ignore a send error: it means that the task was cancelled and does not need the
+            // reply.
             ReplyTo::Task(task) => drop(task.send(reply.to_vec())),
             ReplyTo::Connection {
                 executor,

@@ -1,8 +1,9 @@
-//! Moves an executor's requests to their vnodes, and the vnodes' output to where it is awaited.
+//! Delivers an executor's requests to their vnodes, and the vnodes' output to its recipients.
 //!
 //! The steps call each other: a replicated write is a request for another vnode, and a new view
-//! reroutes requests. So one type owns all parts that they touch. This file has the local steps,
-//! `forward` carries out the router's decisions, and `quorum_port` serves the replicator.
+//! reroutes requests. One type therefore owns all the state that the steps use. This file has the
+//! local steps, `forward` carries out the router's decisions, and `quorum_port` implements the
+//! replicator's `Port`.
 
 mod forward;
 mod quorum_port;
@@ -36,17 +37,19 @@ use crate::strong::leaderless::Leaderless;
 /// The maximum number of vnodes, clients or commands that counts as light load.
 const LIGHT_LOAD_MAX: usize = 4;
 
-/// Has every request and reply of one executor, except while a vnode runs it.
+/// Holds an executor's requests and replies at every stage, except while a vnode is running a
+/// request.
 pub(crate) struct Dispatcher {
     runtime: Arc<Runtime>,
     routes: Routes,
     witnesses: Witnesses,
-    // Requests that wait: for a view, a primary, an earlier command, and their vnode's turn.
+    // The next four fields hold waiting requests. In field order, they wait for a view, for a
+    // primary, for an earlier command, and for their vnode to be scheduled.
     deferred: Deferred,
     leaderless: Leaderless,
     postponed: Postponed,
     queue: RunQueue,
-    // Replies: just produced, waiting for the disk, and on their way out.
+    // Replies in three stages: just produced, waiting for the disk, and being delivered.
     replies: Replies,
     parked: Parked,
     delivery: Delivery,
@@ -80,7 +83,8 @@ impl Dispatcher {
         &mut self.queue
     }
 
-    /// Where vnodes put their output, until it is [settled](Dispatcher::settle_own).
+    /// The buffer in which vnodes collect their output until it is
+    /// [delivered](Dispatcher::settle_own).
     pub(super) fn replies(&mut self) -> &mut Replies {
         &mut self.replies
     }
@@ -138,7 +142,8 @@ impl Dispatcher {
         }
     }
 
-    /// The followers of this node's primaries, and the means to reach them.
+    /// Returns the followers of this node's primaries, together with the outbound links and a
+    /// function that locates a member.
     fn followers(&mut self) -> (&mut Followers, (&mut OutboundLinks, impl Locate)) {
         let (routes, state) = (&self.routes, &self.runtime.replica_state);
         let locate = move |member| {
@@ -158,7 +163,8 @@ impl Dispatcher {
         self.delivery.deliver(round.reply_to, &answer);
     }
 
-    /// Handles what a round of running vnodes has produced, which may schedule vnodes again.
+    /// Processes the replies and requests that vnodes produced in the last round. This may schedule
+    /// vnodes again.
     pub(super) fn finish_round(&mut self) {
         self.settle_own();
         self.parked
@@ -198,7 +204,8 @@ impl Dispatcher {
         self.delivery.replicator.set_stalled(has_stalled);
     }
 
-    /// Settles the output that has gathered in [`Dispatcher::replies`].
+    /// Delivers, parks or replicates the vnode output that has accumulated in
+    /// [`Dispatcher::replies`].
     pub(super) fn settle_own(&mut self) {
         while !self.replies.is_empty() {
             let mut replies = std::mem::take(&mut self.replies);
@@ -210,8 +217,8 @@ impl Dispatcher {
         }
     }
 
-    /// Hands on the output of vnodes. A reply is delivered, or parked if its commit is not durable
-    /// yet.
+    /// Dispatches the output of vnodes. Each reply is delivered, or held back if its commit is not
+    /// durable yet.
     pub(super) fn settle(&mut self, replies: &mut Replies) {
         replies.drain(|reply, bytes| match self.parked.obstacle(&reply) {
             Some(condition) => self.parked.push(condition, reply.to, bytes),

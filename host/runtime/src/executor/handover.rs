@@ -42,8 +42,8 @@ pub struct Handover {
     has_stopped: AtomicBool,
     /// Whether the data links to and from the peers have opened; see [`check_links`].
     is_linked: AtomicBool,
-    /// The peer that keeps this node from resuming coordination after it has caught up, and the
-    /// time at which the wait began.
+    /// The peer that prevents this node from resuming coordination although this node has caught
+    /// up, and the time at which the wait began.
     blocked: Mutex<Option<(NodeName, Instant)>>,
 }
 
@@ -57,7 +57,7 @@ impl Handover {
         }
     }
 
-    /// Whether the node coordinates its ranges itself.
+    /// Whether this node has resumed coordinating its own ranges.
     pub fn has_resumed(&self) -> bool {
         self.has_resumed.load(Ordering::Acquire)
     }
@@ -101,7 +101,8 @@ fn hold_for(runtime: &Runtime) -> Duration {
     runtime.limits.request_timeout / 3
 }
 
-/// Takes this node's ranges back from the substitute replicas once that is safe.
+/// Resumes coordinating this node's ranges once that is safe, taking over from the replicas that
+/// coordinated them while the node was down.
 pub async fn resume(runtime: Arc<Runtime>) {
     let mut hold_for = hold_for(&runtime);
     if !runtime.handover.has_resumed() {
@@ -169,8 +170,8 @@ pub async fn check_links(runtime: Arc<Runtime>) {
     }
 }
 
-/// Waits until every executor has a link to every peer that is up. A quarantined peer accepts no
-/// links, and checks them itself after its quarantine.
+/// Waits until every executor has a link to every peer that is up. A quarantined peer is skipped:
+/// it accepts no links, and checks the links itself when its quarantine ends.
 async fn await_own_links(runtime: &Runtime) {
     let is_done = async |peer: &NodeName| {
         let name = peer.clone();

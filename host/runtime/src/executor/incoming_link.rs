@@ -64,7 +64,8 @@ async fn run(
     }
 }
 
-/// Serves the peer until the link closes or has to move. Returns the executor to move to.
+/// Serves the peer until the link closes or must move to another executor. In the latter case,
+/// returns that executor.
 async fn serve(
     executor: &RefCell<Executor>,
     inbox: &Inbox,
@@ -104,7 +105,8 @@ struct Intake {
     /// Commands that wait for their service to be installed on this node, each with its sender's
     /// epoch.
     early: VecDeque<(Box<Request>, u64)>,
-    /// The earliest time for the next retry of `early`; `None` before the first.
+    /// The earliest time for the next retry of the commands in `early`; `None` before the first
+    /// retry.
     retry_at: Option<Instant>,
 }
 
@@ -167,7 +169,8 @@ impl Intake {
         }
     }
 
-    /// Hands a command to the dispatcher, or gives it back if it has to wait for its service.
+    /// Passes a command to the dispatcher. Returns the command instead if it has to wait for its
+    /// service.
     fn hand_over(
         &mut self,
         dispatcher: &mut Dispatcher,

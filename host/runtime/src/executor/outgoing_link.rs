@@ -20,7 +20,7 @@ use crate::peer::outbound::{Happened, Outbound, READ_BYTES, Resumed};
 use crate::replication::lineage;
 use crate::scheduler::inbox::Inbox;
 
-/// Starts the tasks of the links that have to connect.
+/// Starts a task for each outgoing link that has to connect.
 pub(crate) fn start_wanted(
     executor: &Rc<RefCell<Executor>>,
     inbox: &Arc<Inbox>,

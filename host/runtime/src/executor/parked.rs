@@ -60,7 +60,8 @@ impl Parked {
         self.entries.is_empty()
     }
 
-    /// What keeps a vnode's reply from being sent as it is, if anything.
+    /// Returns the unmet durability condition of a vnode's reply; `None` if the reply can be sent
+    /// now, unchanged.
     #[inline]
     pub(super) fn obstacle(&self, reply: &Reply) -> Option<Condition> {
         let condition = Condition {
@@ -116,7 +117,8 @@ impl Parked {
         }
     }
 
-    /// Judges commits by another store. Returns the previous handle and the number of replies.
+    /// Replaces the handle that decides when commits are durable. Returns the previous handle and
+    /// the number of parked replies.
     #[cfg(test)]
     pub(super) fn replace_disk(&mut self, acknowledge: Acknowledge) -> (Acknowledge, usize) {
         (
@@ -134,7 +136,8 @@ mod tests {
 
     #[test]
     fn parked_replies_keep_their_bytes_and_order_when_others_are_released_between_them() {
-        // An unused store never syncs, so only the commits before its first one are durable.
+        // An unused store never syncs, so only commit 0, which precedes its first commit, counts as
+        // durable.
         let folder = tempfile::tempdir().unwrap();
         let settings = DiskSettings {
             durability: Durability::Always,

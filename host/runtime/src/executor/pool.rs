@@ -115,7 +115,8 @@ impl Queues {
 }
 
 impl BlockingPool {
-    /// Starts at least two threads, or none in the simulator.
+    /// Starts a pool of `threads` threads, with a minimum of two. In the simulator the pool has no
+    /// threads.
     pub fn start(threads: usize) -> std::io::Result<BlockingPool> {
         BlockingPool::with_stack(
             threads,
@@ -171,7 +172,7 @@ impl ThreadGroup {
 
     fn lend(&self, loan: PoolJob) {
         if vnode_cluster::simulation::is_active() {
-            // The simulator has only one thread, so run the job there after a delay.
+            // The simulator has only one thread, so run the job on that thread after a delay.
             drop(tokio::task::spawn_local(async {
                 tokio::time::sleep(SIMULATED_LOAN).await;
                 run(loan);
@@ -204,7 +205,8 @@ fn work(shared: &Shared) {
         if let Some(queue) = queues.services.get_mut(&service) {
             queue.running -= 1;
         }
-        // Another thread may be waiting for this service to drop below its limit.
+        // Wake another thread, which may be waiting for this service to drop below its limit of
+        // running jobs.
         shared.more.notify_one();
     }
 }
@@ -249,7 +251,7 @@ fn run(loan: PoolJob) {
             cell.put_back(vnode);
         }
         if let Some((page, answer)) = page {
-            // The receiver is gone if the client has disconnected.
+            // Ignore a send error: the receiver is dropped when the client disconnects.
             drop(page.reply.send(answer));
         }
         lender.dispatcher.schedule(number);

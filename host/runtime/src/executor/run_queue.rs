@@ -100,8 +100,8 @@ impl RunQueue {
     }
 
     /// Removes the next scheduled vnode. Returns its number and its staged commands, which the
-    /// caller must move out. Prefetches the rows of the following vnodes, which arrive while this
-    /// one runs.
+    /// caller must move out. Also prefetches the rows of the following vnodes, so that those rows
+    /// load while the returned vnode runs.
     pub(super) fn pop(&mut self, cells: &VnodeTable) -> Option<(usize, &mut Requests)> {
         let number = self.due.pop_front()?;
         for (number, ahead) in self.due.iter().zip([Ahead::Near, Ahead::Far]) {
@@ -116,7 +116,7 @@ impl RunQueue {
         Some((number, &mut staged.commands))
     }
 
-    /// Keeps the allocation of an `empty` queue for a vnode's next commands.
+    /// Reuses the allocation of the queue `empty` for a vnode's next commands.
     pub(super) fn recycle(&mut self, (cells, number): (&VnodeTable, usize), empty: Requests) {
         if let Some(staged) = self.staged.of(number, cells)
             && staged.commands.is_empty()

@@ -2,8 +2,8 @@
 //! back.
 //!
 //! Vnodes whose guest keeps no per-vnode state share one guest call, which costs as much as a call
-//! for a single vnode. They are out of their cells until the call returns, so their number is
-//! limited.
+//! for a single vnode. The number of vnodes in one call is limited, because they all stay out of
+//! their cells until the call returns.
 
 use std::ops::DerefMut;
 use std::sync::Arc;
@@ -71,8 +71,8 @@ impl Runner {
         self.run_call(dispatcher);
     }
 
-    /// Gives the answers of followers and the disk to their primaries. A primary that is in use
-    /// elsewhere gets them through its mailbox.
+    /// Passes the responses of followers and of the disk to the primary vnodes that wait for them.
+    /// If another thread holds such a vnode, the responses go to its mailbox.
     pub(super) fn apply_answers(&mut self, dispatcher: &mut Dispatcher) {
         let (scheduler, answers) = (&self.runtime.scheduler, &mut self.answers);
         dispatcher.delivery_mut().followers.take_answers(answers);
@@ -168,7 +168,8 @@ impl Runner {
         if !shares || self.call.is_full() || self.members.len() >= MEMBERS_MAX {
             self.run_call(dispatcher);
         }
-        // Deliver now rather than at the end of the pass, to bound the buffered replies.
+        // Deliver the replies here rather than at the end of the pass, to limit how many are
+        // buffered.
         dispatcher.settle_own();
     }
 

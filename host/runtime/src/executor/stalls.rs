@@ -40,9 +40,9 @@ impl StallDetector {
         last.is_some_and(|(_, until)| now < until + RECONNECTS_WITHIN)
     }
 
-    /// Returns the earliest time at which the input read at `now` may have arrived. `read` is the
-    /// time of the connection's previous read. The sender's timeout may have been running since the
-    /// returned time.
+    /// Returns the earliest time at which input that is read at `now` may have arrived, allowing
+    /// for a recent executor stall. The sender's timeout may have been running since that time.
+    /// `read` is the time of the connection's previous read.
     pub(super) fn earliest_arrival(&mut self, now: Instant, read: Instant) -> Instant {
         self.note(now);
         match self.last {

@@ -144,7 +144,8 @@ fn int(number: impl TryInto<i64>) -> Value {
 /// Times a command that runs as a task.
 pub struct SlowTimer {
     begun: Instant,
-    /// `None` for a blocking command such as `BLPOP`, whose wait does not count as slow.
+    /// The command's name and arguments. `None` for a blocking command such as `BLPOP`, whose wait
+    /// does not count as slow.
     words: Option<CommandArgs>,
 }
 

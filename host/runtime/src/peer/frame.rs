@@ -355,7 +355,7 @@ fn frame(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend([0; 4]);
     out.push(kind);
     write(out);
-    // Requests and replies are far smaller than 4 GiB.
+    // The length always fits, because requests and replies are far smaller than 4 GiB.
     let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
     if let Some(place) = out.get_mut(start..start + 4) {
         place.copy_from_slice(&length.to_le_bytes());
@@ -420,7 +420,8 @@ pub(crate) fn waiting(id: u64) -> usize {
     usize::from((id >> 48) as u16 & 0x7fff)
 }
 
-/// Sets the flag in a command id that allows a delayed answer.
+/// Returns the command id with the `PATIENT` flag set, which allows the answer to be delayed for
+/// batching.
 pub(crate) fn patiently(id: u64) -> u64 {
     id | PATIENT
 }

@@ -301,17 +301,18 @@ impl InboundLinks {
     }
 }
 
-/// Why a [`Receiver`] has stopped waiting.
+/// The event that ended a [`Receiver`]'s wait.
 pub(crate) enum Event {
-    /// Input was read at `now`. The read before it was at `previous`.
+    /// Input was read from the link. `now` is the time of this read, and `previous` is the time of
+    /// the read before it.
     Read {
         previous: Instant,
         now: Instant,
     },
-    /// The link is idle, and moves to this executor.
+    /// The link is idle, and moves to the executor with the given index.
     Move(usize),
     Closed,
-    /// Nothing was read.
+    /// The link's task was woken without reading any input.
     Woken,
 }
 
@@ -386,7 +387,8 @@ impl Receiver {
     }
 
     /// Waits for input, or until `wake_at`. Meanwhile writes the replies that the socket did not
-    /// accept earlier. Reads nothing while the link is at a limit or waits to move.
+    /// accept earlier. Does not read while the link is full or is waiting to move to another
+    /// executor.
     pub(crate) async fn next(&mut self, wake_at: Option<Instant>) -> Event {
         let (link, buffer) = (&self.link, &mut self.buffer);
         let (to, until) = link.moves_to.get().unzip();

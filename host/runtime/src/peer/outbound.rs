@@ -60,14 +60,15 @@ struct Pending {
     request: Box<Request>,
 }
 
-/// What a new connection changes for routing.
+/// The state of a link before it reconnected, which determines whether routes must be updated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Resumed {
     /// The link was not broken.
     Unchanged,
-    /// Commands were routed around the node.
+    /// The link was broken, so commands were routed around the node.
     AfterFailure,
-    /// Commands were routed around the node, and others were delayed while it stopped.
+    /// The peer restarted gracefully. Some commands were routed around it, and others were delayed
+    /// while it was stopping.
     AfterRestart,
 }
 
@@ -88,7 +89,7 @@ pub(crate) struct Outbound {
     stopping_until: Cell<Option<Instant>>,
     blocked: Cell<bool>,
     dirty: Cell<bool>,
-    /// The link is no longer needed.
+    /// Whether the link has ceased to be needed.
     over: Cell<bool>,
     /// When data last arrived from the node.
     last_received: Cell<Instant>,
@@ -132,8 +133,8 @@ impl Outbound {
         self.stopping_until.get().is_some()
     }
 
-    /// Sends the buffered commands over a new connection, and clears the marks of the previous
-    /// one.
+    /// Sends the buffered commands over a new connection, and clears the failure state of the
+    /// previous connection.
     pub(crate) fn resume(&self) -> Resumed {
         self.flush();
         self.last_received.set(Instant::now());
@@ -249,7 +250,8 @@ impl Outbound {
         let mut out = self.out.borrow_mut();
         match out.write(|bytes| writer.try_write(bytes, OwnedWriteHalf::try_write)) {
             Ok(_) => self.blocked.set(!out.is_empty()),
-            // The link's task sees the failure on its next read and cleans up.
+            // Ignore the write error: the link's task detects the failure on its next read and
+            // cleans up.
             Err(_) => self.blocked.set(false),
         }
         if self.blocked.get() {
@@ -408,8 +410,8 @@ impl OutboundLinks {
         Some(request)
     }
 
-    /// Gives a link its connection. The service names precede the commands that are already
-    /// buffered.
+    /// Attaches a new connection to a link. The service names are sent first, before any commands
+    /// that are already buffered.
     pub(crate) fn on_connected(
         &mut self,
         link: &Rc<Outbound>,

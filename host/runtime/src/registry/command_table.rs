@@ -111,7 +111,7 @@ impl CommandTable {
         self.size
     }
 
-    /// Every name that a client may use.
+    /// The catalog of all command names that a client may use.
     pub fn catalog(&self) -> &Catalog {
         &self.catalog
     }

@@ -31,8 +31,8 @@ use crate::{Runtime, join_all};
 const ROUND: Duration = Duration::from_secs(15);
 /// The delay between the two comparisons of leaves, which lets in-flight writes arrive.
 const SETTLE: Duration = Duration::from_secs(2);
-/// The delay before a failed comparison is retried, once. A dead link may be noticed only when it
-/// is used, and takes a moment to reconnect.
+/// The delay before the single retry of a failed comparison. A dead link may be noticed only when
+/// it is used, and needs a moment to reconnect.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The number of ranges that are compared concurrently.
 const CONCURRENT_RANGES: usize = 8;
@@ -41,8 +41,8 @@ const CONCURRENT_RANGES: usize = 8;
 const POLLS_MAX: usize = 16_000;
 /// After this many consecutive failures, the repair of a multi-page leaf is left to the next round.
 const PAGE_FAILURES_MAX: u32 = 3;
-/// After this many pages of a leaf, the trees are compared again to see whether the leaf still
-/// differs.
+/// While a hash tree leaf is being repaired, the trees are compared again after this many pages, to
+/// check whether the leaf still differs.
 const RECHECK_PAGES: u32 = 8;
 
 /// Runs anti-entropy for as long as the node runs: compares this node's ranges with their other

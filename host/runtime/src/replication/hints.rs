@@ -24,7 +24,7 @@ pub struct Hint {
     pub partition: PartitionId,
     /// The number of live rows stored here.
     pub objects: u64,
-    /// The bytes stored here.
+    /// The size in bytes of the rows that this node stores for the partition.
     pub bytes: u64,
     /// The end of the retention period, if the rows have already been handed off.
     pub kept_until: Option<Instant>,
@@ -55,7 +55,8 @@ pub fn kept(runtime: &Runtime) -> Vec<Hint> {
 
 fn kept_and_due(runtime: &Runtime) -> (Vec<Hint>, Vec<Hint>) {
     let (now, goes_back) = (Instant::now(), may_go_back(runtime));
-    // An exiting node retains nothing, since it can leave only once it is empty.
+    // An exiting node does not retain handed-off rows, because it cannot leave until it has no
+    // rows.
     let leaves = status(runtime) == Some(MemberStatus::Exiting);
     let has_room = LazyCell::new(|| runtime.engine.has_room_for(0));
     let keeps = |until| goes_back || (until > now && !leaves && *has_room);
@@ -79,7 +80,8 @@ fn status(runtime: &Runtime) -> Option<MemberStatus> {
 fn not_owned(runtime: &Runtime) -> Vec<Hint> {
     let view = runtime.view();
     let foreign = view.ring().size().partitions();
-    // A partition that is being transferred to this node is not a hint.
+    // Skip the partitions that are being transferred to this node, because their rows are not
+    // hints.
     let foreign = foreign.filter(|partition| {
         view.ring().owner(*partition) != view.me() && !is_incoming(runtime, *partition)
     });

@@ -36,14 +36,15 @@ pub struct Summary {
     hinted: BTreeSet<String>,
 }
 
-/// What the receiver of a lineage does before it responds, in addition to comparing lineages.
+/// What a node does when it receives a peer's lineage, in addition to comparing it. The node does
+/// this before it responds.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// Only compares the lineages.
     Compare,
     /// Takes a durable checkpoint.
     Checkpoint,
-    /// Persists the lineages that it has received.
+    /// Persists the lineages received from peers.
     Save,
 }
 

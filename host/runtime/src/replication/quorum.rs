@@ -130,8 +130,9 @@ impl Replicator {
         }
     }
 
-    /// Sends a command after an earlier write that the local store has refused. If no other replica
-    /// could take that write, it has failed, and the command runs here.
+    /// Forwards a command to the failover replica, because the local store has refused an earlier
+    /// write that the command must follow. If there is no such replica, that write has failed, and
+    /// the command runs locally.
     pub(crate) fn follow_refused(port: &mut impl Port, request: Box<Request>) {
         match failover::next_node(port, &request) {
             Some(holder) => failover::forward(port, request, &holder),

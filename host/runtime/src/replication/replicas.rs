@@ -33,9 +33,9 @@ pub enum To<'a> {
 struct ReplicaRequest {
     work: Work,
     words: CommandArgs,
-    /// The answer must wait until the data is on disk.
+    /// Whether the replica must have the data on disk before it answers.
     on_disk: bool,
-    /// The answer must name the replica's guest version.
+    /// Whether the response must include the replica's guest version.
     traced: bool,
 }
 
@@ -192,7 +192,7 @@ pub async fn entrust(
     merge_durably(runtime, service, range, to, rows).await
 }
 
-/// Fetches from one replica, which answers only once its data is on disk.
+/// Fetches rows from one replica, which answers only once its data is on disk.
 pub async fn confirm(
     runtime: &Runtime,
     service: &Arc<Service>,

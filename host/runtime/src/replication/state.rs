@@ -63,7 +63,7 @@ pub struct ReplicaState {
     /// The record's file, locked during a write. `None` for a memory store.
     file: Mutex<Option<RecordFile>>,
     state: Mutex<State>,
-    /// Whether `suspect_before_ms` is set. It is copied here, so that executors can read it without
+    /// Whether `suspect_before_ms` is set. This copy lets executors check for a quarantine without
     /// a lock.
     quarantined: AtomicBool,
     changes: watch::Sender<()>,
@@ -78,7 +78,8 @@ struct State {
     saving: Completeness,
     /// The recovery epoch; see [`Report::era`].
     era: u64,
-    /// Partitions that are being handed to this node. Not saved, as a restart may lose their rows.
+    /// Partitions that are being handed off to this node. They are not persisted, because a restart
+    /// may lose their rows.
     arriving: BTreeMap<PartitionId, Manifest>,
     readiness: Readiness,
     /// Why the refill is blocked.
@@ -154,8 +155,8 @@ impl ReplicaState {
                 state.record.has_joined = view.nodes().len() > 1 && !replaces;
                 state.may_alias = false;
             }
-            // The cluster map lists services only from feature level 2, which also supports
-            // aliases.
+            // If the cluster map lists any service, the feature level is at least 2, so aliases are
+            // supported.
             state.may_alias |= !view.map().services().is_empty();
             state.services.retain(|service| !service.is_retired());
             state
@@ -320,9 +321,9 @@ impl ReplicaState {
         state.readiness.awaited(&state.view).cloned().collect()
     }
 
-    /// Merges the lineage of the peer with member number `number`, and checks whether it shows that
-    /// this node's store has lost data. If so, only rows written before `started_ms` may belong to
-    /// deleted keys.
+    /// Merges the lineage of the peer with member number `number`, and checks whether that lineage
+    /// shows that this node's store has lost data. If the store has missed deletes, only rows
+    /// written before `started_ms` are suspected of belonging to deleted keys.
     pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
         self.change(|state| {
             let Some(me) = member_number(&state.view) else {
@@ -336,7 +337,9 @@ impl ReplicaState {
             let Some(loss) = loss else { return };
             state.distrust();
             if state.reopened {
-                tracing::warn!("the data directory is older than a peer remembers; refilling");
+                tracing::warn!(
+                    "a peer has seen a newer state of this data directory; refilling replicas"
+                );
                 if let Loss::Deletes { before_ms } = loss {
                     state.record.suspect_before_ms = Some(before_ms.min(started_ms));
                 }

@@ -35,7 +35,8 @@ impl Rate {
         let Some(first) = self.first_ms else {
             return 0.0;
         };
-        // Correct for the short history of a new transfer, counting its age as at least 100 ms.
+        // Scale the average up for a new transfer, whose short history would understate the rate.
+        // The transfer's age counts as at least 100 ms.
         let age = now.saturating_sub(first).max(100);
         let weight = self.weight * decay(now.saturating_sub(self.last_ms));
         weight / (TIME_CONSTANT_MS / 1_000.0 * (1.0 - decay(age)))
@@ -56,12 +57,12 @@ fn decay(ms: u64) -> f64 {
 pub struct Throttle {
     /// The time, in milliseconds, at which the token bucket is out of debt again.
     paid_ms: u64,
-    /// The limit for which `paid_ms` was computed.
+    /// The rate limit for which `paid_ms` was computed.
     per_second: u64,
 }
 
 impl Throttle {
-    /// Charges for `bytes` that were sent. A `per_second` of 0 means no limit.
+    /// Counts `bytes` of sent data against the rate limit. A `per_second` of 0 means no limit.
     pub fn take(&mut self, bytes: u64, per_second: u64, now: u64) {
         if per_second != self.per_second {
             // The limit has changed, so drop the token bucket's debt, which was computed for the
@@ -89,7 +90,7 @@ impl Throttle {
 /// The minimum sleep. Shorter pauses are added up until they reach it, because timers fire up to a
 /// millisecond late.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
-/// The longest pause that one step can cause.
+/// The longest pause after one step of background work.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// Makes background work yield to clients, by pausing for as long as each step took. The busier the

@@ -1,17 +1,18 @@
 //! Tombstone GC: removes tombstones from all replicas once that is safe.
 //!
 //! Without a tombstone, a replica that missed the delete would resurrect the key. So a tombstone
-//! may be removed only when no such replica is left. riak_kv removes it on each replica
-//! independently after three seconds, and lost keys that were rewritten meanwhile (riak_kv 679,
-//! "doomstones"). Here the owner of a range's first partition checks with all members, and proceeds
-//! only if
+//! may be removed only when no such replica is left. riak_kv removes a tombstone on each replica
+//! independently after three seconds, which has lost keys that were rewritten meanwhile (riak_kv
+//! 679, "doomstones"). Here the owner of a range's first partition checks with all members, and
+//! proceeds only if
 //!
 //! - the delete or deadline is older than the service's `tombstone_grace`, so that no earlier write
 //!   is still in flight,
 //! - all members of the cluster are up and no partition is moving,
 //! - every node with a replica holds exactly this tombstone, and no other vnode of any member holds
 //!   anything under the key: no hint, and nothing that was written with a larger n,
-//! - all members have taken a checkpoint since, by which an older copy of a store is recognised.
+//! - all members have taken a lineage checkpoint after these checks, so that a store that is later
+//!   restored from an older copy is detected.
 //!
 //! If the removal fails on a replica, read repair or anti-entropy copies its tombstone back to the
 //! others, and a later pass removes it.
@@ -227,8 +228,8 @@ fn may_collect(view: &View, range: PartitionId) -> bool {
 enum Holds {
     /// The vnode is the range's first replica on its node, so it must have the tombstone.
     Tombstone,
-    /// The vnode is a later replica on its node and may be an alias, so it must have the tombstone
-    /// or nothing.
+    /// The vnode is not the range's first replica on its node, and may be an alias. It must have
+    /// either the tombstone or nothing.
     TombstoneOrNothing,
     /// The vnode is not a replica of the range, so it must have nothing under the key.
     Nothing,
@@ -253,8 +254,8 @@ fn candidate_vnodes(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Hol
             let owns = |step| ring.is_owner(node, ring.size().after(range, step));
             let (role, holds) = match owns(step) && step < n {
                 true if !(0..step).any(owns) => (Role::Primary, Holds::Tombstone),
-                // Address a possible alias in the fallback role, so that it reports its own
-                // leftover rows and does not redirect to its backing replica.
+                // This replica may be an alias. Query it in the fallback role, so that it reports
+                // its own leftover rows and does not redirect to its backing replica.
                 true => (Role::Fallback, Holds::TombstoneOrNothing),
                 false => (Role::Fallback, Holds::Nothing),
             };

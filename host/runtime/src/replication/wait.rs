@@ -71,7 +71,8 @@ impl WriteSet {
         writes.add(origin, copies.max(consistency.pw.into()));
     }
 
-    /// Whether the connection has made no write that a replica could confirm.
+    /// Whether there are no replicas to wait for: the connection has made no replicated write, or
+    /// it has written to a service with `n = 1`.
     pub(crate) fn is_empty(&self) -> bool {
         self.unreplicated || self.ranges.is_empty() && self.followers.is_none()
     }
@@ -102,7 +103,8 @@ impl WriteSet {
     /// does not lose the progress made.
     pub(crate) async fn replicate(&mut self, runtime: &Runtime, wanted: usize) {
         let mut reached = self.replicas(runtime);
-        // Add one replica at a time, so that a stalled replica does not hide those that answer.
+        // Raise the target by one replica at a time, so that a stalled replica does not keep the
+        // responsive ones from being counted.
         while reached < wanted {
             let view = runtime.view();
             let mut behind = self
@@ -167,7 +169,8 @@ struct Replicas<'a> {
     view: &'a View,
     service: &'a Arc<Service>,
     range: PartitionId,
-    /// The owners that are up. A fallback never counts: it would need a copy of the whole range.
+    /// The owners that are up. Fallbacks are excluded, because a fallback would need a copy of the
+    /// whole range to count as a replica.
     up: Vec<Holder>,
 }
 
@@ -228,14 +231,14 @@ impl Replicas<'_> {
         Some(*first)
     }
 
-    /// Addresses exactly this vnode, so that no fallback answers in its place.
+    /// Returns the address of exactly this owner's vnode, so that no fallback answers in its place.
     fn vnode(&self, owner: &Holder) -> Option<To<'_>> {
         let node = self.view.nodes().get(usize::from(owner.node))?;
         Some(To::Vnode(node, owner.partition, owner.role))
     }
 
-    /// Merges the rows of two replicas in both directions. Either may have a write, since a write
-    /// is rerouted to the next owner if its vnode cannot take it.
+    /// Merges the rows of two replicas in both directions. Either replica may have a write that the
+    /// other lacks, because a write that one vnode cannot accept is rerouted to the next owner.
     async fn exchange(&self, first: To<'_>, other: To<'_>) -> Option<()> {
         let exchanged = self.pair(first, other).exchange(Duration::ZERO).await;
         exchanged.ok().map(drop)

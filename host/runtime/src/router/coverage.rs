@@ -405,7 +405,7 @@ fn pages(
             .ring_size()
             .hash_range(reader.covered.range)
             .0;
-        // Guests expect no cursor at the start of a range.
+        // At the start of a range, pass no cursor, because that is what guests expect.
         let mut cursor = Some(from).filter(|from| from.as_slice() > first.to_be_bytes().as_slice());
         loop {
             let page = tokio::select! {
@@ -605,8 +605,8 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads the page at a cursor. If the range has moved or its node is gone, retries on the
-    /// range's current vnode, where the cursor is equally valid.
+    /// Reads the page at a cursor. If the range has moved or its node is unreachable, retries on
+    /// the range's current vnode, where the cursor is equally valid.
     async fn page(&mut self, place: Option<&[u8]>) -> Result<CoveragePage, Failure> {
         let begun = Instant::now();
         loop {
@@ -687,7 +687,8 @@ impl LocalVnode {
         inbox.send(Message::Page(self.cell, Box::new(request)));
         let (page, after, replicated) = answer.await.map_err(|_| Failure::Draining)??;
         if let Some(replicated) = replicated {
-            // The write is committed here, so it must not be retried elsewhere.
+            // The write is already committed on this node, so a failure from here on must not cause
+            // a retry on another node.
             let ended = "this node stopped before the command's writes were replicated";
             let done = replicated
                 .await

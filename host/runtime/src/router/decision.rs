@@ -1,10 +1,10 @@
-//! Decides where a request goes next. Nothing here has an effect: the executor's dispatcher carries
-//! the decisions out.
+//! Decides where a request goes next. This module has no side effects: the executor's dispatcher
+//! carries out the decisions.
 //!
-//! Each command carries the epoch at which its node was chosen. A node that is behind waits until
-//! it knows that epoch. A node that is ahead and no longer owns the partition answers `stale`, and
-//! the sender retries once it has caught up (invariant 12: one owner for each partition at each
-//! epoch).
+//! Each command carries the epoch at which its node was chosen. A node with an older map waits
+//! until its map reaches that epoch. A node with a newer map answers `stale` if it no longer owns
+//! the partition, and the sender retries once its own map has caught up (invariant 12: one owner
+//! for each partition at each epoch).
 
 #[cfg(test)]
 mod tests;
@@ -18,7 +18,7 @@ use crate::strong::confirmation::is_round;
 /// Maximum number of times that a command is rerouted after reaching the wrong node.
 pub(crate) const TRIES_MAX: u8 = 3;
 
-/// What an executor knows when it routes one request.
+/// The inputs that an executor uses to route one request.
 pub(crate) struct Situation<'a, F> {
     pub(crate) view: &'a View,
     /// The executor's index.
@@ -38,10 +38,11 @@ pub(crate) struct StrongRange {
     pub(crate) has_waiting: bool,
 }
 
-/// Who chose the request's last destination.
+/// Which node last routed the request.
 #[derive(Clone, Copy)]
 pub(crate) enum Source {
-    /// This node chooses. The request's partitions must belong to the view's ring.
+    /// This node chooses the request's destination. The request's partitions must belong to the
+    /// view's ring.
     Here,
     /// A peer sent the request here when its map was at this epoch.
     Peer(u64),
@@ -61,20 +62,20 @@ pub(crate) enum Decision {
 /// The local vnode that runs a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Local {
-    /// This replica of a causal range.
+    /// The given local replica of a causal range.
     Replica(Holder),
     /// The vnode that the sending node chose.
     Addressed,
     /// The primary of a strong range.
     Primary,
-    /// None, because the node itself answers a confirmation round.
+    /// No vnode. The request is a term confirmation, which the node answers itself.
     Node,
 }
 
 /// The remote vnode that runs a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Peer {
-    /// This replica of a causal range.
+    /// The given replica of a causal range.
     Replica(Holder),
     /// The primary of a strong range, on the node at this position of the view.
     Primary(u16),
@@ -160,8 +161,8 @@ fn to_primary(
     let is_here = range.primary.is_some() && range.primary == situation.view.my_position();
     match range.primary {
         _ if request.work == Work::Each => Decision::Refuse(Refusal::BecameStrong),
-        // A peer's command is returned instead of being forwarded, because this node may be about
-        // to stop.
+        // Send a peer's command back for rerouting instead of forwarding it, because this node may
+        // be about to stop.
         _ if !is_here && link_of(request, situation.executor).is_some() => Decision::Stale,
         _ if range.has_waiting => Decision::Wait(Until::Primary),
         _ if is_here => Decision::Local(Local::Primary),
@@ -174,13 +175,13 @@ fn to_primary(
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Recovery {
     AwaitPrimary,
-    /// Route the request again, which leads to another node.
+    /// Route the request again. It will be sent to a different node.
     Resubmit,
     Fail,
 }
 
-/// Decides about a request that was sent to `node` and got no answer. `may_repeat` says that the
-/// request cannot have run, or is safe to run twice.
+/// Decides whether to resubmit, delay or fail a request that was sent to `node` and got no answer.
+/// `may_repeat` is true if the request cannot have run, or is safe to run twice.
 pub(crate) fn recover(
     situation: &Situation<'_, impl Fn(u16) -> bool>,
     node: &NodeName,

@@ -17,7 +17,7 @@ impl Deferred {
         self.0.is_empty()
     }
 
-    /// Adds a command, or gives it back if too many wait.
+    /// Queues a command. Returns the command as the error if the queue is full.
     pub(crate) fn add(&mut self, request: Box<Request>, epoch: u64) -> Result<(), Box<Request>> {
         if self.0.len() >= DEFERRED_MAX {
             return Err(request);
@@ -26,7 +26,8 @@ impl Deferred {
         Ok(())
     }
 
-    /// Adds a command that was [taken](Deferred::take_all) too early. The limit does not apply.
+    /// Puts back a command that was [taken](Deferred::take_all) from the queue but must wait
+    /// longer. The queue's size limit does not apply.
     pub(crate) fn put_back(&mut self, request: Box<Request>, epoch: u64) {
         self.0.push_back((request, epoch));
     }

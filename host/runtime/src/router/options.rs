@@ -32,10 +32,10 @@ pub struct RequestOptions {
 }
 
 impl RequestOptions {
-    /// Applies these options over the defaults in `of`.
+    /// Overrides the defaults in `of` with these options.
     ///
     /// # Errors
-    /// A number is out of range for `n`. The error names the option.
+    /// Fails if a number is out of range for `n`. The error names the option.
     pub fn over(self, of: Consistency) -> Result<Consistency, Failure> {
         let n = self.n.unwrap_or(of.n);
         if n == 0 || n > of.n {
@@ -182,7 +182,7 @@ pub fn parse_with_token(
     }
 }
 
-/// Reads the options from `at` to `--`. Returns where the command begins.
+/// Parses the options from index `at` up to `--`. Returns the index at which the command begins.
 fn parse_options(
     words: &CommandArgs,
     mut at: usize,

@@ -101,7 +101,7 @@ pub enum Answer {
         /// The version of the guest.
         version: String,
     },
-    /// An error instead of a page.
+    /// Reading the page failed with this error.
     Failed {
         /// The error code.
         code: String,

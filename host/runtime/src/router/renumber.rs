@@ -17,13 +17,14 @@ use crate::Runtime;
 use crate::router::route::{self, Route};
 use crate::router::routes::Routes;
 
-/// What becomes of a request whose partition numbers belong to another ring.
+/// The result of translating a request whose partition numbers belong to another ring.
 pub(crate) enum Renumbered {
-    /// The request has the numbers of the current ring, and must be routed again.
+    /// The request now uses the current ring's partition numbers, and must be routed again.
     Whole(Box<Request>),
-    /// The request is answered once these parts are. They have no reply address yet.
+    /// The request was split into these parts, and is answered once all of them are answered. The
+    /// parts have no reply address yet.
     Divided(Box<Request>, Vec<Box<Request>>),
-    /// The sender must retry.
+    /// The request cannot be translated, so its sender must retry.
     Refused(Box<Request>),
 }
 
@@ -102,7 +103,8 @@ fn divide(runtime: &Runtime, routes: &Routes, request: Box<Request>) -> Renumber
                 .collect();
             Renumbered::Divided(request, parts)
         }
-        // Only the answers to a merge can be combined.
+        // Refuse any other request that would need splitting, because only the answers to the parts
+        // of a merge can be combined.
         _ => Renumbered::Refused(request),
     }
 }
@@ -135,8 +137,9 @@ pub(crate) fn resize_targets(
     sources.collect()
 }
 
-/// Splits the rows of a merge by their ranges on a ring of this size. The parts carry no checksum,
-/// so damaged rows yield no parts.
+/// Splits the rows of a merge request by their ranges on a ring of this size. Returns no parts if
+/// the rows fail their checksum, because the parts carry no checksum that would reveal the damage
+/// later.
 fn rows_by_range(words: &CommandArgs, size: RingSize) -> Vec<(PartitionId, CommandArgs)> {
     if !checksum_matches(words) {
         return Vec::new();

@@ -28,7 +28,7 @@ impl Reply {
         }
     }
 
-    /// The reply in one buffer.
+    /// Returns the encoded reply as a single buffer.
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         let pieces = match self {
             Reply::Whole(bytes) => return bytes,
@@ -50,7 +50,7 @@ impl From<Failure> for Reply {
     }
 }
 
-/// A failure as a RESP error.
+/// Encodes a failure as a RESP error.
 pub(crate) fn encode(failure: &Failure) -> Vec<u8> {
     let mut out = Vec::new();
     failure.write(&mut out);

@@ -19,7 +19,7 @@ use crate::router::options::RequestOptions;
 /// Where a command goes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Route {
-    /// To one vnode.
+    /// The command runs on one vnode.
     One {
         /// The vnode's partition.
         partition: PartitionId,
@@ -28,7 +28,7 @@ pub enum Route {
     },
     /// The command runs on one vnode for each key, and the replies are combined.
     EachKey,
-    /// To a set of vnodes that covers the ring.
+    /// The command runs on a set of vnodes that covers the ring.
     Coverage,
 }
 
@@ -57,7 +57,7 @@ pub(crate) fn plan(
     Ok((locate(runtime, command_table, target, words)?, consistency))
 }
 
-/// Finds where the command goes. Its arity must have been checked.
+/// Finds the route for a command. The caller must have checked the command's arity.
 pub fn locate(
     runtime: &Runtime,
     command_table: &CommandTable,

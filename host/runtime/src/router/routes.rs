@@ -1,4 +1,4 @@
-//! An executor's own copy of what it routes by: the view, and the tables that go with it.
+//! An executor's own copy of its routing state: the view, and the tables that belong to that view.
 //!
 //! The copy changes only when the executor adopts a view, so routing takes no lock.
 
@@ -38,7 +38,7 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    /// The routes of an executor that has yet to adopt its first view.
+    /// Creates the routes for an executor that has not adopted a view yet.
     pub(crate) fn new(runtime: &Arc<Runtime>, executor: usize) -> Routes {
         let mut views = runtime.router.views();
         views.mark_changed();
@@ -70,7 +70,7 @@ impl Routes {
         self.view.map().epoch()
     }
 
-    /// A receiver that wakes up for each view that is not adopted yet.
+    /// Returns a receiver that is notified of each view that this executor has not adopted yet.
     pub(crate) fn views(&self) -> watch::Receiver<Arc<View>> {
         self.views.clone()
     }
@@ -124,7 +124,8 @@ impl Routes {
         Rc::clone(&self.command_table)
     }
 
-    /// Like [`Routes::command_table`], without a new reference count.
+    /// Like [`Routes::command_table`], but borrows the table instead of incrementing its reference
+    /// count.
     pub(crate) fn commands(&self) -> &CommandTable {
         &self.command_table
     }
@@ -166,7 +167,8 @@ impl Routes {
         service.is_some_and(|service| service.mode() != Mode::Causal) && request.work.runs()
     }
 
-    /// The position in the view of a strong command's primary; `None` if the primary is down.
+    /// Returns the node that is the primary for a strong request, as an index into the view. `None`
+    /// if the primary is down.
     #[inline]
     pub(crate) fn primary_of(&self, request: &Request) -> Option<u16> {
         let name = || Some(self.runtime.service_at(request.service.into())?.name());

@@ -1,5 +1,5 @@
-//! Builds the request for a command. A task also hands it to an executor here, and waits for its
-//! reply.
+//! Builds the request for a command. For callers that run as async tasks, this module also submits
+//! the request to an executor and waits for its reply.
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -25,8 +25,8 @@ pub(crate) struct Submission {
 }
 
 impl Submission {
-    /// The request, which arrived at this wall-clock time and instant. It is addressed to the first
-    /// replica of its range until it is routed.
+    /// Builds the request, with the given arrival time (wall clock and monotonic). The request is
+    /// addressed to the first replica of its range until it is routed.
     #[inline]
     pub(crate) fn into_request(
         self,
@@ -80,7 +80,8 @@ pub(crate) async fn submit_on(
     let reply_to = ReplyTo::Task(reply_to);
     let request = submission.into_request((runtime.clock.now_ms(), Instant::now()), reply_to);
     inbox.send(Message::Request(request));
-    // Let the vnode's node time out first, since its error is more specific.
+    // Wait slightly longer than the request's timeout, so that the vnode's node times out first.
+    // Its error is more specific.
     match tokio::time::timeout(within + REPLY_GRACE, reply).await {
         Ok(Ok(reply)) => Ok(reply),
         // The executor stopped after it had accepted the request.

@@ -62,7 +62,7 @@ pub(crate) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure
     }
 }
 
-/// Checks that the commands and the watched keys can be one transaction.
+/// Checks that the commands and the watched keys can form one transaction, and returns its plan.
 pub(super) fn plan(
     runtime: &Runtime,
     table: &CommandTable,

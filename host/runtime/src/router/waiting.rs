@@ -53,7 +53,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
                 biased;
                 () = sleep_until(deadline.unwrap_or(begun)), if deadline.is_some() => Some(true),
                 () = tags.changed() => Some(false),
-                // The tag may have moved to a vnode that does not know of this waiter.
+                // Rerun the command after a view change: the tag may have moved to a vnode where
+                // this waiter is not registered.
                 Ok(()) = views.changed() => Some(false),
                 () = &mut recheck => Some(false),
                 () = sleep(CHECK_CLIENT_EVERY) => None,

@@ -16,7 +16,8 @@ use crate::router::routes::Routes;
 /// faster in measurements.
 const PEER_BACKLOG_MAX: usize = 64;
 
-/// Decides whether one executor forwards digests.
+/// Decides whether an executor attaches this node's digest of a key to the commands that it
+/// forwards.
 #[derive(Default)]
 pub(crate) struct Witnesses {
     /// Whether all members accept a digest along with a forwarded command.
@@ -38,14 +39,14 @@ impl Witnesses {
         self.peer_backlog = self.peer_backlog.max(commands);
     }
 
-    /// Lets the backlog decay slowly, since one pass sees only a small part of a busy peer's real
-    /// backlog.
+    /// Decays the recorded peak backlog. The decay is slow, because one pass sees only a small part
+    /// of a busy peer's real backlog.
     pub(crate) fn end_pass(&mut self) {
         self.peer_backlog = self.peer_backlog * 7 / 8;
     }
 
-    /// The digest to forward with a command, if this node and the remote `coordinator` make up its
-    /// read quorum.
+    /// Returns the local digest to forward with a command, if this node and the remote
+    /// `coordinator` together satisfy the command's read quorum.
     pub(crate) fn of(
         &self,
         (runtime, routes): (&Runtime, &Routes),

@@ -55,7 +55,8 @@ pub struct VnodeCell {
     reservations: Reservations,
     mailbox: Mailbox,
     snapshot: Snapshot,
-    /// Until when the vnode runs on the blocking pool, because its guest overran its time budget.
+    /// The vnode runs on the blocking pool until this time, because its guest exceeded its time
+    /// budget.
     offloaded_until: Option<Instant>,
     /// After a handoff, the vnode keeps a safety copy of its rows until this time.
     kept_until: Option<Instant>,
@@ -254,8 +255,8 @@ impl VnodeCell {
         self.snapshot.figures()
     }
 
-    /// Whether the vnode stored rows of ranges that it does not replicate, as of its last return to
-    /// the cell.
+    /// Whether the vnode has rows of ranges that it does not replicate. The result dates from the
+    /// last time that the vnode was put back in the cell.
     pub fn has_surplus(&self) -> bool {
         self.snapshot.has_surplus()
     }
@@ -266,8 +267,8 @@ impl VnodeCell {
         self.snapshot.idle_positions()
     }
 
-    /// Whether the vnode's guest version and rollout guard state match `assignment`, as of the
-    /// vnode's last return to the cell.
+    /// Whether the vnode's guest version and rollout guard state match `assignment`. The result
+    /// dates from the last time that the vnode was put back in the cell.
     pub fn runs(&self, assignment: &Assignment) -> bool {
         self.snapshot.runs(assignment)
     }
@@ -286,7 +287,7 @@ impl VnodeCell {
 
     /// Removes and returns the requests that have timed out at `now`, if the cell is paused or
     /// still receiving its rows. Either state may last indefinitely. Also drops page requests whose
-    /// callers are gone.
+    /// callers have stopped waiting.
     pub(crate) fn take_late(&mut self, now: Instant) -> Requests {
         if self.exempt().is_none() && !self.is_filling() {
             return Requests::new();
@@ -309,7 +310,8 @@ impl VnodeCell {
         Some((vnode, job))
     }
 
-    /// Removes the vnode from the cell, if it is free, for events of strong replication.
+    /// Takes the vnode out of the cell to handle strong replication events. Returns `None` if the
+    /// cell is reserved or the vnode is not in it.
     pub(crate) fn take_for_events(&mut self) -> Option<Box<Vnode>> {
         (!self.is_reserved()).then(|| self.location.take())?
     }

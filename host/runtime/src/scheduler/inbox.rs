@@ -32,7 +32,7 @@ pub enum Message {
     Send(NodeName, Box<Request>),
     /// Run this request on the local vnode, even if this node does not own the partition.
     Here(Box<Request>),
-    /// Check this cell, which may have new work.
+    /// Check the cell with this number, because it may have new work.
     Look(usize),
     /// Replies for this executor's connections and links.
     Replies(ReplyBatch),
@@ -62,7 +62,7 @@ struct Messages {
 const AWAKE: u8 = 0;
 /// The executor has new work.
 const CALLED: u8 = 1;
-/// The executor sleeps until it is woken.
+/// The executor is asleep, and must be woken to process new work.
 const ASLEEP: u8 = 2;
 
 /// The message queue and load counters of one executor.
@@ -192,7 +192,7 @@ impl Inbox {
     }
 }
 
-/// Identifies who on another executor is waiting for a reply.
+/// Identifies the request on another executor that a reply belongs to.
 #[derive(Clone, Copy)]
 pub(crate) enum Waiter {
     /// A client's command, by connection id and reply sequence number.
@@ -201,7 +201,7 @@ pub(crate) enum Waiter {
     Peer(u64, u64),
     /// A forwarded command, by the id of the outgoing link and the command id.
     SentOn(u64, u64),
-    /// A quorum request, and the position of the replica that answers.
+    /// A quorum request, by its id and the position of the replica that answers.
     Flight(u64, u8),
 }
 
@@ -209,12 +209,13 @@ pub(crate) enum Waiter {
 #[derive(Default)]
 pub struct ReplyBatch {
     bytes: Vec<u8>,
-    /// Who waits for each reply, and where it ends in `bytes`.
+    /// The recipient of each reply, and the offset in `bytes` at which the reply ends.
     entries: Vec<(Waiter, usize)>,
 }
 
 impl ReplyBatch {
-    /// Removes the replies, if there are any. Keeps enough capacity for as many again.
+    /// Removes and returns the replies, if there are any. The emptied batch gets enough capacity
+    /// for the same amount of replies.
     pub(crate) fn take(&mut self) -> Option<ReplyBatch> {
         if self.entries.is_empty() {
             return None;

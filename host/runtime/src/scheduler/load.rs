@@ -147,7 +147,7 @@ pub fn first_with_time(inboxes: &[Arc<Inbox>]) -> Option<&Arc<Inbox>> {
         })
 }
 
-/// Which kinds of connections an executor moves to another one.
+/// Which kinds of connections an executor moves to another executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rebalance {
     pub(crate) clients: bool,
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn saturated_executor_moves_links_first_but_waits_longer_if_it_has_only_links() {
+    fn saturated_executor_moves_links_before_clients_but_waits_longer_if_it_has_only_links() {
         let gives = |saturated_samples, clients, links| {
             let rebalance = Rebalance::of(saturated_samples, clients, links);
             (rebalance.clients, rebalance.links)

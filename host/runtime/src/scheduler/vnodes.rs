@@ -80,7 +80,8 @@ pub fn create(
     Ok(vnode)
 }
 
-/// The guest version that a vnode must run, or an error if that is not on this node.
+/// Returns the guest version that a vnode must run, or an error if this node does not have that
+/// version.
 pub fn assigned(
     map: &ClusterMap,
     service: &Service,

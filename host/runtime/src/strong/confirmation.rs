@@ -1,9 +1,11 @@
-//! A *confirmation round*: one request that confirms the terms of many ranges for their reads (rule
-//! 5). The follower's node answers from its cluster map, without running a vnode.
+//! A *confirmation round* is one request that confirms the terms of many ranges before their reads
+//! are answered (rule 5 of the strong protocol). The follower's node answers from its cluster map,
+//! without running a vnode.
 //!
-//! A round is a [`Work::Replicate`] with an empty first argument, which no range's own message is.
-//! Its second argument lists `range:u16 term:u64`, little-endian. The answer has one byte for each
-//! range: 1 if the term is confirmed, and otherwise 0. Needs feature level 3.
+//! A round is sent as a [`Work::Replicate`] with an empty first argument; in an ordinary
+//! replication message, that argument is never empty. The second argument is a list of
+//! `range:u16 term:u64` pairs, little-endian. The answer has one byte for each range: 1 if the term
+//! is confirmed, and otherwise 0. Rounds need feature level 3.
 
 use vnode::args::CommandArgs;
 use vnode::replica::{DONE, is_done};
@@ -13,7 +15,7 @@ use vnode_ring::PartitionId;
 
 const ENTRY_BYTES: usize = 10;
 
-/// The arguments of the round that stands for these exchanges.
+/// Encodes the range and term of each exchange as the arguments of a confirmation round.
 pub(super) fn words(exchanges: &[Exchange]) -> CommandArgs {
     let mut entries = Vec::with_capacity(exchanges.len() * ENTRY_BYTES);
     for exchange in exchanges {
@@ -27,7 +29,8 @@ pub(crate) fn is_round(request: &Request) -> bool {
     request.work == Work::Replicate && request.words.get(0).is_empty()
 }
 
-/// Answers a round. `confirms` says whether this node is in a range's term.
+/// Builds the response to a confirmation round. `confirms` returns whether this node confirms the
+/// given term of a range.
 pub(crate) fn answer(words: &CommandArgs, confirms: impl Fn(PartitionId, u64) -> bool) -> Vec<u8> {
     let (entries, _) = words.get(1).as_chunks::<ENTRY_BYTES>();
     let verdicts = entries.iter().map(|&[low, high, term @ ..]| {
@@ -37,7 +40,8 @@ pub(crate) fn answer(words: &CommandArgs, confirms: impl Fn(PartitionId, u64) ->
     DONE.iter().copied().chain(verdicts).collect()
 }
 
-/// Whether each range of a round is confirmed, followed by `false` for ever. An error confirms none.
+/// Decodes the answer to a confirmation round. Yields whether each range is confirmed, and then
+/// `false` indefinitely. An error answer confirms no range.
 pub(super) fn verdicts(answer: &[u8]) -> impl Iterator<Item = bool> {
     let verdicts = is_done(answer).unwrap_or_default().iter();
     let verdicts = verdicts.map(|verdict| *verdict == 1);
@@ -59,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn round_has_its_documented_bytes_and_confirms_each_range_separately() {
+    fn confirmation_round_has_its_documented_encoding_and_confirms_each_range_separately() {
         let words = words(&[exchange(0x0102, 7), exchange(3, 8), exchange(4, 7)]);
         assert_eq!(words.get(0), b"");
         assert_eq!(words.get(1)[..ENTRY_BYTES], [2, 1, 7, 0, 0, 0, 0, 0, 0, 0]);
@@ -69,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn error_or_empty_answer_confirms_nothing() {
+    fn error_or_empty_answer_to_a_confirmation_round_confirms_no_term() {
         for answer in [&b"-\x01\x01\r\n"[..], b"", DONE] {
             assert!(verdicts(answer).take(3).all(|is_confirmed| !is_confirmed));
         }

@@ -170,7 +170,7 @@ struct DiskWatch {
     /// A commit that is not durable yet, and the number of ticks it has been pending.
     awaited: Option<(Commit, u16)>,
     unhealthy_until: Option<Instant>,
-    /// When the node began to have a full store while also missing from an in-sync set.
+    /// Since when the node has both had a full store and been missing from an in-sync set.
     excluded_since: Option<Instant>,
 }
 
@@ -285,7 +285,7 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
             state.identity = (state.suspensions == 0).then_some(identity);
         });
     }
-    // A proposal that changed nothing must not be repeated in a tight loop.
+    // Return an error if the proposal changed nothing, so that it is not repeated in a tight loop.
     let has_changed = !is_registered || epoch > view.map().epoch();
     Some(
         has_changed

@@ -1,7 +1,8 @@
-//! Carries the messages of this node's primaries to their followers, and the answers back.
+//! Sends messages from this node's primaries to their followers, and delivers the responses.
 //!
-//! All messages of a pass for one node leave in one write. Those that only confirm a term for reads
-//! are replaced by one [confirmation round](super::confirmation) for each node and service.
+//! All messages that one pass produces for a node are sent in one write. Messages that only confirm
+//! a term for reads are replaced by one [confirmation round](super::confirmation) for each node and
+//! service.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,26 +22,28 @@ use crate::peer::outbound::{OutboundLinks, SendOptions};
 /// Timeout for a follower's response. The primary treats the follower as too slow much earlier, but
 /// may still need its response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// The term in the reply address of a confirmation round, whose `seq` is the round's key. Real terms
-/// are higher.
+/// The term number that marks a reply address as belonging to a confirmation round. The `seq` of
+/// such an address is the round's key. Real terms are greater than 0.
 const ROUND: u64 = 0;
 
-/// Finds a member: its position in the view, if it can be reached, and the view's epoch.
+/// A function that looks up a member. It returns the member's position in the view (`None` if the
+/// member is unreachable) and the view's epoch.
 pub(crate) trait Locate: Fn(strong::MemberId) -> (Option<u16>, u64) + Copy {}
 
 impl<F: Fn(strong::MemberId) -> (Option<u16>, u64) + Copy> Locate for F {}
 
-/// The events for the primaries of ranges, each with its service and range.
+/// A queue of events for the primaries of strong ranges. Each event is paired with its service and
+/// range.
 pub(crate) type Answers = VecDeque<((u16, PartitionId), Event)>;
 
 /// One executor's replication traffic with the followers of strong ranges.
 #[derive(Default)]
 pub(crate) struct Followers {
-    /// Whether all members answer confirmation rounds.
+    /// Whether all members support confirmation rounds.
     has_rounds: bool,
-    /// The confirmations for the next rounds.
+    /// The confirmation requests that will be sent in the next rounds.
     unsent: Vec<Exchange>,
-    /// The confirmations of each round that waits for its answer.
+    /// The term confirmations of each round that has been sent but not yet answered.
     rounds: Slab<Vec<Exchange>>,
     /// Responses from followers or the disk that their local vnodes have not seen yet.
     answers: Answers,
@@ -62,7 +65,8 @@ impl Followers {
         self.transmit((links, locate), exchange, exchange.term, words);
     }
 
-    /// Has a follower confirm a term: in the next round, or else with the `request` itself.
+    /// Asks a follower to confirm a term. If all members support confirmation rounds, the
+    /// confirmation is queued for the next round. Otherwise `request` is sent directly.
     pub(crate) fn confirm(
         &mut self,
         network: (&mut OutboundLinks, impl Locate),
@@ -75,7 +79,7 @@ impl Followers {
         }
     }
 
-    /// Sends the confirmations that have gathered.
+    /// Sends the queued term confirmations, as one confirmation round for each member and service.
     pub(crate) fn start_rounds(&mut self, (links, locate): (&mut OutboundLinks, impl Locate)) {
         let mut unsent = std::mem::take(&mut self.unsent);
         let target = |exchange: &Exchange| (exchange.member, exchange.service);
@@ -96,7 +100,8 @@ impl Followers {
         self.unsent = unsent;
     }
 
-    /// Puts a request on the link to the member of `address`. It fails at once if there is none.
+    /// Queues a request on the link to the member that `address` names. The request fails at once
+    /// if that member cannot be located.
     fn transmit(
         &mut self,
         (links, locate): (&mut OutboundLinks, impl Locate),

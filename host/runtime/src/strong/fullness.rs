@@ -19,7 +19,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// have space.
 const ENOUGH: usize = 2;
 
-/// Keeps the strong services' list of full members up to date, for as long as the node runs.
+/// Keeps the list of members with a full store up to date, for as long as the node runs. Strong
+/// services use the list to choose primaries.
 pub(super) async fn watch(runtime: &Runtime) {
     let mut views = runtime.router.views();
     let has_groups = |view: &std::sync::Arc<View>| !view.map().groups().is_empty();

@@ -23,7 +23,8 @@ impl Leaderless {
         self.commands.is_empty()
     }
 
-    /// Whether commands of the request's range wait. The request must not overtake them.
+    /// Whether earlier commands for the request's range are waiting. If so, the request must not
+    /// overtake them.
     pub(crate) fn has_range_of(&self, request: &Request) -> bool {
         self.commands
             .contains_key(&(request.service, request.range))

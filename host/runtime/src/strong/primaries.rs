@@ -16,7 +16,8 @@ pub(crate) struct Primaries {
 }
 
 impl Primaries {
-    /// The primaries in `view` of the services with these names, in the order of their indexes.
+    /// Builds the table of primaries from `view`. `services` lists the service names in index
+    /// order.
     pub(crate) fn new<'a>(view: &View, services: impl Iterator<Item = &'a str>) -> Primaries {
         let members = view.map().members().iter().zip(0..);
         let up = members.filter(|((name, _), _)| view.is_up(name));

@@ -27,11 +27,11 @@ const ERROR_CHARS_MAX: usize = 512;
 
 /// Why an attempt has not succeeded.
 enum Failed {
-    /// The task, its command or its endpoint is at fault.
+    /// The task itself, its command or its HTTP endpoint caused the failure.
     Rejected(String),
     /// The endpoint failed, and requested this many milliseconds of delay before the next attempt.
     Postponed(String, u64),
-    /// The cluster is at fault, so the attempt does not count.
+    /// The attempt failed because of a cluster problem, so it does not count against the task.
     Deferred(Failure),
 }
 
@@ -41,8 +41,8 @@ impl From<Failure> for Failed {
     }
 }
 
-/// Tries a task. `identity` is that of a message, if the feature level allows sending it.
-/// `is_repeat` means that an earlier attempt may have been made.
+/// Makes one attempt to run a task. `identity` is set for a message, if the feature level allows
+/// sending identities. `is_repeat` means that an earlier attempt may have been made.
 pub(super) async fn run(
     runtime: &Runtime,
     service: &Service,

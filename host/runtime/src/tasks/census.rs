@@ -58,9 +58,9 @@ pub(super) async fn of_range(
 /// Pending tasks that will become dead letters, because their command cannot run.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Stranded {
-    /// The number of such tasks.
+    /// The number of tasks that cannot run.
     pub count: u64,
-    /// The command that they call, as `service.COMMAND`.
+    /// The command that the tasks call, as `service.COMMAND`.
     pub command: String,
     /// Why the command cannot run.
     pub why: &'static str,

@@ -85,7 +85,8 @@ impl PeerClocks {
     }
 
     /// Reports a problem if no majority of the clocks confirms this node's time. Every node starts
-    /// in that state, so it counts only once a clock differs or the node has stopped waiting.
+    /// with an unconfirmed time. The problem is therefore reported only once a clock differs, or
+    /// the wait for confirmation has timed out.
     pub(super) fn unverified(&self, clock: &Clock, view: &View) -> Option<Problem> {
         let is_lasting = || clock.is_trusted() || self.problems(view).next().is_some();
         (!clock.is_verified() && is_lasting()).then(|| {
@@ -139,7 +140,7 @@ pub(crate) async fn keep_time(health: Arc<HealthReport>) {
             problem,
         ) {
             (false, Some(Problem { text, hint, .. })) => tracing::warn!("{text}; {hint}"),
-            (true, None) => tracing::info!("the system clock is in use again"),
+            (true, None) => tracing::info!("this node is using its system clock again"),
             _ => {}
         }
         tokio::select! {

@@ -53,7 +53,7 @@ pub(super) async fn backup_catalog(State(node): Node) -> Result<Json<Catalog>, P
     let adopted = node.rollouts().adopt().await;
     if !adopted.map_err(|error| refused(error.into()))? {
         return Err(unavailable(
-            "the cluster does not have this node's services yet",
+            "this node's services are not in the cluster map yet",
         ));
     }
     let view = node.runtime().view();
@@ -201,7 +201,7 @@ pub(super) async fn backup_component(
         (status = 200, description = "A page in the backup format", body = Binary,
             content_type = "application/octet-stream"),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "The service must be read again from its start"),
+        (status = 409, description = "The read must restart from the beginning of the service's rows"),
         (status = 503, description = "A range is unavailable"),
     ),
 )]

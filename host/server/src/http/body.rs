@@ -70,7 +70,7 @@ async fn read(headers: &HeaderMap, body: Body, bytes_max: usize) -> Result<Vec<u
         && let Some(part) = parts.next().await
     {
         let part = part.map_err(|error| {
-            let detail = format!("the body cannot be read: {error}");
+            let detail = format!("cannot read the request body: {error}");
             Problem::new(StatusCode::BAD_REQUEST, detail)
         })?;
         received += part.len();

@@ -241,7 +241,7 @@ async fn mark_down(node: &Shared, about: NodeName) -> Result<ChangeOutcome, Prob
     delete,
     path = "/v1/changes",
     tag = "cluster",
-    responses((status = 200, description = "Nothing is staged any more", body = Cleared)),
+    responses((status = 200, description = "The staged changes were discarded", body = Cleared)),
 )]
 pub(super) async fn clear_changes(State(node): Node) -> Result<Json<Cleared>, Problem> {
     let staged = node.runtime().view().map().staged();

@@ -90,7 +90,8 @@ pub(super) async fn run_command(
 /// A request's connection, and the executors that it may move to.
 type Threads<'a> = (&'a Placement, &'a Executors);
 
-/// Answers a command that has passed `access::check`. Without `threads`, it stays on its runtime.
+/// Runs a command that has passed `access::check`. If `threads` is `None`, the connection is not
+/// moved between the control runtime and an executor.
 pub(super) async fn run(
     node: &Arc<Shared>,
     (service, command): (&str, &str),
@@ -134,7 +135,8 @@ pub(super) async fn run(
     };
     if call.stream {
         if call.trace || token.is_some() || options(&call) != RequestOptions::default() {
-            let detail = "a stream accepts no quorum, time limit, trace or Idempotency-Key";
+            let detail =
+                "a streamed command cannot have a quorum, time limit, trace or Idempotency-Key";
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
                 .hint("with \"stream\" send \"args\" alone"));
         }
@@ -156,11 +158,11 @@ pub(super) async fn run(
     respond(reply, replicas)
 }
 
-/// Whether a command should run from an executor. It should not in these cases:
+/// Whether an HTTP command should be served on an executor. It should not be in these cases:
 ///
-/// - A coverage command gathers results of any size.
-/// - `timeout_ms` must expire on time, also while a guest holds the executor.
-/// - A draining node refuses the command, and its executors are about to end.
+/// - It is a coverage command, whose results can have any size.
+/// - It has a `timeout_ms`, which must expire on time even while a guest blocks the executor.
+/// - The node is draining, so it refuses the command and its executors are about to stop.
 fn suits_executor(node: &Shared, target: GuestCommand, call: &CommandRequest) -> bool {
     let runtime = node.runtime();
     call.timeout_ms.is_none()
@@ -213,7 +215,7 @@ fn revoked() -> Problem {
         "the login was revoked; the command may have run",
     )
     .code("NOAUTH")
-    .hint("check its effect before sending it again with valid credentials")
+    .hint("check whether the command took effect before sending it again with valid credentials")
 }
 
 fn options(request: &CommandRequest) -> RequestOptions {

@@ -16,7 +16,7 @@ use super::{Node, rollouts, services};
     tag = "rollouts",
     params(("service" = String, Path, description = "The name of the service")),
     responses(
-        (status = 200, description = "Counts and an example for each command", body = Differences),
+        (status = 200, description = "The difference counts and an example difference for each command", body = Differences),
         (status = 404, description = "The service does not exist or has had no rollout"),
     ),
 )]

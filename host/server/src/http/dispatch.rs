@@ -54,8 +54,8 @@ impl Handler for Api {
     }
 }
 
-/// The service and the command that a request names, if it is a command whose body is known to be
-/// small. Names with percent escapes are left to the router, which decodes them.
+/// Returns the service and command names of an HTTP command request whose body is known to be
+/// small. Returns `None` for names with percent escapes, which are left to the router to decode.
 fn small_command<'a>(
     method: &Method,
     path: &'a str,
@@ -76,7 +76,7 @@ mod tests {
     const GET: &str = "/v1/services/kv/commands/get";
 
     #[test]
-    fn direct_path_takes_the_paths_of_the_command_route_only() {
+    fn direct_dispatch_matches_only_the_paths_of_the_command_route() {
         let names = |path| small_command(&Method::POST, path, Some(0));
         let path = command::ROUTE.replace("{service}", "a");
         let path = path.replace("{command}", "b");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn direct_path_takes_only_bodies_that_are_known_to_be_small() {
+    fn direct_http_path_accepts_only_bodies_that_are_known_to_be_small() {
         let takes = |length| small_command(&Method::POST, GET, length).is_some();
         let limit = command::SMALL_BYTES_MAX as u64;
         assert!(takes(Some(limit)));

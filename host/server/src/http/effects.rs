@@ -16,7 +16,7 @@ use crate::shared::Shared;
     get,
     path = "/v1/effects",
     tag = "services",
-    responses((status = 200, description = "The counts of each service", body = AllEffects)),
+    responses((status = 200, description = "The number of pending timers, messages and HTTP requests of each service", body = AllEffects)),
 )]
 pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
     let (runtime, view) = (node.runtime(), node.runtime().view());
@@ -43,7 +43,7 @@ pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
     tag = "services",
     params(("service" = String, Path, description = "Name of the service")),
     responses(
-        (status = 200, description = "No live node starts another attempt", body = Effects),
+        (status = 200, description = "The effects are paused; no live node starts another attempt", body = Effects),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "Some member has not been upgraded"),
     ),
@@ -62,7 +62,7 @@ pub(super) async fn pause_effects(
     tag = "services",
     params(("service" = String, Path, description = "Name of the service")),
     responses(
-        (status = 200, description = "Effects that are due run now", body = Effects),
+        (status = 200, description = "The effects are resumed, and those that are due start to run", body = Effects),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "Some member has not been upgraded"),
     ),

@@ -35,8 +35,8 @@ pub(super) fn event_stream(frames: mpsc::Receiver<String>) -> Response {
 
 /// Follow events
 ///
-/// The stream begins with the events that the node still remembers. The `data` of each is an
-/// `Event` in JSON.
+/// The stream begins with the recent events that the node still has in memory. The `data` field of
+/// each event is an `Event` in JSON.
 #[utoipa::path(
     get,
     path = "/v1/events",

@@ -55,13 +55,13 @@ fn check<B>(
 ) -> Result<(), &'static str> {
     let headers = request.headers();
     let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
-    // HTTP/1.0 has no Host header, and no browser uses HTTP/1.0.
+    // Allow a request without a Host header. Only HTTP/1.0 omits it, and no browser uses HTTP/1.0.
     let Some(host) = text(header::HOST) else {
         return Ok(());
     };
     if !UNDER_ANY_HOST.contains(&request.uri().path()) {
         let Ok(authority) = host.parse::<Authority>() else {
-            return Err("the Host header cannot be read");
+            return Err("the Host header is malformed");
         };
         let name = authority.host().trim_matches(['[', ']']);
         let is_known = name.parse::<IpAddr>().is_ok()

@@ -71,7 +71,7 @@ impl Server {
         serve::serve(listener, handler, limits, transport, stop).await;
     }
 
-    /// Switches to the full API.
+    /// Switches the HTTP server from the startup responses to the full API.
     pub(crate) fn open(&self, node: Arc<Shared>) {
         self.api.get_or_init(|| Api::new(node));
     }

@@ -64,7 +64,7 @@ fn limit(requested: Option<u32>) -> u32 {
     path = "/v1/hot-keys",
     tag = "monitoring",
     params(LimitQuery),
-    responses((status = 200, description = "The keys with their rates", body = HotKeys)),
+    responses((status = 200, description = "The most used keys, with their rates", body = HotKeys)),
 )]
 pub(super) async fn hot_keys(State(node): Node, Query(query): Query<LimitQuery>) -> Json<HotKeys> {
     Json(observe::hot_keys::of_cluster(node.runtime(), limit(query.limit)).await)

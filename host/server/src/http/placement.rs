@@ -49,8 +49,9 @@ impl Executors {
         }
     }
 
-    /// Picks the executor for a connection: the one that a new RESP client would get, or the next
-    /// one that has fewer full groups of connections.
+    /// Picks the executor for an HTTP connection. Connections are assigned in groups of
+    /// `GROUP_SIZE`, and the executor with the fewest full groups is chosen. Ties go to the first
+    /// such executor, starting from the one that a new RESP client would get.
     fn choose(&self) -> Option<Arc<Executor>> {
         let preferred = first_with_time(&self.inboxes)?;
         let in_turn = self.all.iter().cycle();
@@ -61,9 +62,11 @@ impl Executors {
     }
 }
 
-/// Where one connection is served. It starts on the runtime that accepted it.
+/// Tracks which runtime serves one connection. The connection starts on the runtime that accepted
+/// it.
 ///
-/// Only a request of this connection may await a move, and only in the connection's own task.
+/// A move to another runtime may be awaited only by one of this connection's requests, in the
+/// connection's own task.
 #[derive(Default)]
 pub(super) struct Placement(Mutex<State>);
 
@@ -77,14 +80,15 @@ struct State {
 }
 
 impl Placement {
-    /// Continues on the control runtime.
+    /// Moves the connection to the control runtime, unless it is already there.
     pub(super) async fn on_control(&self) {
         if self.executor().is_some() {
             self.move_to(None).await;
         }
     }
 
-    /// Continues on an executor, and returns its index.
+    /// Moves the connection to an executor, unless it already runs on one. Returns the executor's
+    /// index.
     pub(super) async fn on_executor(&self, executors: &Executors) -> Option<usize> {
         if let Some(index) = self.executor() {
             return Some(index);
@@ -123,8 +127,8 @@ impl Placement {
         .await;
     }
 
-    /// Runs a connection to its end. While the connection is on an executor, the calling task
-    /// waits for its return.
+    /// Serves a connection until it closes. The connection may move between the calling task and an
+    /// executor; while it is on an executor, the calling task waits.
     pub(super) async fn run(self: Arc<Self>, serving: Serving) {
         let mut unfinished = Some(serving);
         while let Some(serving) = unfinished {
@@ -135,7 +139,8 @@ impl Placement {
         }
     }
 
-    /// Like `run_here`, on an executor. An executor that ends closes its connections.
+    /// Like `run_here`, but runs the connection on an executor. If the executor stops, the
+    /// connection is closed.
     async fn run_on(self: Arc<Self>, inbox: &Inbox, serving: Serving) -> Option<Serving> {
         let (give_back, returned) = oneshot::channel();
         let task = async move { drop(give_back.send(self.run_here(serving).await)) };

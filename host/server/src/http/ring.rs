@@ -99,7 +99,7 @@ pub(super) async fn preflist(
     let service = service.ok_or_else(|| services::not_found(&node, name))?;
     let n = query.n.unwrap_or(service.n());
     if n == 0 {
-        let detail = "n=0: a key has at least one replica";
+        let detail = "n=0: the number of replicas must be at least 1";
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail)
             .hint("omit n to use the service's setting"));
     }

@@ -298,7 +298,7 @@ pub(super) async fn control_rollout(
             why: "requested by an operator".into(),
         },
         RolloutAction::Other(other) => {
-            let detail = format!("there is no action {other:?}");
+            let detail = format!("there is no rollout action {other:?}");
             return Err(Problem::new(StatusCode::NOT_FOUND, detail)
                 .hint("the actions are advance, pause, finalize and rollback"));
         }

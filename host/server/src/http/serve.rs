@@ -36,7 +36,7 @@ pub(super) async fn serve(
 ) {
     let (open, transport) = (GracefulShutdown::new(), Arc::new(transport));
     tokio::select! {
-        // Dropping the sender also stops the server.
+        // Dropping the sender of `end` stops the server, just as sending on it does.
         _ = end => {}
         never = accept(&listener, &handler, limits, &transport, &open) => match never {},
     }

@@ -97,8 +97,10 @@ pub(super) async fn start_shadow(
         .begin_shadow(&service, running, tried, partitions, within);
     begun.map_err(|other| {
         let detail = format!("version {} is already running as a shadow", other.version());
-        Problem::new(StatusCode::CONFLICT, detail)
-            .hint("`host guest shadow --stop` or DELETE on this route stops the shadow")
+        Problem::new(StatusCode::CONFLICT, detail).hint(
+            "stop the running shadow with `host guest shadow --stop`, or with DELETE on \
+                   this route",
+        )
     })?;
     Ok((StatusCode::ACCEPTED, Json(current_report(&node, &service)?)))
 }
@@ -165,7 +167,7 @@ fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> 
 fn chosen(view: &View, query: &ShadowQuery) -> Result<BTreeSet<PartitionId>, Problem> {
     let unfit = |detail: String| {
         Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
-            .hint("`host ring` shows which node owns which partition; ask that node")
+            .hint("send the request to the partition's owner; `host ring` lists the owners")
     };
     let owned: Vec<PartitionId> = view.ring().partitions_of(view.me()).collect();
     let count = match (&query.partitions, query.share) {
@@ -279,7 +281,9 @@ fn not_compared(asked: &ShadowRun, service: &Service) -> Vec<SkippedCommand> {
     let mut left_out = Vec::new();
     for (number, known) in (0..).zip(service.commands()) {
         let why = match (running.command(number), tried.command(number)) {
-            (Some(own), Some(_)) if own.covers() => "the command covers the whole ring",
+            (Some(own), Some(_)) if own.covers() => {
+                "the command is a coverage command, which runs on the whole ring"
+            }
             (Some(own), Some(others)) if own.behaves_like(others) => continue,
             (Some(_), Some(_)) => "the two versions declare the command differently",
             (Some(_), None) => "the new version does not have the command",

@@ -14,7 +14,7 @@ use super::problem::Problem;
 use crate::shared::Shared;
 use crate::stats::{EVERY, RecentCommands, Record, trimmed};
 
-/// Get the node's last 15 minutes, second by second
+/// Get the node's per-second statistics for the last 15 minutes
 #[utoipa::path(
     get,
     path = "/v1/stats",

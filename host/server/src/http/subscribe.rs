@@ -34,7 +34,7 @@ use super::problem::Problem;
             body = String,
             content_type = "text/event-stream",
         ),
-        (status = 400, description = "No channel or pattern is given, or too many"),
+        (status = 400, description = "The request names no channel or pattern, or too many of them"),
     ),
 )]
 pub(super) async fn subscribe(
@@ -63,7 +63,9 @@ pub(super) async fn subscribe(
         subscription.add(&topic).map_err(bad)?;
     }
     if subscription.count() == 0 {
-        return Err(bad("there is nothing to subscribe to".into()));
+        return Err(bad(
+            "the request names no channel or pattern to subscribe to".into(),
+        ));
     }
     let (events, stream) = mpsc::channel(1);
     tokio::spawn(forward(Arc::clone(node.runtime()), subscription, events));

@@ -34,7 +34,7 @@ pub(super) struct OverTls;
 
 /// Answers the requests of a listener.
 pub(super) trait Handler: Send + Sync + 'static {
-    /// Answers one request of the connection that has this `placement`.
+    /// Answers one request. `placement` belongs to the request's connection.
     fn handle(
         &self,
         request: Request<Incoming>,
@@ -112,7 +112,8 @@ impl<H: Handler> Connection<H> {
         } else if self.transport.requires_tls(request.uri().path()) {
             return Ok(self.transport.refuse_plaintext());
         }
-        // A connection beyond the limit may be closed in the middle of a request.
+        // Refuse requests with side effects on a connection beyond the connection limit, because it
+        // may be closed in the middle of a request.
         if !self.within_limit && !request.method().is_safe() {
             return Ok(too_many_connections());
         }

@@ -54,7 +54,7 @@ pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
 
 /// Add a user
 ///
-/// The first user must be an admin, and turns access control on.
+/// The first user must be an admin. Adding the first user turns access control on.
 #[utoipa::path(
     post,
     path = "/v1/users",
@@ -290,7 +290,10 @@ impl From<UserError> for Problem {
         let (status, hint) = match error {
             UserError::Invalid(why) => return invalid(why),
             UserError::Unknown(_) => (StatusCode::NOT_FOUND, "`host user list` shows the users"),
-            UserError::Exists(_) => (StatusCode::CONFLICT, "`host user set` changes a user"),
+            UserError::Exists(_) => (
+                StatusCode::CONFLICT,
+                "use `host user set` to change an existing user",
+            ),
             UserError::NoAdmin => (StatusCode::CONFLICT, "add a user with --role admin first"),
             UserError::Last(_) => (
                 StatusCode::CONFLICT,

@@ -15,7 +15,7 @@ use super::Node;
 pub(super) fn banner(node: &Node) -> String {
     let shared = node.shared();
     let mut out = String::new();
-    // Writing to a string cannot fail.
+    // Ignore the result, because writing to a string cannot fail.
     let _ = write(&mut out, node, shared);
     out
 }
@@ -122,7 +122,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         own,
         node.started_in().as_millis(),
         if down > 0 {
-            "   note: some vnodes do not start; `host status` says why"
+            "   note: some vnodes failed to start; `host status` says why"
         } else {
             ""
         }

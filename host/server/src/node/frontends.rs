@@ -70,7 +70,8 @@ impl Frontends {
         })
     }
 
-    /// Starts answering `LOADING`, with the reason last sent on the returned channel.
+    /// Starts answering requests with `LOADING`. The error gives the reason that was last sent on
+    /// the returned channel.
     pub(super) fn answer_loading(&self) -> watch::Sender<String> {
         self.stage.send_replace(Stage::Loading);
         self.reason.clone()

@@ -35,7 +35,7 @@ pub(super) async fn accept(
             Err(error) => {
                 // The process has most likely run out of file descriptors. Retry, because
                 // descriptors are freed when clients disconnect.
-                tracing::warn!(%error, "a client could not be accepted");
+                tracing::warn!(%error, "cannot accept a client connection");
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             }
@@ -99,7 +99,8 @@ async fn sniff(mut socket: TcpStream) -> io::Result<(TcpStream, bool)> {
 async fn require_tls(mut socket: TcpStream) -> io::Result<()> {
     socket.write_all(TLS_REQUIRED).await?;
     socket.shutdown().await?;
-    // Closing with unread input would reset the connection and lose the reply.
+    // Discard the remaining input. Closing with unread input would reset the connection and lose
+    // the reply.
     let mut rest = socket.take(DISCARDED_BYTES_MAX);
     tokio::io::copy(&mut rest, &mut tokio::io::sink()).await?;
     Ok(())

@@ -17,7 +17,7 @@ use super::Shared;
 /// How long a starting node waits for the cluster's services to be installed. After that, it serves
 /// clients even if some services are missing.
 const INSTALL_WITHIN: Duration = Duration::from_secs(60);
-/// How often the installation is checked for completion.
+/// The poll interval while waiting for the services to be installed.
 const INSTALL_POLL: Duration = Duration::from_millis(10);
 
 /// The service settings that the node's command-line flags specify for a `--vnode` guest.
@@ -52,8 +52,8 @@ pub(super) fn at_start(
         let entry = map.services().get(name);
         if entry.is_some_and(|entry| !entry.is_hosted()) {
             tracing::info!(
-                "{name} was purged from the cluster, and --vnode does not bring it back; \
-                 `host service deploy` does"
+                "{name} was purged from the cluster, so --vnode does not deploy it again; use \
+                 `host service deploy` to do that"
             );
             return;
         }

@@ -74,7 +74,7 @@ pub(super) fn start(node: &Shared, sight: watch::Receiver<Sight>) {
 /// normally been added when this function returns.
 pub(super) async fn start_adoption(node: &Shared) {
     if node.cluster.is_standalone() {
-        // On failure, the task spawned below retries.
+        // Ignore a failure, because the task spawned below retries.
         drop(tokio::time::timeout(ADOPT_WITHIN, node.rollouts().adopt()).await);
     }
     let supervisor = &node.health().supervisor;

@@ -30,7 +30,7 @@ impl LogLevel {
     pub(crate) fn set(&self, filter: &str) -> Result<(), String> {
         let filter = vnode_config::parse_log_filter(filter)?;
         let mut current = self.current.lock();
-        // Log before the change, which may turn logging off.
+        // Log before changing the filter, because the new filter may turn logging off.
         tracing::warn!(from = *current, to = filter, "changing the log level");
         (self.apply)(&filter)?;
         *current = filter;

@@ -79,7 +79,8 @@ fn merge(
 ) -> Logs {
     let mut lines = Vec::new();
     for (node, page) in pages {
-        // A node's lines stay in order even if its clock has stepped back.
+        // Sort by each node's highest timestamp so far, so that its lines stay in order even if its
+        // clock has stepped back.
         let mut latest_ms = 0;
         for line in &page.lines {
             latest_ms = line.time_ms.max(latest_ms);

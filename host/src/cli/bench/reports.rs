@@ -30,7 +30,7 @@ impl Folder {
         if path.join(REPORT).exists() {
             let failure = Failure::refused("the folder already has a report").place(path.display());
             return Err(failure
-                .next("name another folder with --out, or remove this one")
+                .next("choose another folder with --out, or remove the existing folder")
                 .into());
         }
         let made = !path.exists();
@@ -201,9 +201,7 @@ fn text(file: &Path) -> anyhow::Result<String> {
 fn not_a_report(file: &Path, why: &str, wanted: &str) -> Failure {
     Failure::new(format!("this is not a benchmark report: {why}"))
         .place(file.display())
-        .next(format!(
-            "give {wanted} that was written by `host bench run`"
-        ))
+        .next(format!("specify {wanted}, as written by `host bench run`"))
 }
 
 #[cfg(test)]

@@ -42,14 +42,17 @@ impl SourceUrl {
         let scheme = self.0.split_once("://").map(|(scheme, _)| scheme);
         if scheme.is_none() && !self.0.contains([':', '@']) {
             let failure = Failure::usage(format!("{:?} is not a regular file", self.0));
-            return Err(
-                failure.next("give a redis:// URL or a regular file; a pipe cannot be read twice")
-            );
+            return Err(failure.next(
+                "specify a redis:// URL or a regular file; the import reads the file \
+                              twice, so a pipe does not work",
+            ));
         }
         if matches!(scheme, Some("rediss" | "valkeys")) {
-            return Err(Failure::usage("a source with TLS is not supported").next(
-                "import from a local port that forwards to the source, such as with stunnel",
-            ));
+            return Err(
+                Failure::usage("importing from a Redis server over TLS is not supported").next(
+                    "import from a local port that forwards to the source, such as with stunnel",
+                ),
+            );
         }
         // Reject a URL with an unescaped `?` or `#`. If the character is in the password, the URL
         // parser would mistake the start of the password for the port.
@@ -286,7 +289,7 @@ impl Source {
         self.exchange(commands).map_err(|error| {
             let failure = match error.kind() {
                 ErrorKind::Parse => Failure::new("the source does not speak RESP")
-                    .next("give the port that Redis clients use, without TLS"),
+                    .next("specify the source's Redis client port; it must not use TLS"),
                 _ => Failure::new(format!("the source server does not respond: {error}"))
                     .next(RUN_AGAIN),
             };

@@ -172,7 +172,8 @@ impl Target {
             .filter(|limits| limits.words >= least)
             .ok_or_else(|| {
                 Failure::new(format!(
-                    "the node does not accept commands of {least} arguments"
+                    "the node does not accept commands with {least} arguments, which the import \
+                     needs"
                 ))
                 .next("raise its limits.args_max")
             })

@@ -36,7 +36,8 @@ fn cluster_wait_blocks_until_all_eligible_members_are_raft_voters() {
     // With seven members and five voters the wait ends, because a cluster has at most five voters.
     let (_, output, _) = FakeNode::with(&[view(5, 7, true), moves(&[])]).run("host cluster wait");
     assert_eq!(output, "settled\n");
-    // An unreachable member blocks the wait, because stopping another node would be unsafe.
+    // The wait continues while a member is unreachable, because it would be unsafe to stop another
+    // node.
     let views = [view(2, 3, false), moves(&[]), view(3, 3, true), moves(&[])];
     let (_, output, _) = FakeNode::with(&views).run("host cluster wait");
     assert_eq!(output, "n2 is not up\nsettled\n");

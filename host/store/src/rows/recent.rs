@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The number of recent lookups whose positions are cached.
 const RECENT_ROWS: usize = 64;
 
-/// Positions by *name*, a uniformly distributed number. A lookup uses a checksum of hash and key,
-/// so that the rows of a tag do not evict each other. A prefetch has only the hash to use.
+/// A cache of row positions, keyed by a uniformly distributed number (the *name*). A lookup uses a
+/// checksum of the row's hash and key as the name, so that the rows of one tag do not evict each
+/// other. A prefetch uses the hash alone, because it does not have the key.
 #[derive(Debug)]
 pub(super) struct Recent([AtomicU64; RECENT_ROWS]);
 

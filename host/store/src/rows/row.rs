@@ -41,7 +41,8 @@ impl Row {
         &self.bytes
     }
 
-    /// The key and object. The fallback values are unreachable for rows built by `new`.
+    /// Returns the key and the object. The defaults for malformed bytes are never used for a row
+    /// that `new` built.
     pub(super) fn parts(&self) -> (&[u8], Option<&[u8]>) {
         let Some((head, rest)) = self.bytes.split_first_chunk() else {
             return (&[], None);
@@ -67,7 +68,8 @@ impl Row {
     }
 
     /// Like [`order`](Self::order), but reads the key only if the sketches are equal. The result is
-    /// `Equal` exactly if the rows are equal, but may otherwise be reversed; see [`sketch`].
+    /// `Equal` exactly if the rows are equal. For different rows, it may be the reverse of their
+    /// true order; see [`sketch`].
     #[inline]
     pub(super) fn likely_order(&self, row: RowKey<'_>, sketch: u64) -> cmp::Ordering {
         (self.hash, self.sketch)
@@ -96,10 +98,11 @@ impl Row {
     }
 }
 
-/// The eight bytes after a key's tag, or its first eight if it has no tag, as a number.
+/// Returns the key's *sketch*: the eight bytes after its tag, or its first eight bytes if it has no
+/// tag, as a number.
 ///
-/// Keys with one hash usually agree up to the end of their tag. Their sketches then sort as they
-/// do, so a search among them need not follow a pointer to each key.
+/// Keys with the same hash are usually identical up to the end of their tag. Their sketches then
+/// sort in key order, so a search can compare sketches instead of following a pointer to each key.
 pub(super) fn sketch(key: &[u8]) -> u64 {
     let tag_end = key
         .iter()
@@ -135,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn keys_that_start_with_one_tag_have_sketches_in_key_order(
+        fn row_sketches_of_keys_with_the_same_tag_compare_in_key_order(
             ends in prop::array::uniform2(prop::collection::vec(0_u8..3, 0..12)),
         ) {
             let [one, other] = ends.map(|end| [b"{tag}", &end[..]].concat());

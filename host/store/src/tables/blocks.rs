@@ -16,7 +16,7 @@ use lsm_tree::{
 pub(crate) enum Io {
     /// Waits for the disk.
     Blocking,
-    /// Fails with [`io::ErrorKind::WouldBlock`].
+    /// The read fails with [`io::ErrorKind::WouldBlock`] instead of waiting for the disk.
     NonBlocking,
 }
 

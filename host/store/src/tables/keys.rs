@@ -21,7 +21,7 @@ pub(crate) struct Totals {
     pub(crate) live: u64,
     /// Bytes of keys and objects.
     pub(crate) bytes: u64,
-    /// `bytes` is an estimate and may be too low.
+    /// Whether `bytes` is only an estimate, which may be too low.
     pub(crate) guessed: bool,
     /// The last journal commit that the totals include.
     pub(crate) commit: u64,

@@ -248,7 +248,7 @@ impl TableScan {
     }
 }
 
-/// Iterates over the items of a list, or yields its error once.
+/// Iterates over the items of `list`. If `list` is an error, yields only that error.
 fn each<T>(list: Result<Vec<T>>) -> impl DoubleEndedIterator<Item = Result<T>> {
     let (items, error) = match list {
         Ok(items) => (items, None),

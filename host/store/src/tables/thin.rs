@@ -26,7 +26,8 @@ const DIRECTORY: &str = "thinning";
 const SAMPLES: u64 = 32;
 /// A table is rewritten if at least one in this many of its bytes is garbage.
 const GARBAGE_ONE_IN: u64 = 16;
-/// The size of a copy is checked each time this many bytes of rows were written.
+/// While a table is rewritten, the new file's size is checked against the available space each time
+/// this many bytes of rows have been written.
 const CHECK_BYTES: usize = 128 << 10;
 
 /// The progress of one sweep that examines every table for garbage. A sweep may take several calls

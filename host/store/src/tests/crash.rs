@@ -109,7 +109,8 @@ struct Reports {
 impl Reports {
     /// Parses a line of a child's output. Returns whether it was a report.
     fn line(&mut self, line: &str) -> bool {
-        // The test harness prefixes the first line with its own output.
+        // Search within the line, because the test harness prefixes the first line with its own
+        // output.
         let Some((_, report)) = line.split_once("durable ") else {
             return false;
         };

@@ -217,7 +217,7 @@ fn torn_journal_tail_loses_only_whole_write_batches_at_the_end() {
     for cut in (SEGMENT_HEAD..end).step_by(41).chain([end]) {
         let _ = fs::remove_dir_all(&bad);
         copy_all(&good, &bad);
-        // Half the time the tail is missing, half the time it is zeros.
+        // For odd offsets the tail is missing. For even offsets it is replaced with zeros.
         let mut torn = bytes[..cut].to_vec();
         if cut % 2 == 0 {
             torn.resize(cut + 500, 0);

@@ -164,7 +164,7 @@ fn store_refuses_writes_until_a_journal_write_failure_is_fixed() {
     );
     let mut store = engine.open("kv", 0).unwrap();
     put(&mut *store, 1, b"k", b"v");
-    // A directory with the next segment's name makes its creation fail.
+    // Create a directory with the next segment's name, so that the segment cannot be created.
     let segment = directory.path().join("journal/0000000000000002.log");
     fs::create_dir(&segment).unwrap();
     let mut batch = Batch::new();
@@ -211,8 +211,8 @@ fn missing_catalog_journal_or_tables_are_reported_as_corrupt() {
         } else {
             fs::remove_file(&path).unwrap();
         }
-        // Opens twice, to check that the first refused start creates no files that would let the
-        // second start succeed.
+        // Open the store twice, to check that the first failed attempt creates no files that would
+        // let the second succeed.
         for _ in 0..2 {
             let refused = Engine::disk(directory.path(), tiny(Durability::Never));
             assert!(

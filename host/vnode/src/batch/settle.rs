@@ -18,19 +18,20 @@ use crate::failure::Failure;
 use crate::request::Request;
 use crate::runner::GuestRunner;
 
-/// What has become of a vnode's commands in a call.
+/// The outcome of one vnode's commands in a batch call.
 pub(crate) enum Settled {
-    /// They are answered, or back in the mailbox.
+    /// Every command has been answered or put back in the mailbox.
     All,
     /// The guest has deferred the command that is now at the head of the mailbox.
     Deferred,
-    /// None was applied, and each must run again alone.
+    /// The guest call failed. None of these commands was applied, and each must run again in its
+    /// own call.
     Failed(Vec<Box<Request>>, GuestError),
 }
 
 impl Call {
-    /// Applies the answers to the next vnode's commands: stages all their effects, commits once, and
-    /// then replies.
+    /// Applies the guest's answers for the next vnode in this call: stages the effects of all its
+    /// commands, commits once, and then replies.
     pub(crate) fn settle(
         &mut self,
         runner: &mut GuestRunner,
@@ -53,7 +54,7 @@ impl Call {
             }
         };
         let committed = runner.commit();
-        // The instance may have cached writes that were not applied.
+        // The guest instance is stale if it may have cached writes that were not applied.
         let mut is_stale = committed.is_err() || answered < answers.len();
         self.requests
             .drain(answered..)
@@ -137,7 +138,8 @@ impl Call {
                 let is_unstored = matches!(failure, Failure::Store { .. }) && request.replicates();
                 self.refused.push_back((nth, failure));
                 if is_unstored && part.replaces {
-                    // Another replica runs this write, so a later write to its key must wait.
+                    // Stop here. The local store refused this write, so another replica runs it,
+                    // and a later write to the same key must wait for it.
                     return Ok(nth + 1);
                 }
             }

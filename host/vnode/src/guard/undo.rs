@@ -202,8 +202,8 @@ pub(crate) fn commit<T>(
     done
 }
 
-/// Stages the earlier values of these keys, skipping each group in which a row has been written
-/// again.
+/// Stages the earlier values of these keys. Skips a group of keys if any of its rows has been
+/// written again since.
 pub(crate) fn stage_restore(
     replica: &mut Replica,
     (placement, is_strong): (&Placement, bool),

@@ -88,7 +88,7 @@ wire_numbers! {
 }
 
 impl<'a> Op<'a> {
-    /// The typed view of a request. It copies and allocates nothing.
+    /// Decodes a request into an `Op`, without copying or allocating.
     #[inline]
     pub(crate) fn of(request: &'a Request) -> Op<'a> {
         let words = &request.words;
@@ -187,7 +187,8 @@ impl Origin {
 pub(crate) struct EncodedOrigin<'a>(&'a [u8]);
 
 impl EncodedOrigin<'_> {
-    /// For a message, also returns the [`Cause`] that is recorded with the command's effects.
+    /// Decodes the origin. If the origin is a message, also returns the [`Cause`] that is recorded
+    /// with the command's effects.
     pub(crate) fn decode(self) -> Option<(Origin, Option<Cause>)> {
         match decode(self.0) {
             Some(origin @ Origin::Message(Some(Ticket { stream, nonce, .. }))) => {
@@ -280,7 +281,7 @@ pub fn checksum_matches(words: &CommandArgs) -> bool {
 pub(crate) struct Digests<'a>(&'a CommandArgs);
 
 impl<'a> Digests<'a> {
-    /// Each row with the requester's digest of it.
+    /// Iterates over the requested row keys, each with the requester's digest of that row.
     pub(crate) fn rows(self) -> impl Iterator<Item = Result<(RowKey<'a>, u64), Refusal>> {
         (0..self.0.len() / 2).map(move |nth| {
             let (key, held) = (self.0.get(2 * nth), self.0.get(2 * nth + 1));
@@ -328,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn wire_numbers_of_the_request_kinds_are_the_released_ones() {
+    fn wire_numbers_of_request_kinds_match_those_of_released_versions() {
         let kinds: Vec<Work> = (0..=u8::MAX).filter_map(Work::from_wire).collect();
         let released = "[Command, Look, Merge, Fetch, Each, Page, Forget, Leaves, Leaf, Tombstones, \
                         Reap, Once, Claim, Replicate, Tasks, Watch, Backup, Rows]";
@@ -337,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn predicates_of_a_request_kind_agree_with_its_typed_view() {
+    fn work_predicates_agree_with_the_op_decoded_from_the_request() {
         for work in (0..=u8::MAX)
             .filter_map(Work::from_wire)
             .chain([Work::Notify])

@@ -27,14 +27,15 @@ struct HeldReply {
     to: ReplyTo,
     /// The reply's end offset in the buffer.
     end: usize,
-    /// Whether the request has written, so that a failure leaves its outcome unknown.
+    /// Whether the request wrote anything. If so, a failure leaves its outcome unknown.
     wrote: bool,
     /// When the request arrived, if it is traced.
     traced_since: Option<Instant>,
 }
 
 impl Held {
-    /// `has_written` tells whether there is a log entry that the replies depend on.
+    /// Collects the replies to hold back. `has_written` is true if the replies depend on a new log
+    /// entry.
     pub(super) fn new<'a>(
         answers: impl Iterator<Item = Answered<'a>>,
         subscribers: Option<ReplyTo>,

@@ -231,7 +231,8 @@ impl Strong {
             }
         }
         if is_new_primary {
-            // The instance may have cached rows that another primary has changed since.
+            // Stop the guest instance, because it may have cached rows that another primary has
+            // since changed.
             runner.rest();
         }
     }
@@ -250,7 +251,8 @@ fn answer_when_durable(
     replies.answer(to, commit, true, &[DONE, &strong::encode(answer)].concat());
 }
 
-/// Fails unconfirmed replies. Requests that wrote nothing get `harmless`.
+/// Replaces the held replies, which were never confirmed, with errors. A request that wrote nothing
+/// gets the error `harmless`, and any other gets `Failure::Unconfirmed`.
 fn fail(
     held: VecDeque<(u64, Held)>,
     partition: PartitionId,

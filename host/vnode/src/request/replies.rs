@@ -29,7 +29,8 @@ pub struct Replies {
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
-    /// Commands that must go where an earlier write in `unstored` has gone, so that they see it.
+    /// Commands that follow a write in `unstored`. They must be sent to the same replica as that
+    /// write, so that they see its result.
     #[doc(hidden)]
     pub behind_unstored: Vec<Box<Request>>,
     /// Encoded requests that a strong range's primary sends to its followers.
@@ -51,7 +52,7 @@ pub struct Written {
     pub service: u16,
     /// The partition whose vnode ran the commands.
     pub partition: PartitionId,
-    /// The range of the commands.
+    /// The range that the commands' keys belong to.
     pub range: PartitionId,
     /// The quorums and timeout, which all the commands share.
     pub consistency: Consistency,
@@ -61,7 +62,7 @@ pub struct Written {
     pub commit: Commit,
     /// When the last of the commands arrived.
     pub arrived: Instant,
-    /// The replies of the commands that wrote.
+    /// The replies to the commands that made these writes.
     pub replies: HeldReplies,
     /// The trace, if this is a single traced command.
     pub trace: Option<Box<Trace>>,
@@ -220,8 +221,8 @@ pub struct Exchange {
     pub seq: u64,
 }
 
-/// Commands that were held back because they would have overtaken earlier commands. Each has the
-/// token that its earlier command holds.
+/// Commands that were held back because they would have overtaken earlier commands. Each has a weak
+/// reference to a token that the earlier command holds, and waits until that token is dropped.
 #[derive(Debug, Default)]
 pub struct Postponed(Vec<(Box<Request>, Weak<()>)>);
 

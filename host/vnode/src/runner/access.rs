@@ -1,4 +1,4 @@
-//! Lends out a runner's instances and rows, and makes its calls and commits.
+//! Gives access to a runner's guest instances and rows, and runs its guest calls and commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,7 @@ impl GuestRunner {
         *error == GuestError::Deadline && budget < self.budget()
     }
 
-    /// The error for a command that only other guest versions have.
+    /// Builds the error for a command that the running guest version lacks but another version has.
     pub(crate) fn missing_command(&self) -> Failure {
         let version = &self.version.guest.descriptor().version;
         let partition = self.partition;
@@ -152,7 +152,7 @@ impl GuestRunner {
         (site, &mut self.guest, candidate)
     }
 
-    /// The vnode's site together with its rows.
+    /// The vnode's identity and guest versions (its `Site`), together with its rows.
     #[inline]
     pub(crate) fn split(&mut self) -> (Site<'_>, Option<&mut Replica>) {
         let (site, guest, _) = self.parts();
@@ -168,7 +168,7 @@ impl GuestRunner {
         }
     }
 
-    /// Like [`running`](Self::running), for inspection.
+    /// The running instance, if any. Like [`running`](Self::running), but read-only.
     pub(crate) fn peek(&self) -> Option<&Instance> {
         match &self.guest {
             Guest::Running(instance) => Some(instance),
@@ -176,7 +176,8 @@ impl GuestRunner {
         }
     }
 
-    /// Whether the old version of a guarded rollout serves, beside a candidate of the new one.
+    /// Whether a rollout is guarded on this vnode: the old version serves, and the new version runs
+    /// beside it as the *candidate*.
     pub(crate) fn has_candidate(&self) -> bool {
         self.candidate.is_some()
     }
@@ -190,7 +191,8 @@ impl GuestRunner {
         self.peek().is_some() && self.candidate().is_some()
     }
 
-    /// The candidate's instance and the serving state, or the reason why there is no candidate.
+    /// Returns the candidate's instance and the serving instance's state, which holds the vnode's
+    /// rows. Fails if either is unavailable.
     pub(crate) fn both(
         &mut self,
     ) -> Result<(Site<'_>, &mut Instance, &mut VnodeState), GuestError> {

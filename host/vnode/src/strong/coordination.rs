@@ -42,7 +42,7 @@ pub struct Conditions {
     pub can_reconfigure: bool,
     /// The node should leave all in-sync sets.
     pub is_resigning: bool,
-    /// All ranges should stop for a resize.
+    /// All ranges should stop serving for a resize.
     pub is_sealing: bool,
 }
 
@@ -57,7 +57,7 @@ pub struct Layout {
     pub groups: Arc<Groups>,
     /// The members that each range should have according to the ring.
     pub placement: Arc<Vec<Vec<MemberId>>>,
-    /// Every range has enough members to serve.
+    /// Whether every range has enough members to serve commands.
     pub is_replicated: bool,
     /// The state of the cluster.
     pub conditions: Conditions,
@@ -123,7 +123,7 @@ pub struct Coordination {
     proposals: Mutex<BTreeMap<PartitionId, Reconfiguration>>,
     wants_ticks: AtomicBool,
     is_restored: AtomicBool,
-    /// The highest commit whose disk sync has delayed a replication reply.
+    /// The highest commit number for which a replication reply has had to wait for a disk sync.
     awaited: AtomicU64,
     wake: OnceLock<Arc<Notify>>,
 }
@@ -146,7 +146,8 @@ impl Coordination {
         self.is_restored.load(Ordering::Relaxed)
     }
 
-    /// No vnode knows a later term than the current layout, so the layout can answer for them.
+    /// Whether this node confirms `term` of `range` for a read. The current layout is enough to
+    /// decide, because no vnode has seen a later term than the layout has.
     pub(crate) fn confirms(&self, range: PartitionId, term: u64) -> bool {
         self.layout.read().as_ref().is_some_and(|layout| {
             let group = layout.group(range);
@@ -227,7 +228,8 @@ impl Coordination {
         self.request_ticks();
     }
 
-    /// Returns the highest commit whose disk sync has delayed a replication reply.
+    /// Returns the highest commit number for which a replication reply has had to wait for a disk
+    /// sync.
     pub fn awaited(&self) -> Commit {
         Commit(self.awaited.load(Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! The dry runs and the comparer that guards and shadows share.
+//! The dry runs and result comparison that guards and shadow runs share.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) enum Verdict {
     Unknown,
 }
 
-/// The results of the version that serves (`old`) and of the one that is tried (`new`).
+/// The differing results of the serving version (`old`) and the candidate version (`new`).
 pub(super) struct Mismatch {
     pub(super) old: Outcome,
     pub(super) new: Outcome,
@@ -60,7 +60,8 @@ pub(super) struct Attempt {
     pub(super) outcome: Option<Outcome>,
     /// The cursor of the next page.
     pub(super) next: Option<Vec<u8>>,
-    /// The run time, without conversions between schemas: those end with the rollout.
+    /// The run time. It excludes conversions between schemas, because they are needed only during
+    /// the rollout.
     pub(super) took: Duration,
 }
 

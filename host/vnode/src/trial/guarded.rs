@@ -1,5 +1,5 @@
-//! The policy of a guarded rollout: the old version serves, and the new one (the *candidate*) must
-//! agree with it before anything is committed or answered.
+//! The policy of a guarded rollout. The old version serves the commands. The new version (the
+//! *candidate*) must give the same result before any write is committed or any reply is sent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,8 +45,8 @@ pub(super) fn execute(
     // If the old version does not start, there is nothing to compare with.
     let alone = runner.instance().is_err() || role == Role::New;
     // A transaction may mix commands that are declared to differ with commands that must be
-    // compared. The old version serves it, so that no unverified result of a compared command
-    // is committed.
+    // compared. Run such a transaction on the old version, so that no unverified result of the new
+    // version is committed.
     let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
     if !alone && (guard.has_overrun() || is_mixed) {
         return serve(runner, job, true, budget);
@@ -276,8 +276,9 @@ fn call_candidate(
     answered.inspect_err(|_| runner.stop())
 }
 
-/// Compares two answers to the `nth` command of a call, which may be equivalent although their bytes
-/// differ. Returns `None` if that cannot be decided within the call.
+/// Compares the old and the new version's answers to the `nth` command of a call. The answers may
+/// be equivalent even if their bytes differ. Returns `None` if the comparison cannot be decided
+/// within this call.
 fn examine(
     runner: &mut GuestRunner,
     guard: &Guard,
@@ -294,7 +295,8 @@ fn examine(
         .allow(until.saturating_duration_since(Instant::now()));
     let new = Outcome::of_answer(candidate.state(), spec, request, new);
     let old = Outcome::of_answer(serving, spec, request, old);
-    // A call that several vnodes share does not have the rows of the command's own vnode.
+    // Pass the vnode's rows only if the call is not shared. A call that several vnodes share has no
+    // access to the rows of the command's own vnode.
     let mismatch = match compare_answers(old, new, (!call.is_shared).then_some(serving)) {
         Verdict::Unknown => return None,
         Verdict::Same => {

@@ -50,7 +50,7 @@ pub(super) struct Shadow {
     frames: FrameWriter,
 }
 
-/// A command with the serving version's answer.
+/// A command, and the answer that the serving guest version gave to it.
 type Served<'a> = (&'a Request, &'a Answer<'a>);
 
 impl Shadow {
@@ -128,7 +128,8 @@ impl Shadow {
         known.copied().unwrap_or(false)
     }
 
-    /// Runs a typed command on the shadow, then lets `serve` run and commit it, and compares them.
+    /// Runs a typed command on the shadow, then calls `serve` to run and commit it on the serving
+    /// version. Compares the two results.
     pub(super) fn precede(
         &mut self,
         runner: &mut GuestRunner,
@@ -136,7 +137,9 @@ impl Shadow {
         budget: Duration,
         serve: impl FnOnce(&mut GuestRunner) -> Result<Done<CoveragePage>, Stopped>,
     ) -> Result<Done<CoveragePage>, Stopped> {
-        // A shadow runs only plain commands, although a token makes no difference to it.
+        // A shadow runs only plain commands, which excludes coverage pages, transactions, timers,
+        // messages and blocking commands. A command with an idempotency token still counts as
+        // plain.
         let is_plain = job.page.is_none() && job.origin.is_none() && job.steps.is_none();
         let running = runner
             .running()
@@ -236,11 +239,11 @@ impl Drop for Shadow {
     }
 }
 
-/// Repeats the commands of a batch call on a shadow's instance, which has the vnode's rows.
+/// Replays the commands of a batch call on a shadow's instance, to which the vnode's rows are lent.
 struct Replay<'a> {
     instance: &'a mut Instance,
     running: &'a mut VnodeState,
-    /// The serving version and the shadow's.
+    /// The serving version. `own` is the shadow's version.
     version: &'a GuestVersion,
     own: &'a GuestVersion,
     /// The serving version's run time for each command.
@@ -249,8 +252,9 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Returns whether the instance can be reused. One that deferred a command cannot, because it
-    /// may have cached writes that were not applied. An error names its command, if that is known.
+    /// Replays the served commands on the shadow instance, and returns whether the instance can be
+    /// reused. An instance that deferred a command cannot be reused, because it may have cached
+    /// writes that were not applied. An error includes the number of the failed command, if known.
     fn run(
         &mut self,
         served: &[Served<'_>],
@@ -322,7 +326,7 @@ impl Replay<'_> {
         self.instance.state().allow(budget);
         frames.clear();
         let mut whole = true;
-        // Skips a command whose values cannot be read. The serving guest did not get those values
+        // Skip commands whose values cannot be read. The serving guest did not receive those values
         // either.
         served.retain(|(request, _)| {
             let written = write_frame(self.instance.state(), None, self.own, frames, request);
@@ -379,7 +383,7 @@ impl Replay<'_> {
     }
 }
 
-/// The record of a comparison, for the command with this name and first key.
+/// Builds the record of one comparison, for the command with this name and first key.
 fn sample(
     (name, key): (&str, &[u8]),
     verdict: Verdict,

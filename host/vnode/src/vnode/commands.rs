@@ -1,5 +1,5 @@
-//! Runs a vnode's mailbox: asks [`next_step`] about each request, and hands the request to the part
-//! that serves it.
+//! Processes a vnode's mailbox. [`next_step`] decides how each request is served, and this module
+//! dispatches the request accordingly.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub enum Ran {
     Overran(Vec<Box<Request>>),
 }
 
-/// What admission needs to know about a request.
+/// Extracts the properties of a request that determine how it is served.
 #[inline]
 fn head_of<'a>(runner: &GuestRunner, trial: &Trial, request: &'a Request) -> Head<'a> {
     let (op, command) = (Op::of(request), request.command);
@@ -91,7 +91,8 @@ impl Vnode {
             is_inline,
             guest: self.runner.readiness(),
             is_compared: self.trial.is_active(),
-            // Causal requests to a strong copy do not get past `admit`.
+            // `is_strong` can be false here, because `admit` rejects causal requests to a strong
+            // replica.
             is_strong: false,
             scans_need_disk: self.runner.replica().is_some_and(Replica::has_cold_rows),
             typed_needs_disk: self.cold.typed_needs_disk(),
@@ -380,7 +381,7 @@ impl Vnode {
                 note_version(runner, &mut request);
                 self.order.leave(&mut request);
                 let covers_tag = covers_tag(runner, &self.trial, &request);
-                // `alone` records that the quorum read has covered the tag.
+                // Set `alone` to record that the quorum read covers all rows of the tag.
                 request.alone |= covers_tag;
                 match rows::digests(runner, &request, covers_tag) {
                     Ok((held, tag)) => replies.push_looked(Looked { request, held }, tag),
@@ -479,8 +480,8 @@ impl Vnode {
         match call.settle(runner, answers, mailbox, &mut out, budget) {
             Settled::All => {}
             Settled::Failed(requests, error) => return rerun(requests, &error),
-            // The quorum read is repeated: it covered only the command's keys, but a typed command
-            // may read any row of its tag.
+            // Repeat the quorum read. The first read covered only the command's keys, but a typed
+            // command may read any row of its tag.
             Settled::Deferred => {
                 if let Some(first) = mailbox
                     .front_mut()
@@ -528,8 +529,8 @@ impl Vnode {
         self.replicate((self.runner.partition(), consistency), None, replies)
     }
 
-    /// Replicates a commit that no request has made. Returns a receiver for the replicas'
-    /// acknowledgement.
+    /// Replicates a commit that has no associated request, such as the commit of a coverage page.
+    /// Returns a receiver for the replicas' acknowledgement.
     fn replicate(
         &mut self,
         (range, consistency): (PartitionId, Consistency),
@@ -573,7 +574,8 @@ impl Vnode {
 
     /// Prefetches the rows that these commands need into the CPU cache.
     pub fn expect(&self, commands: &VecDeque<Box<Request>>, ahead: Ahead) {
-        // If the guest has to start first, the rows would be evicted from the CPU cache by then.
+        // Skip the prefetch if the guest is not running, because starting it would evict the rows
+        // from the CPU cache.
         if let Some(store) = self.runner.peek().map(|instance| instance.rows()) {
             commands
                 .iter()

@@ -249,7 +249,7 @@ impl Vnode {
         let ((), commit) = self.runner.commit_staged(|replica| {
             undo::stage_restore(replica, (&placement, is_strong), keys, now_ms)
         })?;
-        // The guest may have cached what it wrote.
+        // Stop the guest, because it may have cached the values that were just replaced.
         self.runner.stop();
         let rows = commit
             .and(self.runner.replica())

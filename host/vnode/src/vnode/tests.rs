@@ -28,7 +28,8 @@ static WALLET: LazyLock<Arc<Guest>> = LazyLock::new(|| {
         table_elements_max: 10_000,
         stack_bytes_max: 512 << 10,
         command_budget: BUDGET,
-        // Enough for any one update, but a statement of eight entries traps.
+        // This limit is enough for any single update, but a STATEMENT of eight entries exceeds it
+        // and traps.
         host_calls_max: 8,
         reply_bytes_max: 1 << 20,
         component_bytes_max: 64 << 20,
@@ -158,7 +159,7 @@ impl Fixture {
         self.commits.load(Ordering::Relaxed)
     }
 
-    /// Takes the replies to the client, with only the code of each error.
+    /// Removes and returns the client's replies. Error replies are reduced to their error code.
     fn answers(&mut self) -> Vec<String> {
         let mut answers = Vec::new();
         self.replies.drain(|reply, bytes| {
@@ -209,7 +210,7 @@ impl Fixture {
         // The follower reports its position, and then catches up.
         self.acknowledge();
         self.acknowledge();
-        // A new primary has stopped its guest.
+        // Becoming the primary stops the vnode's guest, so start the guest again.
         assert!(self.vnode.try_start());
     }
 
@@ -239,9 +240,10 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turn_commits_once_and_a_refusal_undoes_only_its_own_writes() {
+async fn turn_commits_once_and_a_refused_command_undoes_only_its_own_writes() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
-    // The refused SAVE has written the savings before it finds the balance too low.
+    // `SAVE a 9` writes the savings row before it finds that the balance is too low, so that write
+    // must be undone.
     let lines = [
         "DEPOSIT a 5",
         "SAVE a 2",
@@ -257,7 +259,7 @@ async fn turn_commits_once_and_a_refusal_undoes_only_its_own_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn trap_in_a_turn_fails_only_its_own_command() {
+async fn trap_among_commands_that_share_a_commit_fails_only_the_command_that_trapped() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
     let lines = [&["DEPOSIT a 1"; 8][..], &["STATEMENT a", "BALANCE a"]].concat();
     assert_eq!(fixture.run(&lines), 1);
@@ -316,7 +318,7 @@ async fn read_does_not_overtake_a_write_that_the_store_has_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_confirms_only_the_term_in_its_map_and_none_of_a_retired_service() {
+async fn node_confirms_only_the_current_term_and_no_term_once_the_service_is_purged() {
     let mut fixture = Fixture::new(Mode::Strong, 2);
     let (service, range) = (
         Arc::clone(fixture.vnode.service()),
@@ -331,7 +333,7 @@ async fn node_confirms_only_the_term_in_its_map_and_none_of_a_retired_service() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn strong_turn_is_one_log_entry_and_is_answered_once_the_follower_has_it() {
+async fn a_batch_of_strong_commands_is_one_log_entry_and_is_answered_after_the_follower_acks() {
     let mut fixture = Fixture::new(Mode::Strong, 2);
     fixture.lead();
     assert_eq!(

@@ -72,7 +72,7 @@ impl GuestOutput {
         }
     }
 
-    /// Captures printed text. Without an `origin` it is not logged.
+    /// Captures text that the guest prints. The text is logged only if `origin` is set.
     pub(super) fn print(&mut self, stream: Stream, text: &[u8], origin: Option<Origin>) {
         match (stream, &origin) {
             (Stream::Stderr, _) => append(&mut self.stderr, text),

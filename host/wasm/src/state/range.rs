@@ -198,7 +198,8 @@ impl VnodeState {
             // is read.
             let life = values.life(object, now_ms).unwrap_or(Life::Until(None));
             if life != Life::Absent && !vnode_replica::is_internal(row.key, object) {
-                // An uncommitted write may have deleted the row, which must not shorten the page.
+                // Do not count a row that has an uncommitted write towards the limit. The write may
+                // be a delete, which would leave the page too short.
                 live += usize::from(life != Life::Expired && self.writes.get(row).is_none());
                 bytes += row.key.len() + object.len();
                 rows.push((row.key.to_vec(), object.to_vec()));

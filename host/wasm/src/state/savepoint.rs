@@ -1,23 +1,26 @@
 //! Lets several commands share one commit. A savepoint rolls back a single command.
 //!
-//! The commands of a transaction also share their limits. Those of a *turn* stay independent: each
-//! must behave as if the earlier ones were already committed.
+//! The commands of a transaction also share their limits. The commands of a *turn* (consecutive
+//! typed commands that are committed together) stay independent: each must behave as if the earlier
+//! ones were already committed.
 
 use vnode_store::RowKey;
 
 use super::VnodeState;
 
-/// The size of the writes after which a turn takes no further command.
+/// Once the commands of a turn have written this many bytes, the turn accepts no more commands.
 const TURN_BYTES_MAX: usize = 256 * 1024;
-/// Stands for a new row when the store is asked for room.
+/// A placeholder key, used to check whether the store has space for a new row.
 const NO_ROW: RowKey<'_> = RowKey { hash: 0, key: b"" };
 
-/// What the uncommitted commands have done that limits which command may follow them.
+/// Tracks the uncommitted commands of a turn, to decide whether another command may share their
+/// commit.
 #[derive(Default)]
 pub(super) struct Uncommitted {
     /// The number of deferred effects at the savepoint, if there is one.
     effects_at_savepoint: Option<usize>,
-    /// The bytes that the turn's commands have written, except the running one.
+    /// The number of bytes written by the earlier commands that share this commit. Excludes the
+    /// running command.
     earlier_bytes: usize,
     /// The earliest deadline of a written value.
     deadline_ms: Option<u64>,
@@ -57,17 +60,25 @@ impl VnodeState {
         self.set_savepoint();
     }
 
-    /// Whether the running command of a turn has written a row or deferred an effect.
+    /// Whether the running command has written a row or deferred an effect. For use in a turn,
+    /// where several independent commands share one commit.
     #[doc(hidden)]
     pub fn has_changes_in_turn(&self) -> bool {
         self.writes.changed_since_savepoint() || !self.deferrals.pending.is_empty()
     }
 
-    /// Whether a command with the timestamp `now_ms` may join the uncommitted ones.
+    /// Whether a command with the timestamp `now_ms` may share a commit with the uncommitted
+    /// commands.
     ///
-    /// Effects get their ids and times from the last command of their commit. An expired row must
-    /// be removed before the next command reads it, and only a committed row can be removed. A
-    /// store that is nearly full must judge each command's writes separately.
+    /// It may not if:
+    ///
+    /// - effects are pending, because they get their ids and times from the last command of their
+    ///   commit;
+    /// - a row has expired, because it must be removed before the next command reads it, and only a
+    ///   committed row can be removed;
+    /// - the uncommitted writes exceed `TURN_BYTES_MAX`;
+    /// - the store is nearly full, because it must then accept or refuse each command's writes
+    ///   separately.
     #[doc(hidden)]
     pub fn can_extend_turn(&self, now_ms: u64) -> bool {
         let turn = &self.uncommitted;

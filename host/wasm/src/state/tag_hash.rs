@@ -5,7 +5,7 @@ use vnode_ring::private_hash;
 
 use super::Placement;
 
-/// Longer tags are not remembered, which bounds the memory of an idle vnode.
+/// The maximum length of a cached tag. The limit bounds the memory of an idle vnode.
 const TAG_BYTES_MAX: usize = 256;
 
 #[derive(Default)]
@@ -43,7 +43,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn remembered_hash_equals_the_computed_one_for_every_hash_function(
+        fn cached_tag_hash_equals_the_computed_hash_for_every_hash_function(
             keys in prop::collection::vec(("[a{}]{0,4}", any::<bool>()), 0..30),
         ) {
             for hash in [HashId::V1, HashId::EtfSha1, HashId::Single, HashId::Slots] {

@@ -129,7 +129,7 @@ impl VnodeState {
     ) -> Result<Option<Vec<u8>>, Refusal> {
         let (first, last) = self.ring_size().hash_range(self.scope.range);
         let start = cursor::encode(first, b"");
-        // A guest may pass any cursor, but sees only the command's range.
+        // Clamp the cursor to the command's range, because a guest may pass any cursor.
         let from = from
             .filter(|from| *from > start.as_slice())
             .unwrap_or(&start);

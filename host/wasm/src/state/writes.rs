@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use vnode_store::{Liveness, RowKey};
 
-/// The capacities that the undo log keeps between commits.
+/// The buffer capacities that the undo log retains between commits.
 const UNDO_KEPT: usize = 16;
 const UNDO_BYTES_KEPT: usize = 1024;
 

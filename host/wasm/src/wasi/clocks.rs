@@ -1,4 +1,5 @@
-//! `wasi:clocks`: both clocks show the time of the running command.
+//! `wasi:clocks`: the wall clock and the monotonic clock both return the timestamp of the running
+//! command.
 
 use wasmtime::Result;
 use wasmtime::component::{ComponentType, Linker, Lower};

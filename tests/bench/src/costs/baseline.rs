@@ -1,4 +1,5 @@
-//! The committed counts, and the rule for comparing with them.
+//! The baseline of per-command costs that is checked into the repository, and the rule for
+//! comparing measured costs with it.
 
 use std::fmt;
 
@@ -12,10 +13,10 @@ const COLUMNS: [&str; 4] = [
 ];
 /// How far a count may rise, as a share of its baseline.
 const TOLERANCE: f64 = 0.03;
-/// The baseline's precision. A smaller rise is rounding.
+/// The precision of the baseline's numbers. A smaller increase is treated as a rounding error.
 const PRECISION: f64 = 0.01;
 
-/// Per command, in the order of [`COLUMNS`].
+/// The costs per command, in the order of [`COLUMNS`].
 pub(super) type Counts = [f64; 4];
 
 #[derive(Debug, PartialEq)]
@@ -66,7 +67,7 @@ impl Baseline {
         }
     }
 
-    /// A line with the medians of a row's samples, and how they differ from the baseline.
+    /// Formats one report row: the medians of its samples, and how they differ from the baseline.
     pub(super) fn report(&self, name: &str, samples: &[Counts]) -> String {
         let cell = |(column, count): (usize, f64)| {
             let before = self
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_count_fails_only_if_every_sample_is_more_than_three_percent_higher() {
+    fn cost_check_fails_only_if_every_sample_is_more_than_three_percent_above_the_baseline() {
         let baseline = Baseline::parse("# comment\nSET: 1000 10 0.06 0\n");
         let risen = |samples: &[Counts]| baseline.risen("SET", samples);
         assert!(risen(&[[1030.0, 5.0, 0.064, 0.0], [2000.0, 20.0, 1.0, 1.0]]).is_empty());
@@ -141,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn recording_stores_medians_and_keeps_other_rows() {
+    fn recording_a_baseline_stores_medians_and_keeps_other_rows() {
         let mut baseline = Baseline::parse("a, P1: 1 1 1 1\nb: 2 2 2 2\n");
         baseline.record("b", &[[9.0; 4], [3.0; 4], [4.0; 4]]);
         let expected = Baseline::parse("a, P1: 1 1 1 1\nb: 4 4 4 4\n");

@@ -1,7 +1,7 @@
 //! Reads callgrind's profile of one thread, and separates its work from its waiting.
 
-/// An executor's work happens below these functions. The rest of its time goes to polling and
-/// yielding, whose amount depends on timing.
+/// The functions whose calls count as an executor's work. An executor spends the rest of its time
+/// polling and yielding, and that cost depends on timing.
 const WORK: [&str; 3] = [
     PASS,
     "vnode_runtime::executor::Executor::receive",
@@ -14,13 +14,15 @@ const ALLOCATORS: [&str; 3] = [
     "mi_zalloc_aligned",
     "mi_realloc_aligned",
 ];
-/// Executors read their load from `/proc` through this function, at fixed intervals.
+/// The function with which executors periodically read their load from `/proc`. Its instructions
+/// are excluded from the measured cost.
 const SAMPLING: [&str; 1] = ["std::fs::read_to_string::inner"];
 /// The system calls that read or write a socket or a table.
 const TRANSFERS: [&str; 5] = ["recv", "send", "writev", "pread", "preadv64v2"];
 const SOCKET_WRITES: [&str; 2] = ["send", "writev"];
 
-/// The calls of a function from one place, with the costs of everything below them.
+/// The calls to a function from one call site. The instruction count includes the functions that it
+/// calls.
 #[derive(Debug, PartialEq)]
 struct Calls {
     callee: String,
@@ -32,16 +34,18 @@ struct Calls {
 pub(super) struct Profile(Vec<Calls>);
 
 impl Profile {
-    /// Parses a profile of instructions, whose names are not compressed.
+    /// Parses a callgrind profile of instruction counts. The profile must not use name compression.
     pub(super) fn parse(text: &str) -> Profile {
         let (mut all, mut callee, mut lines) = (Vec::new(), "", text.lines());
-        // Trailing zeros are left out.
+        // Callgrind omits trailing fields that are zero, so a missing field is read as 0.
         let field = |line: &str, nth| line.split(' ').nth(nth).map_or(Ok(0), str::parse);
         while let Some(line) = lines.next() {
             match line.split_once('=') {
                 Some(("cfn", name)) => callee = name,
                 Some(("calls", counts)) => {
-                    let costs = lines.next().expect("the costs of a call");
+                    let costs = lines
+                        .next()
+                        .expect("a cost line should follow each `calls=` line");
                     all.push(Calls {
                         callee: callee.into(),
                         count: field(counts, 0).expect("a number of calls"),
@@ -79,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_work_of_executors_is_counted() {
+    fn profile_totals_count_only_the_work_of_executors() {
         let tasks = "cfn=tokio::runtime::task::raw::poll\ncalls=3 0\n0 700\n";
         let executor = format!(
             "events: Ir\nfn=drive\n0 55\ncfn={PASS}\ncalls=2 0\n0 1000\n\

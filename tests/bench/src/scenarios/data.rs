@@ -1,4 +1,4 @@
-//! How time and memory grow with the data.
+//! Benchmarks of how time and memory use grow with the amount of data.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -14,7 +14,7 @@ use crate::probe::Probe;
 use crate::row::{median, percentile};
 use crate::system::{MIB, of_process, time};
 
-/// A key of 16 bytes and a value of 100.
+/// The size of one row: a 16-byte key and a 100-byte value.
 const ROW_BYTES: f64 = 116.0;
 
 pub(super) fn start(bench: &Bench) {
@@ -56,11 +56,11 @@ pub(super) fn start(bench: &Bench) {
 
 /// Drops the files below a folder from the page cache, as if the machine had no memory to spare.
 fn evict(path: &Path) {
-    // Compaction removes files meanwhile.
+    // Ignore paths that cannot be opened, because compaction may remove files concurrently.
     if let Ok(entries) = path.read_dir() {
         entries.flatten().for_each(|entry| evict(&entry.path()));
     } else if let Ok(file) = std::fs::File::open(path) {
-        fadvise(file, 0, None, Advice::DontNeed).expect("the advice is taken");
+        fadvise(file, 0, None, Advice::DontNeed).expect("fadvise succeeds");
     }
 }
 
@@ -100,7 +100,7 @@ pub(super) fn large(bench: &Bench) {
             ("resident MiB", nodes.memory("VmRSS")),
             ("peak MiB", nodes.memory("VmHWM")),
             (
-                "written per byte of data",
+                "bytes written per byte of data",
                 of_process(nodes[0].pid(), "io", "write_bytes") / data,
             ),
             ("on disk per byte of data", nodes.disk() * MIB / data),
@@ -208,7 +208,8 @@ pub(super) fn ranges(bench: &Bench) {
     bench.row("repair", repair).run_once();
 }
 
-/// Like [`eventually`], for a check that would disturb the nodes if it ran more often.
+/// Like [`eventually`], but sleeps 100 ms after each failed check, so that the polling does not
+/// disturb the nodes.
 fn await_slowly(what: &str, is_done: impl Fn() -> bool) {
     eventually(what, || {
         is_done().then_some(()).or_else(|| {
@@ -237,7 +238,8 @@ pub(super) fn timers(bench: &Bench) {
         await_pending(&nodes, "timer", tags * 1000);
         let (pending, resident) = (nodes.idle_cpu(10 * bench.seconds), nodes.memory("VmRSS"));
 
-        // Each tag has 100 timers, so that one is due every millisecond.
+        // Each tag gets 100 timers, 1 ms apart. The tags start 100 ms apart, so one timer is due
+        // every millisecond.
         let first = now_ms() + 30 * due_tags;
         nodes.run((0..due_tags).map(|tag| format!("MANY due{tag} 0 100 {}", first + tag * 100)));
         await_pending(&nodes, "timer", tags * 1000);
@@ -254,8 +256,8 @@ pub(super) fn timers(bench: &Bench) {
         });
         let restart = nodes.restart("TERM") + time(|| await_pending(&nodes, "timer", tags * 1000));
         vec![
-            ("% of a core without any", idle),
-            ("% of a core while pending", pending),
+            ("% of a core with no timers", idle),
+            ("% of a core with timers", pending),
             ("resident MiB", resident),
             ("lateness: p50, ms", median(lateness.clone())),
             ("lateness: p99, ms", percentile(lateness, 99)),

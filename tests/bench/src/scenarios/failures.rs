@@ -1,4 +1,4 @@
-//! What clients notice when a node joins or fails.
+//! Measures how clients are affected when a node joins or fails.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -66,14 +66,14 @@ pub(super) fn joins(bench: &Bench) {
     }
 }
 
-/// Deposits every 10 ms until one succeeds after `end`. Returns the longest time without a success,
-/// and the number of failures.
+/// Sends a deposit every 10 ms until one succeeds after `end`. Returns the longest time without a
+/// success, and the number of failures.
 fn deposit_until(mut client: Client, wallet: usize, end: Instant) -> (Duration, u32) {
     let (mut last, mut pause, mut failed) = (Instant::now(), Duration::ZERO, 0);
     while last < end {
         assert!(
             last.elapsed() < tests::PATIENCE,
-            "the service does not recover"
+            "the service did not recover in time"
         );
         match client.run(&format!("DEPOSIT w{wallet} 1")) {
             Reply::Int(_) => (pause, last) = (pause.max(last.elapsed()), Instant::now()),

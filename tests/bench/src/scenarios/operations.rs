@@ -1,4 +1,4 @@
-//! What an operator's actions cost: deploys, rollouts, access control and backups.
+//! Benchmarks the cost of operator actions: deploys, rollouts, access control and backups.
 
 use std::cell::Cell;
 use std::thread::sleep;
@@ -41,7 +41,8 @@ pub(super) fn rollouts(bench: &Bench) {
         time(|| nodes.cli(&[&args, more].concat()))
     };
 
-    // The gate must neither lift the guard nor judge a busy machine.
+    // Set the gate's thresholds very high, so that the guard is never lifted and slow commands on a
+    // busy machine cause no rollback.
     let flags = "--rollout-commands-min 1000000000 --rollout-time-percent 1000000";
     let (hosts, guarded) = (
         Hosts::new(|build| build.start(3, &["kv"], flags)),
@@ -107,11 +108,11 @@ pub(super) fn rollouts(bench: &Bench) {
         });
         let pauses = vec![
             ("one rollout, ms", median(times)),
-            ("p99 of pauses, at most ms", pause_bound(&nodes)),
+            ("upper bound on p99 of pauses, ms", pause_bound(&nodes)),
         ];
         [
             puts("puts per second at rest", rest),
-            puts("puts per second meanwhile", meanwhile),
+            puts("puts per second during rollouts", meanwhile),
             pauses,
         ]
         .concat()
@@ -129,7 +130,8 @@ fn puts(label: &'static str, seen: Seen) -> Figures {
     ]
 }
 
-/// The lowest bound of a histogram bucket that holds 99 % of the vnodes' pauses, in milliseconds.
+/// Returns an upper bound for the 99th percentile of the vnodes' swap pauses, in milliseconds. It
+/// is the smallest histogram bucket bound that covers 99 % of the pauses.
 fn pause_bound(nodes: &Nodes) -> f64 {
     const BUCKET: &str = "vnode_swap_pause_seconds_bucket";
     let wanted = 0.99 * nodes.metric("vnode_swap_pause_seconds_count", "");

@@ -1,4 +1,5 @@
-//! The wallet's deposit beside other stateful platforms, as a table and as a chart.
+//! Compares the speed of a wallet deposit on the host and on other stateful platforms. The results
+//! are a table and a chart.
 
 use std::cell::LazyCell;
 
@@ -8,7 +9,8 @@ use crate::nodes::Hosts;
 use crate::peers::Peer;
 use crate::row::Figures;
 
-/// Three puts in one transaction. Keys and values must be base64, so their lengths divide by four.
+/// An etcd transaction with three puts. Keys and values must be base64, so their lengths are
+/// multiples of four.
 const DEPOSIT_IN_ETCD: &str = concat!(
     r#"/v3/kv/txn {"success":[{"request_put":{"key":"{key}bala","value":"1000"}},"#,
     r#"{"request_put":{"key":"{key}entr","value":"1000"}},"#,
@@ -50,7 +52,8 @@ pub(super) fn run(bench: &Bench) {
     let hosts = Hosts::new(|build| build.start(3, &["wallet"], ""));
     let etcd = LazyCell::new(Peer::etcd);
     let replicated = loads.map(|(name, load)| {
-        // Compare-and-set on one key succeeds at most at the rate of one client.
+        // With a single key, use one etcd connection. Concurrent compare-and-set operations would
+        // only conflict, so more clients would not raise the rate.
         let in_etcd = if load.keys == 1 {
             load.connections(1)
         } else {
@@ -70,7 +73,7 @@ pub(super) fn run(bench: &Bench) {
             ("RESP, one node", over_resp),
             ("HTTP, three nodes", replicated),
         ];
-        std::fs::write(&file, chart(&setups)).expect("the chart is written");
+        std::fs::write(&file, chart(&setups)).expect("the chart file should be writable");
         println!("chart: {}", file.display());
     }
 }

@@ -45,13 +45,13 @@ guest_sdk::commands! {
             values(range(shelf, start, end, limit)?)
         }
 
-        /// Delete what LIST answers
+        /// Delete the numbers that LIST would return
         #[write]
         fn trim(&mut self, shelf: Key, start: u32, end: u32, limit: i64) -> Result<u32> {
             range(shelf, start, end, limit)?.delete()
         }
 
-        /// Store `start`, delete the number after it and list, all in one transaction
+        /// Store `start`, delete `start + 1`, and then list the numbers, all in one transaction
         #[write]
         fn edit(&mut self, shelf: Key, start: u32, end: u32, limit: i64) -> Result<Reply> {
             store::put(row(shelf, start)?, start.to_string())?;
@@ -65,7 +65,7 @@ guest_sdk::commands! {
             values(Range::prefix(prefix))
         }
 
-        /// Has the name of one of kv's commands
+        /// Has the same name as a command of the kv guest
         #[read]
         fn ttl(&mut self, _shelf: Key) -> Result<&'static str> {
             Ok("shelf")

@@ -43,7 +43,7 @@ pub(super) const KEYED: &[&str] = &[
     "HINCRBY $hash $member $integer",
     "HINCRBYFLOAT $hash $member $float",
     "!HRANDFIELD $hash [$index|x [WITHVALUES|x]]",
-    // Lists
+    // List commands
     "LPUSH|RPUSH $list {$member}",
     "LPUSH|RPUSH|LPUSHX|RPUSHX $list {$member}",
     "LPOP|RPOP $list [$count]",

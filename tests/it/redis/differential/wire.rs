@@ -12,7 +12,7 @@ use tests::resp::encode;
 pub(super) enum Value {
     Nil(u8),
     Scalar(u8, Vec<u8>),
-    /// In a map, keys and values alternate.
+    /// An aggregate's type byte and items. A map's items are alternating keys and values.
     Aggregate(u8, Vec<Value>),
 }
 

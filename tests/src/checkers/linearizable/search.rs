@@ -47,7 +47,7 @@ pub(super) struct Call {
 pub(super) enum SearchResult {
     Explained,
     Contradiction,
-    /// Too many steps, or more than [`OPEN_MAX`] operations open at once.
+    /// The search exceeded its step limit, or more than [`OPEN_MAX`] operations were open at once.
     GaveUp,
 }
 
@@ -105,7 +105,7 @@ struct ValueStats {
     sources: usize,
     /// The number of reads of the value.
     reads: usize,
-    /// The number of those reads that have not been invoked yet.
+    /// The number of reads of the value that have not been invoked yet.
     reads_to_come: usize,
     /// The completion time of the value's first read.
     first_read: u64,
@@ -228,8 +228,8 @@ impl Search<'_> {
         }
     }
 
-    /// The configurations that result from linearizing one more write, together with the open reads
-    /// of its value.
+    /// The configurations that can follow this one. Each linearizes one more write, together with
+    /// the open reads of that write's value.
     fn successors(&self, (held, placed): Configuration) -> Vec<Configuration> {
         let value = self.values.get(&held);
         if value.is_some_and(|value| value.sources == 1 && value.reads_to_come > 0) {

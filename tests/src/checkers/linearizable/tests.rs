@@ -7,8 +7,8 @@ use super::*;
 use crate::checkers::Outcome;
 use crate::checkers::history::made::{done, fail, history, read, unknown, write};
 
-/// Checks the operations. A rejected write is added so that even a read-only key counts as a
-/// register.
+/// Checks the operations for linearizability. Adds a rejected write first, so that the checker
+/// treats the key as a register even if it is only read.
 fn judged(operations: impl IntoIterator<Item = Operation>) -> Linearizable {
     let kind = fail(0, write(0), 0..0);
     Linearizable::check(&history([kind].into_iter().chain(operations)))
@@ -207,7 +207,8 @@ fn has_an_order(left: &[&Operation], held: &[u64]) -> bool {
     })
 }
 
-/// The history as it was known at `moment`.
+/// Truncates the history at `moment`. Reads still open at that time are dropped, and other open
+/// operations get an unknown outcome.
 fn until(operations: &[Operation], moment: u64) -> Vec<Operation> {
     let begun = operations.iter().filter(|each| each.invoked <= moment);
     let known = begun.cloned().filter_map(|mut each| {

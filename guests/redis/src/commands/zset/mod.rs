@@ -119,7 +119,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc(BLOCKING_POP, "Pop the highest member, or wait for one"),
     write("BZMPOP", -5, |c| MULTI_POP.run_blocking(c)).counted_keys(2).null_array().doc(
         "timeout numkeys key [key ...] MIN | MAX [COUNT count]",
-        "ZMPOP that waits for a member",
+        "Like ZMPOP, but wait for a member if there is none",
     ),
     // Commands that compute unions, intersections and differences.
     read("ZUNION", -3, |c| combine::get(c, Union))

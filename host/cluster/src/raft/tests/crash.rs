@@ -157,7 +157,7 @@ enum Step {
     /// Removes `n + 1` entries from the front of the log, where `n` is the field.
     Purge(usize),
     Vote,
-    /// Commits the entry that is `n` positions before the last one, where `n` is the field.
+    /// Marks the log as committed up to this many entries before the last entry.
     Commit(usize),
     Reopen,
     /// A crash during an append, which leaves these bytes at the end of the file.

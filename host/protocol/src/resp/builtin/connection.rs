@@ -52,7 +52,7 @@ pub(super) fn unwatch(call: &mut Call<'_>) -> After {
     call.ok()
 }
 
-/// `READONLY` and `READWRITE`, which only clients of Redis Cluster send.
+/// Handles `READONLY` and `READWRITE`, which only Redis Cluster clients send.
 pub(super) fn cluster_mode(call: &mut Call<'_>) -> After {
     call.session.is_slot_aware = true;
     call.ok()

@@ -78,7 +78,7 @@ pub static TABLE: &[Builtin] = &[
     Builtin { name: "readwrite", summary: "Mark the connection as a Redis Cluster client", run: Run::Local(connection::cluster_mode), ..SLOTS },
     Builtin { name: "vnode.preflist", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "The vnodes that are responsible for a key", run: Run::Node(NodeCommand::Preflist), ..VNODE },
     Builtin { name: "vnode.trace", arity: -2, syntax: "command [arg [arg ...]]", summary: "Run a guest command and report what each vnode did", run: Run::Node(NodeCommand::Wished), ..VNODE },
-    Builtin { name: "vnode.with", arity: -3, syntax: "[N n] [R r] [W w] [PR n] [PW n] [DW n] [NODE_CONFIRMS n] [TIMEOUT ms] [ID token] [PARTIAL] -- command [arg [arg ...]]", summary: "Run a command of a guest with other quorums, or with an idempotency token", run: Run::Node(NodeCommand::Wished), ..VNODE },
+    Builtin { name: "vnode.with", arity: -3, syntax: "[N n] [R r] [W w] [PR n] [PW n] [DW n] [NODE_CONFIRMS n] [TIMEOUT ms] [ID token] [PARTIAL] -- command [arg [arg ...]]", summary: "Run a guest command with custom quorums, or with an idempotency token", run: Run::Node(NodeCommand::Wished), ..VNODE },
     Builtin { name: "vnode.replicas", arity: -2, key: Some(1), syntax: "key [SERVICE service]", summary: "Show what each replica currently stores for a key", run: Run::Node(NodeCommand::Replicas), ..VNODE },
     Builtin { name: "vnode.ring", arity: 1, summary: "The ring's size and partition owners", run: Run::Node(NodeCommand::Ring), ..VNODE },
     Builtin { name: "vnode.status", arity: 1, summary: "The cluster's health and current problems", run: Run::Node(NodeCommand::Status), ..VNODE },

@@ -201,7 +201,8 @@ fn admin_operations_on_the_same_service_cannot_overlap() {
             );
             map.clone().apply(&beside).unwrap();
         }
-        // A purge is allowed during a conversion or a rollout, because it is how they are aborted.
+        // A purge is allowed during a conversion or a rollout, because purging is the way to abort
+        // them.
         assert_eq!(map.clone().apply(&purge("a")).is_ok(), nth >= 2);
     }
 }

@@ -20,8 +20,8 @@ use crate::router::renumber::{self, Renumbered};
 impl Dispatcher {
     /// Routes a request from a local client, or from this node itself, to its vnode.
     pub(crate) fn submit(&mut self, request: Box<Request>) {
-        // A request from a task cannot reorder commands, because a task waits for each command
-        // before it sends another on the same key.
+        // A request from a task may safely overtake others, because a task waits for each reply
+        // before it sends another command on the same key.
         let may_overtake = matches!(request.reply_to, ReplyTo::Task(_));
         self.submit_with(request, may_overtake);
     }
@@ -51,8 +51,8 @@ impl Dispatcher {
         self.route(request, Source::Peer(epoch), (false, witness));
     }
 
-    /// Decides where a request goes, and takes it there. `witness` is the digest that came with
-    /// it.
+    /// Chooses a request's destination, and sends the request there. `witness` is the digest that
+    /// was forwarded with the request.
     #[inline(always)]
     fn route(
         &mut self,
@@ -159,7 +159,8 @@ impl Dispatcher {
         if let Err(unsent) = self.transmit(node, request, options) {
             let (request, failure) = *unsent;
             if is_command && self.routes.is_outdated() {
-                // A client's task can run before its executor has adopted the newest view.
+                // Reroute with the newest view. A client's task can run before its executor has
+                // adopted that view.
                 return self.reroute(request);
             }
             self.fail_undelivered(request, &failure);
@@ -246,7 +247,8 @@ impl Dispatcher {
         }
     }
 
-    /// Counts one more try, and fails the command after too many.
+    /// Counts one more routing attempt. Fails the request and returns `None` if it has exceeded
+    /// `TRIES_MAX` attempts.
     fn count_try(&mut self, mut request: Box<Request>) -> Option<Box<Request>> {
         request.tries = request.tries.saturating_add(1);
         if request.tries <= TRIES_MAX {

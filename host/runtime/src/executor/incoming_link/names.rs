@@ -10,7 +10,8 @@ pub(super) struct PeerNames {
     /// The storage name and command names of each of the peer's services, indexed by the peer's
     /// service number.
     announced: Vec<ServiceNames>,
-    /// The local numbers for each announced service, filled on first use.
+    /// For each service that the peer announced, its local index and command numbers. Filled in on
+    /// first use.
     known: Vec<Option<Known>>,
 }
 

@@ -32,7 +32,8 @@ impl Extension {
         to_bytes(&(TAG, self))
     }
 
-    /// Makes the RPC. Returns `None` if the node runs a release that does not know it.
+    /// Sends the RPC to `node` and returns its response. Returns `None` if the node runs a release
+    /// that does not support the RPC.
     pub async fn call<T: DeserializeOwned>(
         &self,
         runtime: &Runtime,

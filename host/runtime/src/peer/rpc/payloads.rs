@@ -30,8 +30,8 @@ pub enum Stage {
     /// The sender has restarted. The peer responds with true once it has links to the sender and
     /// the sender's substitutes have answered all of the peer's commands.
     Returned,
-    /// The sender is about to stop, so the peer must delay new commands for it. The peer responds
-    /// with true once its earlier commands are answered.
+    /// The sender is about to stop, so the peer must delay new commands that it would route to the
+    /// sender. The peer responds with true once all commands that it has already sent are answered.
     Stopping,
     /// The sender has stopped coordinating, so the peer must route around it.
     Stopped,

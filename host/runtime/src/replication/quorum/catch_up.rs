@@ -38,9 +38,10 @@ impl Pulled {
     }
 }
 
-/// One step of catching up before the commands run.
+/// One step of updating the local replica from other replicas, before it runs the commands of a
+/// quorum read.
 pub(super) enum Step {
-    /// The local vnode merges some rows.
+    /// Merges rows into the local vnode.
     Merge(Box<Request>),
     /// Fetches the next page of a tag's rows from another replica.
     Pull(Box<Pull>),
@@ -68,7 +69,7 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Starts the next step, or queues the commands if none is left.
+    /// Starts the next step. If no step is left, queues the commands.
     pub(super) fn advance(mut self, port: &mut impl Port) {
         while let Some(step) = self.steps.pop() {
             match step {
@@ -111,7 +112,8 @@ impl CatchUp {
         port.send(&from, request, &SendOptions::default());
     }
 
-    /// Routes the commands again, because a replica of their quorum is gone.
+    /// Routes the commands again, because the catch-up cannot get the rows from a replica of their
+    /// read quorum.
     fn start_over(self, port: &mut impl Port) {
         for Looked { mut request, .. } in self.commands {
             request.work = Work::Command;

@@ -14,7 +14,7 @@ pub(super) struct Each {
 }
 
 impl Each {
-    /// Takes the client's address and the first reply that is not an error.
+    /// Removes and returns the reply address and the first reply that is not an error.
     pub(super) fn take_reply(&mut self) -> (ReplyTo, Vec<u8>) {
         let to = std::mem::replace(&mut self.to, ReplyTo::Nobody);
         let is_ok = |reply: &&mut Vec<u8>| reply.first().is_some_and(|sign| *sign != b'-');

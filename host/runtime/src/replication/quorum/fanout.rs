@@ -40,8 +40,8 @@ pub(super) struct Fanout {
     /// higher for a more recent late response.
     lagged: BTreeMap<u16, u64>,
     lags: u64,
-    /// The reads that left out some replicas, each with the time at which to query those replicas.
-    /// Oldest first.
+    /// The reads that were sent to only some replicas, oldest first. Each has the time at which to
+    /// query the remaining replicas.
     hedges: VecDeque<(Instant, RequestId)>,
 }
 
@@ -71,7 +71,8 @@ impl Fanout {
         }
     }
 
-    /// Forgets the lagging nodes if the members have changed, since node numbers then differ.
+    /// Clears the set of lagging nodes if the members have changed, because the nodes are then
+    /// renumbered.
     pub(super) fn on_view_changed(&mut self, old: &View, new: &View) {
         if old.nodes() != new.nodes() {
             self.lagged.clear();
@@ -80,7 +81,8 @@ impl Fanout {
 }
 
 impl Replicator {
-    /// Whether any read may still have to query the replicas that it left out.
+    /// Whether any read that was sent to only some replicas may still have to query the remaining
+    /// ones.
     pub(crate) fn has_hedges(&self) -> bool {
         !self.fanout.hedges.is_empty()
     }
@@ -174,7 +176,7 @@ pub(super) fn hold_in_reserve(port: &mut impl Port, id: RequestId, reserve: &[us
     }
 }
 
-/// Sends the fetch of a read to the replicas that it has left out.
+/// Sends a read's fetch request to the replicas that have not been queried yet.
 pub(super) fn query_reserve(port: &mut impl Port, id: RequestId) {
     let Some(request) = in_flight(port).get_mut(id) else {
         return;

@@ -10,7 +10,7 @@ use super::request::{Purpose, QuorumRequest};
 /// request in the same slot.
 pub(super) type RequestId = u64;
 
-/// The requests of one executor.
+/// The pending quorum requests of one executor.
 #[derive(Default)]
 pub(super) struct InFlight {
     slots: Slab<(RequestId, QuorumRequest)>,

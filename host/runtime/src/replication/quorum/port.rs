@@ -45,7 +45,7 @@ pub(crate) trait Port {
     /// The local vnode's digest of a command's only key, if it is available without waiting.
     fn local_digest(&self, request: &Request) -> Option<u64>;
 
-    /// Whether the link to the holder's node has failed and is not restored yet.
+    /// Whether the link to the node of replica `holder` has failed and is not restored yet.
     fn is_link_broken(&self, holder: &Holder) -> bool;
 
     /// Whether the holder's node is shutting down gracefully, and will soon be seen as down.

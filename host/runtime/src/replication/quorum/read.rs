@@ -2,13 +2,13 @@
 //!
 //! 1. The local vnode looks up the digests of the command's keys.
 //! 2. [`Replicator::on_keys_looked_up`] sends them in a [`Work::Fetch`] to the replicas that
-//!    `fanout` chooses. Each answers with the objects that differ, and with its digest of the
-//!    [tag] if requested.
+//!    `fanout` chooses. Each answers with the objects that differ, and with its digest of the [tag]
+//!    if requested.
 //! 3. Once the read quorum is met, the local vnode merges what it lacks (`catch_up`).
 //! 4. The guest runs the command on the local vnode, as it would without replicas.
 //!
-//! So there is one way to run a command and one way to reconcile replicas. `read_repair` follows
-//! after the client has its reply.
+//! Quorum reads therefore need no separate code for running commands or reconciling replicas.
+//! `read_repair` runs after the client has its reply.
 
 use std::collections::BTreeSet;
 
@@ -86,7 +86,8 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
     };
     let (id, local) = Replicator::send_to_replicas(port, &fetch, Purpose::Read(read));
     if let Some(to) = local {
-        // The local replica cannot differ from itself, so its answer is only a header.
+        // The other replicas are compared with the local one, so the local answer needs only a
+        // header.
         let is_incomplete = incomplete::is_incomplete(port, &fetch);
         port.reply(to, &fetch_header(version.as_deref(), is_incomplete));
     }
@@ -122,7 +123,8 @@ fn fetch_args(port: &impl Port, commands: &[Looked], tags: &[TagDigest]) -> Comm
     CommandArgs::copy(words.chain(query.as_deref()))
 }
 
-/// The read quorum is met: merges what the replicas sent, then runs the commands.
+/// Merges the rows that the replicas sent, then runs the commands. Called once the read quorum is
+/// met.
 pub(super) fn run_commands(port: &mut impl Port, id: RequestId) {
     let Some((read, holders)) = in_flight(port).get_mut(id).and_then(QuorumRequest::as_read) else {
         return;
@@ -149,7 +151,7 @@ pub(super) fn last_arrival(commands: &[Looked]) -> Instant {
     arrivals.max().unwrap_or_else(Instant::now)
 }
 
-/// A fetch for some commands of one vnode, and the answers to it.
+/// A quorum read for some commands of one vnode: the fetch request and the replicas' answers.
 pub(super) struct Read {
     /// The commands that wait for the read; empty once the quorum is decided.
     pub(super) commands: Vec<Looked>,

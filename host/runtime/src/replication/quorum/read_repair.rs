@@ -119,7 +119,8 @@ fn targets(
 
 /// Fetches the local vnode's objects. [`send_repairs`] handles the answer.
 fn read_local_objects(port: &mut impl Port, read: Read, targets: Vec<Target>) {
-    // No object has the digest 0, so the vnode returns every object that it has.
+    // Request the digest 0, which no object has, so that the vnode returns every requested object
+    // that it stores.
     let args = read.local.iter().enumerate().flat_map(|(nth, held)| {
         let key = row_key(&read.fetch, nth, held).key;
         let missing = Held { digest: 0, ..*held };

@@ -17,7 +17,7 @@ use vnode_ring::{NodeName, PartitionId, View};
 /// time for hinted handoff, which may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
-/// The members that have returned recently, and when.
+/// The members that have rejoined recently, with the time at which each rejoined.
 #[derive(Debug, Default)]
 pub(super) struct RejoinWindow(BTreeMap<NodeName, Instant>);
 
@@ -41,7 +41,7 @@ impl RejoinWindow {
             .extend(rejoined.map(|node| (node.clone(), Instant::now())));
     }
 
-    /// Removes the members that have been back for long enough.
+    /// Removes the members whose rejoin window has expired.
     pub(super) fn close_expired(&mut self, now: Instant) {
         self.0
             .retain(|_, since| now.saturating_duration_since(*since) < REJOIN_WINDOW);

@@ -103,7 +103,7 @@ impl ReplicaAnswer {
     }
 }
 
-/// One replica of a request.
+/// The state of one replica in a quorum request.
 struct Replica {
     holder: Holder,
     /// The replica has reported that it may lack rows.
@@ -133,7 +133,8 @@ impl Replica {
     }
 }
 
-/// A request that waits for several replicas. They are identified by their position in it.
+/// A request that waits for several replicas. Each replica is identified by its index in
+/// `replicas`.
 pub(super) struct QuorumRequest {
     /// The view at the start of the request. The replicas' node numbers are indexes into this view.
     view: Arc<View>,
@@ -235,8 +236,8 @@ impl QuorumRequest {
         let name = current.nodes().get(usize::from(holder.node));
         let node = name.and_then(|name| self.view.nodes().binary_search(name).ok());
         let holder = Holder {
-            // A node that joined after the request started has no number in the request's view, so
-            // it reuses the number of the replaced node.
+            // A node that joined after the request started has no number in the request's view. In
+            // that case, keep the number of the node that it replaces.
             node: node
                 .and_then(|node| u16::try_from(node).ok())
                 .unwrap_or(replica.holder.node),
@@ -363,7 +364,7 @@ impl QuorumRequest {
         }
         for (position, replica) in self.replicas.iter().enumerate() {
             let outcome = match (self.collector.answer_of(position), &replica.answered) {
-                // The request finished before this replica answered.
+                // Skip a replica that had not answered when the request finished.
                 (None, _) => continue,
                 (Some(Answer::Failed), None) => ReplicaOutcome::Timeout,
                 (Some(Answer::Failed), Some(_)) => ReplicaOutcome::Error,
@@ -450,7 +451,8 @@ pub(super) fn describe_replica(view: &View, holder: &Holder) -> String {
     let partition = holder.partition;
     let fallback = match holder.role {
         Role::Primary => String::new(),
-        // After a resize the partition may belong to a newer ring than the view's.
+        // Do not look up the owner: after a resize, the partition may belong to a newer ring than
+        // the view's.
         Role::Fallback if !view.ring().size().contains(partition) => " (fallback)".into(),
         Role::Fallback => {
             let owner = view.ring().owner(partition);

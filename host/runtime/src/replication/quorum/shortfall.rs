@@ -39,7 +39,7 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
     if let Purpose::Read(read) = &mut request.purpose
         && !ring_size.contains(read.fetch.range)
     {
-        // A resize caused the failure, so the commands start again on the new ring.
+        // The read failed because the ring was resized, so retry its commands on the new ring.
         for Looked { request, .. } in std::mem::take(&mut read.commands) {
             port.retry(request);
         }
@@ -47,7 +47,8 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
     }
     let elapsed_ms = request.elapsed().as_millis();
     let no_answer = || format!("no replica responded in {elapsed_ms}ms");
-    // Each client is paired with whether it requested a trace.
+    // Each entry of `clients` is a reply address and a flag that is true if the client requested a
+    // trace.
     let (clients, reason) = match &mut request.purpose {
         Purpose::Write(written) => {
             let wanted = written.consistency.write_words();

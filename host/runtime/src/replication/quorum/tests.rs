@@ -252,7 +252,7 @@ impl Port for TestPort {
         self.stopping.contains(holder)
     }
 
-    /// Link `n` comes from the node of replica `n`.
+    /// In this mock, link `n` comes from the node of replica `n`.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
         let sender = self.holders.get(usize::try_from(link).ok()?)?;
         (sender.node == holder.node).then_some(LinkEnd { executor: 0, link })

@@ -19,7 +19,8 @@ pub(super) struct Traced {
 
 /// Redirects the command's reply to [`on_reply`].
 pub(super) fn intercept_reply(port: &mut impl Port, request: &mut Request) {
-    // The commands of one guest call cannot be traced separately.
+    // Run the command in its own guest call, because commands that share a call cannot be traced
+    // separately.
     request.alone = true;
     let step = Step {
         node: port.view().me().clone(),

@@ -134,7 +134,8 @@ impl Replicator {
         }
         let merge = take_rows(&mut written);
         if !port.fits_ring(&merge) && port.replicas_after_resize(&merge).is_empty() {
-            // The write is stored here, but after a resize its other replicas are unknown.
+            // Fail the commands: the write is stored locally, but the ring has been resized and the
+            // write's other replicas are unknown.
             let node = port.view().me().to_string();
             let failure = Failure::PeerGone { node };
             let replies = written.replies;
@@ -241,7 +242,8 @@ impl Replicator {
         self.answers.push(ReplicaAnswer::new(id, replica, answer));
     }
 
-    /// Counts the queued answers, including those that are queued meanwhile.
+    /// Counts each queued answer towards its quorum, including answers that are queued during this
+    /// call.
     pub(crate) fn process_answers(port: &mut impl Port) {
         while port.replicator().has_answers() {
             let mut answers = std::mem::take(&mut port.replicator_mut().answers);

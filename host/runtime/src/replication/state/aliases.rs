@@ -82,7 +82,7 @@ impl State {
         }
     }
 
-    /// Makes aliases of the redundant replicas of a service that has no rows yet.
+    /// Turns the redundant replicas of an empty service into aliases.
     pub(super) fn alias_empty_replicas(&mut self, service: &str, n: u16) {
         let redundant = self.replicas(service, n).map(Replicas::redundant);
         for (replica, _) in redundant.unwrap_or_default() {

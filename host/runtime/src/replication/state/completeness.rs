@@ -38,7 +38,7 @@ impl Positions {
 pub(crate) struct Completeness {
     /// The id of the cluster that the rows belong to.
     cluster: String,
-    /// The size and generation of the ring that numbers the partitions.
+    /// The size and generation of the ring that the partition numbers refer to.
     ring: (u16, u8),
     /// The complete replicas, by service and then by partition number.
     services: BTreeMap<String, Vec<Positions>>,
@@ -46,8 +46,8 @@ pub(crate) struct Completeness {
 
 impl Completeness {
     /// Drops the replicas that this node no longer owns in `view`, because they stop receiving
-    /// writes, and renumbers the rest after a ring resize. `services` maps each service to keep to
-    /// its `n`.
+    /// writes. After a ring resize, renumbers the remaining replicas. `services` lists the services
+    /// to keep, each with its `n`.
     pub(crate) fn follow(&mut self, view: &View, services: &BTreeMap<String, u16>) {
         if !self.is_of_cluster(view) {
             self.services.clear();

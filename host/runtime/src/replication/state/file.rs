@@ -36,7 +36,8 @@ struct Versioned<R> {
     record: R,
 }
 
-/// One line of JSON and a checksum, replaced atomically.
+/// The file that stores the replica record as one line of JSON and a checksum. It is replaced
+/// atomically.
 #[derive(Clone)]
 pub(super) struct RecordFile(PathBuf);
 

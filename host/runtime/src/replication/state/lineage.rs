@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of process starts in a store's history. A peer that was down for more starts than
-/// this causes one unnecessary refill.
+/// Maximum number of process starts in a store's history. If a peer was down while this node
+/// started more often than that, one unnecessary refill follows.
 const RUNS_MAX: usize = 256;
 
 /// A point in the history of one store.
@@ -34,7 +34,8 @@ impl Checkpoint {
 pub(crate) enum Loss {
     /// The store has lost only writes, which other replicas can supply.
     Writes,
-    /// The store has also missed deletes from before `before_ms`, whose tombstones no longer exist.
+    /// The store has lost writes, and has also missed deletes from before `before_ms`, whose
+    /// tombstones no longer exist.
     Deletes { before_ms: u64 },
 }
 
@@ -75,7 +76,7 @@ impl Lineage {
         self.reaped_before_ms
     }
 
-    /// Whether this store remembers the latest checkpoint in a member's lineage.
+    /// Whether this store has recorded the latest checkpoint of `theirs`, the lineage of `member`.
     pub(crate) fn knows(&self, member: u64, theirs: &Lineage) -> bool {
         theirs.history.back().is_none_or(|latest| {
             self.peers
@@ -89,8 +90,8 @@ impl Lineage {
     pub(crate) fn merge(&mut self, me: u64, peer: u64, theirs: &Lineage) -> Option<Loss> {
         let missed_reaping = theirs.reaped_before_ms > self.reaped_before_ms;
         self.reaped_before_ms = self.reaped_before_ms.max(theirs.reaped_before_ms);
-        // If the peer has lost a checkpoint that this node remembers, keep remembering that
-        // checkpoint until the peer has detected the loss.
+        // Record the peer's latest checkpoint, unless the peer has lost the checkpoint that this
+        // node recorded earlier. That checkpoint is kept until the peer has detected the loss.
         if self.peers.get(&peer).is_none_or(|known| theirs.has(*known))
             && let Some(latest) = theirs.history.back()
         {
@@ -123,7 +124,7 @@ impl Lineage {
         }
     }
 
-    /// Forgets former members.
+    /// Removes the checkpoints of peers that are no longer members.
     pub(crate) fn retain_peers(&mut self, is_member: impl Fn(u64) -> bool) {
         self.peers.retain(|member, _| is_member(*member));
     }
@@ -177,7 +178,8 @@ mod tests {
             }
         }
 
-        /// Runs normal operations, in which no node may report a loss.
+        /// Runs restarts, tombstone GC, checkpoints and lineage exchanges. Asserts that no exchange
+        /// reports a loss.
         fn operate(&mut self, steps: &[(u8, usize, usize)]) {
             for &(action, node, other) in steps {
                 match action {
@@ -222,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_store_that_missed_no_tombstone_gc_has_lost_only_writes() {
+    fn restored_store_that_missed_no_tombstone_gc_is_reported_as_missing_writes_but_no_deletes() {
         let mut cluster = Cluster::new();
         cluster.reap(1);
         let copy = cluster.nodes[0].clone();

@@ -19,8 +19,8 @@ pub(super) struct Readiness {
     /// Whether the node owns partitions and has caught up on missed writes. Reset whenever the node
     /// may have lost rows.
     caught_up: bool,
-    /// If this node became ready while no peer was reachable: the peers that have not yet
-    /// responded.
+    /// The peers that have not responded yet. Used only if this node became ready while no peer was
+    /// reachable.
     unasked: BTreeSet<NodeName>,
 }
 

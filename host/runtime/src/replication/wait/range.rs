@@ -8,12 +8,12 @@ use vnode_ring::{Holder, NodeName, PartitionId};
 /// The vnode that ran a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// An owner ran the write. It is identified by partition, not by node, because a handoff moves
-    /// the rows to the partition's new owner.
+    /// An owner ran the write. The owner is identified by partition, not by node, because a handoff
+    /// moves the rows to the partition's new owner.
     Owner(PartitionId),
     /// A fallback ran the write, because no owner was up.
     Fallback(Box<(NodeName, PartitionId)>),
-    /// A vnode of the ring before a resize.
+    /// The write ran before a ring resize, so its vnode is not part of the current ring.
     Unknown,
 }
 
@@ -27,7 +27,7 @@ pub(crate) struct RangeWrites {
 }
 
 impl RangeWrites {
-    /// Records a write that at least `copies` owners have once it is acknowledged.
+    /// Records a write. Once the write is acknowledged, at least `copies` owners store it.
     pub(crate) fn add(&mut self, origin: Origin, copies: usize) {
         self.confirmed.clear();
         match self.origins.iter_mut().find(|(known, _)| *known == origin) {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_has_a_source_for_a_write_only_if_a_live_owner_is_guaranteed_to_have_it() {
+    fn wait_finds_source_replicas_for_a_write_only_if_a_live_owner_is_sure_to_have_it() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);

@@ -7,19 +7,21 @@ use super::*;
 use crate::replication::quorum::tests::cluster;
 use crate::scheduler::cell::tests::request;
 
-/// The circumstances of a decision. Numbers are positions in the range's preference list.
+/// The inputs of one routing decision. Numbers are positions in the range's preference list.
 #[derive(Clone, Copy, Debug)]
 struct Case {
     me: usize,
     down: &'static [usize],
     broken: &'static [usize],
-    /// For a strong range: its primary, and whether earlier commands wait.
+    /// For a strong range: its primary, and whether earlier commands are still waiting for that
+    /// primary.
     strong: Option<(Option<usize>, bool)>,
     work: Work,
     /// The replica that the request names; `None` for a partition that is not on the ring.
     to: Option<usize>,
     role: Role,
-    /// The executor whose link brought the request. Executor 0 decides.
+    /// The executor whose link received the request, if it came from a peer. The routing decision
+    /// is always made on executor 0.
     link: Option<u16>,
     tries: u8,
 }
@@ -126,7 +128,7 @@ impl Cluster {
 
 #[test]
 #[rustfmt::skip]
-fn causal_request_goes_to_the_first_reachable_replica_or_to_the_one_it_names() {
+fn causal_request_is_routed_to_the_first_reachable_replica_unless_it_names_a_replica() {
     let cluster = Cluster::new();
     let local = |nth: usize| Decision::Local(Local::Replica(cluster.holders[nth]));
     let peer = |nth: usize| Decision::Peer(Peer::Replica(cluster.holders[nth]));
@@ -165,7 +167,7 @@ fn forwarded_request_runs_only_if_its_epoch_is_known_and_its_vnode_is_here() {
 
 #[test]
 #[rustfmt::skip]
-fn strong_command_goes_to_its_primary_or_waits_or_returns_to_its_sender() {
+fn strong_command_is_routed_to_its_primary_or_delayed_or_rejected_as_misrouted() {
     let cluster = Cluster::new();
     for source in [Source::Here, Source::Peer(cluster.view.map().epoch())] {
         let peer = || Decision::Peer(Peer::Primary(cluster.holders[1].node));
@@ -189,7 +191,7 @@ fn strong_command_goes_to_its_primary_or_waits_or_returns_to_its_sender() {
 
 #[test]
 #[rustfmt::skip]
-fn lost_request_is_retried_only_if_that_is_safe_and_leads_elsewhere() {
+fn lost_request_is_retried_only_if_the_retry_is_safe_and_goes_to_another_node() {
     let cluster = Cluster::new();
     let gone = Case { me: 2, broken: &[0], ..CAUSAL };
     for (case, may_repeat, expected) in [

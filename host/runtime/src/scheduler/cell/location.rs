@@ -1,6 +1,7 @@
-//! Where a cell's vnode is.
+//! Tracks whether a cell's vnode is in the cell or has been taken by a thread.
 
-/// The place of a vnode `V`. Only the thread that has taken the vnode may run it (invariant 2).
+/// Tracks where the vnode `V` currently is. Only the thread that has taken the vnode may run it
+/// (invariant 2).
 pub(super) struct Location<V>(Place<V>);
 
 enum Place<V> {
@@ -9,7 +10,7 @@ enum Place<V> {
     Home(V),
     /// An executor or a background task has the vnode.
     Taken,
-    /// The blocking pool has the vnode.
+    /// The vnode is running a job on the blocking pool.
     OnPool,
 }
 
@@ -48,12 +49,12 @@ impl<V> Location<V> {
         self.leave(Place::Taken)
     }
 
-    /// Removes the vnode for good, if it is in the cell.
+    /// Permanently removes the vnode, if it is in the cell.
     pub(super) fn remove(&mut self) -> Option<V> {
         self.leave(Place::Empty)
     }
 
-    /// Records that the vnode, which has been taken, goes to the blocking pool.
+    /// Records that the vnode, already taken from its cell, is being moved to the blocking pool.
     pub(super) fn lend(&mut self) {
         if matches!(self.0, Place::Taken) {
             self.0 = Place::OnPool;
@@ -74,7 +75,7 @@ impl<V> Location<V> {
         }
     }
 
-    /// The location of a vnode that runs on some thread.
+    /// The location of a vnode that a thread has taken from its cell.
     #[cfg(test)]
     pub(super) const TAKEN: Location<V> = Location(Place::Taken);
 }
@@ -87,7 +88,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn location_agrees_with_a_model_of_independent_flags(
+        fn vnode_location_in_a_cell_matches_a_reference_model(
             steps in prop::collection::vec(0_u8..4, 0..40),
         ) {
             let mut location = Location::default();

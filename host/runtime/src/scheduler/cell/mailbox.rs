@@ -10,7 +10,7 @@ use crate::scheduler::blocking_pool::PageRequest;
 /// Requests in the order in which they must run.
 pub(crate) type Requests = VecDeque<Box<Request>>;
 
-/// The work for the next thread that takes a vnode.
+/// A vnode's queued work, which the next thread to acquire the vnode runs.
 #[derive(Default)]
 pub(super) struct Mailbox {
     requests: Requests,
@@ -21,7 +21,7 @@ pub(super) struct Mailbox {
     /// Whether a load of rows from disk has finished since the last turn began.
     has_loaded: bool,
     pages: VecDeque<Box<PageRequest>>,
-    /// Whether the last turn was a coverage page.
+    /// Whether the last job was a coverage page. Pages and requests alternate.
     was_page: bool,
 }
 
@@ -36,7 +36,7 @@ impl Mailbox {
         self.requests.is_empty() && self.pages.is_empty()
     }
 
-    /// Whether anything is queued that does not wait for a load from disk.
+    /// Whether any queued request can run without waiting for a load from disk.
     pub(super) fn has_work(&self) -> bool {
         let cold = if self.has_loaded { 0 } else { self.cold };
         self.requests.len() > cold || !self.pages.is_empty()
@@ -46,8 +46,9 @@ impl Mailbox {
         self.requests.iter().any(|request| test(request))
     }
 
-    /// Moves `requests` to the back, and returns those beyond `max` in total. The strong
-    /// replication protocol is exempt, since it has its own limit.
+    /// Appends `requests` to the mailbox, and returns the requests that exceed its capacity `max`.
+    /// Requests of the strong replication protocol are always kept, since that protocol has its own
+    /// limit.
     pub(super) fn append(&mut self, requests: &mut Requests, max: usize) -> Requests {
         if self.requests.is_empty() {
             std::mem::swap(&mut self.requests, requests);
@@ -71,7 +72,8 @@ impl Mailbox {
         }
     }
 
-    /// Requeues requests that count as work only once a load from disk has finished.
+    /// Requeues requests that wait for rows from disk. They do not count as pending work until a
+    /// load has finished.
     pub(super) fn requeue_cold(&mut self, requests: &mut Requests) {
         self.cold = requests.len();
         self.requeue(requests);
@@ -96,7 +98,8 @@ impl Mailbox {
         page
     }
 
-    /// Begins a turn of requests. Returns how many at the front need no row from disk.
+    /// Begins a turn of requests. Returns the number of requests at the front of the mailbox that
+    /// are known to need no row from disk.
     pub(super) fn begin_turn(&mut self) -> usize {
         (self.cold, self.has_loaded) = (0, false);
         std::mem::take(&mut self.checked)
@@ -115,8 +118,9 @@ impl Mailbox {
         extract(&mut self.requests, test)
     }
 
-    /// Like [`Mailbox::take_if`], for requests that run ahead of the others. What is known about
-    /// the rows of the leading requests then does not hold for the rest.
+    /// Like [`Mailbox::take_if`], for requests that run ahead of the others. Resets `cold` and
+    /// `checked`, because they count the requests at the front of the queue, which may be among
+    /// those removed.
     pub(super) fn take_out_of_turn(&mut self, test: impl Fn(&Request) -> bool) -> Requests {
         (self.cold, self.checked) = (0, 0);
         self.take_if(test)
@@ -126,7 +130,7 @@ impl Mailbox {
         self.pages.push_back(page);
     }
 
-    /// Drops the coverage pages whose callers are gone.
+    /// Drops the coverage page requests whose callers have stopped waiting.
     pub(super) fn drop_abandoned_pages(&mut self) {
         self.pages.retain(|page| !page.reply.is_closed());
     }

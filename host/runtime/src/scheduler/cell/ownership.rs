@@ -4,8 +4,8 @@
 #[derive(Clone, Copy, Default)]
 pub(super) struct Ownership {
     tenure: Tenure,
-    /// The ring has been resized, so the cell accepts no requests. That is final. The tenure still
-    /// follows later events, because status reports show it.
+    /// Whether a resize has replaced the cell's ring. A closed cell accepts no requests and is
+    /// never reopened. Later events still update `tenure`, because status reports show it.
     is_closed: bool,
 }
 
@@ -21,7 +21,7 @@ enum Tenure {
     HandingOff,
 }
 
-/// What changes an [`Ownership`].
+/// An event that changes an [`Ownership`].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     /// The view names this node as the owner.

@@ -1,4 +1,4 @@
-//! What a cell knows about its vnode while another thread runs it.
+//! The cached status of a cell's vnode, which stays available while another thread runs the vnode.
 
 use vnode::guard::{Assignment, GuardState};
 use vnode::strong::Status;
@@ -23,7 +23,7 @@ impl Snapshot {
         self.strong = vnode.strong_status();
     }
 
-    /// Resets the statistics, once the vnode has left the cell for good.
+    /// Resets the statistics after the vnode has been permanently removed from the cell.
     pub(super) fn clear_figures(&mut self) {
         self.figures = Figures::default();
     }

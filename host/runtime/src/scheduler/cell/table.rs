@@ -40,7 +40,7 @@ const RING_SHIFT: u32 = 24;
 pub const SERVICE_SLOTS: usize = (1 << RING_SHIFT) / RingSize::MAX as usize;
 /// A cell number that refers to no cell.
 pub const NO_CELL: usize = usize::MAX;
-/// The ring index of a generation that has no cells.
+/// The ring index that marks a ring generation without cells.
 const NO_RING: u8 = u8::MAX;
 
 /// The cells for one ring, grouped by service and then in partition order.
@@ -109,7 +109,7 @@ impl VnodeTable {
         self.services.fetch_max(service + 1, Ordering::Release);
     }
 
-    /// Excludes the cells of a purged service from now on.
+    /// Marks a service as purged, so that its cells are excluded from then on.
     pub(crate) fn retire_service(&self, service: usize) {
         if let Some(retired) = self.retired.get(service) {
             retired.store(true, Ordering::Release);
@@ -193,7 +193,7 @@ impl VnodeTable {
         ring << RING_SHIFT | at
     }
 
-    /// How many cells there are for a ring.
+    /// The number of cells for a ring: one for each service and partition.
     pub(crate) fn count(&self, ring: usize) -> Option<usize> {
         let size = self.rings.get(ring)?.get()?.size;
         Some(self.services.load(Ordering::Acquire) * usize::from(size.get()))
@@ -223,7 +223,7 @@ impl VnodeTable {
         ring.map_or(0, |ring| at / usize::from(ring.size.get()))
     }
 
-    /// The partition of a cell, if there is such a cell.
+    /// The partition of the cell with this number; `None` if there is no such cell.
     pub fn partition_of(&self, number: usize) -> Option<PartitionId> {
         let (ring, at) = VnodeTable::place_of(number);
         let size = self.rings.get(ring).and_then(OnceLock::get)?.size;

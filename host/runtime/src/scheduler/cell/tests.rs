@@ -200,7 +200,7 @@ fn vnode_cell_closed_by_a_resize_rejects_all_queued_and_new_commands() {
 }
 
 #[test]
-fn cell_does_not_drop_rows_if_it_owns_the_partition_or_gets_a_write_after_the_handoff() {
+fn cell_does_not_drop_rows_if_the_node_owns_the_partition_or_a_write_arrives_after_handoff() {
     let of = |work| {
         Box::new(Request {
             work,
@@ -251,7 +251,7 @@ enum Step {
     Freeze(bool),
     Hold(bool),
     Fill(bool),
-    /// The vnode returns: with whether it is a member and is paused, if it is strong.
+    /// The vnode returns to its cell. For a strong vnode, contains `(is_member, is_paused)`.
     Return(Option<(bool, bool)>),
     Enqueue(RequestWork, Role),
 }

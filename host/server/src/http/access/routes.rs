@@ -44,11 +44,13 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET", "/v1/effects", Cluster(Read)),
     ("GET", "/v1/subscribe", Cluster(Read)),
     ("POST", "/v1/services/{service}/commands/{command}", Cluster(Read)),
-    // Events can contain the trap messages of any guest.
+    // Reading events needs access to all services, because events can contain the trap messages of
+    // any guest.
     ("GET", "/v1/events", AllServices(Read)),
     ("GET", "/v1/hot-keys", AllServices(Read)),
     ("GET", "/v1/services/{service}/logs", Service(Read)),
-    // The responses of these four routes contain keys and replies.
+    // The next four routes need read access to the service, because their responses contain its
+    // keys and replies.
     ("GET", "/v1/services/{service}/rollouts/current", Service(Read)),
     ("GET", "/v1/services/{service}/rollouts/current/differences", Service(Read)),
     ("GET", "/v1/services/{service}/rollouts/current/writes", Service(Read)),

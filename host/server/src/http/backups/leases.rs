@@ -35,7 +35,7 @@ pub(in crate::http) async fn step_lease(
         LeaseStep::Import { .. } if !rollouts.has_leases() => {
             let detail = "leases need feature level 3";
             return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
-                .hint("finish the upgrade of the hosts, or import without a lease"));
+                .hint("finish upgrading all nodes, or import without a lease"));
         }
         LeaseStep::Import { service } => {
             let service = services::find(&node, &service)?;
@@ -76,6 +76,6 @@ pub(super) fn holder(node: &Shared, service: &str) -> Option<u64> {
 /// Builds the error response for a restore or import request whose lease has ended.
 pub(super) fn lapsed(operation: &str) -> Problem {
     let detail =
-        format!("this {operation} is no longer under way; it has ended or its lease expired");
+        format!("this {operation} is no longer in progress; it has ended or its lease expired");
     Problem::new(StatusCode::CONFLICT, detail).hint("run the command again")
 }

@@ -305,7 +305,10 @@ fn not_stored(failure: Failure) -> Problem {
     match failure.code() {
         "OOM" => Problem::new(StatusCode::INSUFFICIENT_STORAGE, failure.to_string())
             .code("OOM")
-            .hint("make room or add nodes, and run the command again; a restore needs room for the old and the new rows"),
+            .hint(
+                "free some space or add nodes, and run the command again; a restore needs room \
+                   for the old and the new rows",
+            ),
         _ => unavailable(failure),
     }
 }

@@ -47,16 +47,17 @@ where
         return answer;
     }
     let detail =
-        format!("the body did not come in time (request_read_timeout is {read_timeout:?})");
+        format!("timed out reading the request body (request_read_timeout is {read_timeout:?})");
     Problem::new(StatusCode::REQUEST_TIMEOUT, detail).into_response()
 }
 
-/// A body that fails when a chunk is late.
+/// A request body that returns an error if a chunk does not arrive in time.
 struct Timed<B> {
     body: B,
     read_timeout: Duration,
     until: Instant,
-    /// Runs while a chunk is awaited. A body that arrives with its headers needs no timer.
+    /// The read timeout for the next chunk; set only while waiting for a chunk. A body that arrives
+    /// with its headers needs no timer.
     timer: Option<Pin<Box<Sleep>>>,
     late: Arc<AtomicBool>,
 }

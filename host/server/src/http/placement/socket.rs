@@ -1,4 +1,4 @@
-//! A socket that follows its connection from thread to thread.
+//! A socket that moves between threads together with its HTTP connection.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -13,10 +13,10 @@ use super::Placement;
 /// A TCP socket that registers with the current thread's reactor on its first use after a move.
 /// Otherwise its previous thread would have to wake the new one for each request.
 pub(in crate::http) struct Socket {
-    /// `None` after a registration has failed, which closes the socket.
+    /// The socket. It is closed and set to `None` if registering it with a runtime fails.
     stream: Option<TcpStream>,
     placement: Arc<Placement>,
-    /// The connection's number of moves when the socket was registered.
+    /// How often the connection had moved between threads when the socket was registered.
     moves: u64,
 }
 

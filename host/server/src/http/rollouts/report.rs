@@ -68,7 +68,7 @@ pub(super) fn plan(
     let (_, unreachable) = nodes(view, service.name(), &preview);
     for node in unreachable {
         warnings.push(format!(
-            "{node} cannot be reached; it will get the new version when it is back"
+            "{node} cannot be reached; it will get the new version when it is reachable again"
         ));
     }
     RolloutPlan {

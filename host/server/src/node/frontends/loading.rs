@@ -99,7 +99,8 @@ async fn refuse(stream: &mut PeerStream, input: &mut Vec<u8>, reply: &[u8]) -> i
             }
             Err(error) => {
                 stream.write_all(reply).await?;
-                // Closing with unread input would reset the connection and lose the reply.
+                // Drain the input before closing. Closing with unread input would reset the
+                // connection and lose the reply.
                 stream.shutdown().await?;
                 tokio::io::copy(stream, &mut tokio::io::sink()).await?;
                 return Err(io::Error::other(error));

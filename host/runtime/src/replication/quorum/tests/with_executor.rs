@@ -78,7 +78,7 @@ fn command_fails_if_a_replicas_object_cannot_be_merged() {
             }),
             commands: vec![command],
             local: vec![held],
-            // One byte is not a valid object.
+            // The answer contains a one-byte object, which cannot be decoded.
             answers: vec![AnswerBytes::from_slice(b"+\x01\0\0\0?")],
             earlier_digests: None,
         };

@@ -17,7 +17,7 @@ use crate::replication::quorum::{Replicator, wait_for_parts};
 const OK: &str = "+OK\r\n";
 const FULL: &[u8] = b"-ERR no space left\r\n";
 
-/// The local vnode commits the write of `command` and replies `OK`.
+/// Simulates the local vnode committing the write of `command` and replying `OK`.
 fn commit(port: &mut TestPort, command: Box<Request>) {
     let mut replies = HeldReplies::default();
     replies.add(command.reply_to, OK.as_bytes());
@@ -140,7 +140,7 @@ fn late_replica_response_to_one_write_does_not_count_towards_the_next_writes_quo
     Replicator::expire_requests(&mut port, Instant::now() + TIMEOUT);
     port.take_shortfall();
 
-    // This write reuses the slot of the first.
+    // This write reuses the quorum request slot of the first write.
     set(&mut port, |_| {});
     port.answer(1, DONE);
     assert!(port.replies.is_empty());
