@@ -153,3 +153,35 @@ fn a_node_at_its_memory_limit_returns_every_acknowledged_key_and_recovers_after_
         (!reports_full(small)).then_some(())
     });
 }
+
+#[test]
+fn pipelined_reads_see_their_writes_while_a_node_fills_up_and_forwards_them() {
+    const CLIENTS: usize = 6;
+    const DEPTH: usize = 20;
+    let mut cluster = Cluster::of(2, &[MEMORY, &["--executors", "3"]].concat());
+    let small = cluster.add(LIMIT);
+    cluster.join(small);
+    cluster.commit();
+    let run = |number: usize| {
+        let mut client = cluster.node(number % 3 + 1).client();
+        for round in 0..60 {
+            // All clients share the tag, so that executors run each other's commands.
+            let key = format!("{{{round}}}{number}");
+            let values = (0..DEPTH).map(|nth| "v".repeat(500 * (nth + 1)));
+            let pair = |value| [line(&format!("SET {key} {value}")), line(&format!("GET {key}"))];
+            let replies = client.pipeline(&Vec::from_iter(values.clone().flat_map(pair)));
+            for (replies, value) in replies.chunks(2).zip(values) {
+                if replies[0] == Reply::ok() {
+                    let is_own = replies[1] == value.as_str().into();
+                    assert!(is_own, "{key} at {} bytes: {:.60}", value.len(), format!("{:?}", replies[1]));
+                }
+            }
+        }
+    };
+    std::thread::scope(|scope| {
+        for number in 0..CLIENTS {
+            scope.spawn(move || run(number));
+        }
+    });
+    assert!(reports_full(cluster.node(small)));
+}

@@ -1,38 +1,45 @@
-//! Preserves the order of commands with the same sender and tag while some of them wait for a read
-//! quorum.
+//! Preserves the order of commands with the same sender and tag while some of them are *away*: out
+//! of the mailbox, and not answered yet.
 //!
-//! A command that waits for a quorum is *away*: it leaves the mailbox, and returns when its
-//! replicas have replied and their rows are merged. Commands return in any order and through any
+//! A command is away while it waits for a read quorum. Commands return in any order and through any
 //! executor, so the vnode restores the order. A command that returns before an earlier command goes
 //! back to its executor as [`Postponed`].
 //!
-//! A write that the local store has refused is away too, while another replica runs it. Later
-//! commands then follow it there, because the local replica lacks that write.
+//! A command is also away while another replica runs it, because the local store refuses writes.
+//! Later commands wait for its reply: each executor has its own peer links, so two forwarded
+//! commands could overtake each other. They then go through admission again, because a quorum read
+//! that began earlier may have missed the forwarded write.
 //!
 //! A command that is away carries a token in its reply address. Many code paths can fail or reroute
 //! the command. All of them drop the token, so none has to notify the vnode.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
+use std::ops::Bound::Excluded;
+use std::sync::{Arc, LazyLock, Weak};
 
 use tokio::time::Instant;
 
-pub use crate::request::replies::Postponed;
-use crate::request::{ReplyTo, Request};
+pub use crate::request::replies::{Diversion, Postponed};
+use crate::request::{ReplyTo, Request, Work};
 
 /// The minimum size at which the table of waiting commands is swept to remove dropped commands.
 const SWEEP_MIN: usize = 64;
 
-/// A group of commands that must run in order: those with the same tag, sender and read quorum.
-/// Separating the quorums keeps a read that waits for a stalled replica from delaying reads that do
-/// not need that replica.
+/// The token that [`forward_in_order`] puts on a command.
+static FORWARD: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+
+/// Marks a command that another replica must run. Its vnode returns it as [`Diversion::Forward`]
+/// once the earlier commands of its sender and tag are answered.
+#[doc(hidden)]
+pub fn forward_in_order(request: &mut Request) {
+    request.begin_detour(Arc::clone(&FORWARD));
+}
+
+/// The commands that must run in order: those with the same tag and sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lane {
     hash: u64,
     sender: Sender,
-    /// The read quorum; `None` for the lane of writes that the local store has refused. Later
-    /// commands must follow those writes, whatever their own quorum.
-    quorum: Option<u8>,
 }
 
 /// The client connection or peer link that sent a command, identified by its executor and its id on
@@ -62,137 +69,194 @@ fn place(request: &Request) -> Option<Place> {
         ReplyTo::Peer { executor, link, .. } => Sender::Link(executor, link),
         _ => return None,
     };
-    let lane = Lane {
-        hash: request.hash,
-        sender,
-        quorum: Some(request.consistency.read_quorum()),
-    };
+    let hash = request.hash;
     let is_command = request.work.is_named();
-    is_command.then_some((lane, Some(request.rank())))
+    is_command.then_some((Lane { hash, sender }, Some(request.rank())))
 }
 
-fn is_alive(token: &Weak<()>) -> bool {
-    token.strong_count() > 0
+fn carries(request: &Request, token: *const ()) -> bool {
+    matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token)
 }
 
-fn carries(request: &Request, token: &Weak<()>) -> bool {
-    matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token.as_ptr())
+/// Removes `token` from a request's reply address. Returns whether the request carried it.
+fn take_token(request: &mut Request, token: *const ()) -> bool {
+    let is_carried = carries(request, token);
+    if is_carried && let ReplyTo::Detour(own) = &mut request.reply_to {
+        request.reply_to = std::mem::replace(&mut own.to, ReplyTo::Nobody);
+    }
+    is_carried
 }
 
-/// The state of an earlier command that blocks a later command from running.
-pub(crate) enum Earlier {
-    /// The earlier command is waiting for its read quorum, and holds this token.
-    Away(Weak<()>),
-    /// The earlier command is a write that the local store refused, or was forwarded to another
-    /// replica after such a write.
-    Unstored,
+/// Why a command is away.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    /// It waits for a quorum of this size, or for an earlier command. It delays only commands with
+    /// the same read quorum, so that a stalled replica does not delay reads that do not need it.
+    Waiting(u8),
+    /// It waits for its turn to be forwarded.
+    ToForward,
+    /// Its turn has come, and its executor forwards it or admits it again.
+    Diverted,
 }
 
-/// The commands of one vnode that are waiting for a quorum read.
+struct Away {
+    token: Weak<()>,
+    reason: Reason,
+}
+
+impl Away {
+    fn is_alive(&self) -> bool {
+        self.token.strong_count() > 0
+    }
+}
+
+/// What happens to a command that may not run now.
+pub(crate) enum SetAside {
+    /// It waits until this token of an earlier command is dropped.
+    Postponed(Weak<()>),
+    Diverted(Diversion),
+}
+
+/// The commands of one vnode that are away.
 #[derive(Default)]
 pub(crate) struct Order {
-    away: BTreeMap<Place, Weak<()>>,
+    away: BTreeMap<Place, Away>,
+    /// When a diverted command was last found to be answered. Commands that arrived until then may
+    /// have missed its write.
+    diverted_until: Option<Instant>,
     sweep_at: usize,
 }
 
 impl Order {
-    /// Reserves a command's place in the execution order when it leaves the vnode without having
-    /// run, for example for a quorum read.
+    /// Reserves a command's place in the execution order when it leaves the vnode for a quorum
+    /// read.
     pub(crate) fn leave(&mut self, request: &mut Request) {
         if let Some(place) = place(request) {
-            self.reserve(place, request);
+            let reason = self.reason(place, request);
+            self.reserve(place, request, reason);
         }
     }
 
-    /// Records that the local store has refused this write. Until another replica has answered the
-    /// write, later commands with the same sender and tag are forwarded too.
+    /// Makes the later commands of the same sender and tag wait for a write that the local store
+    /// has refused, until another replica has answered it.
     pub(crate) fn leave_unstored(&mut self, request: &mut Request) {
-        if let Some((lane, rank)) = place(request) {
-            self.reserve(
-                (
-                    Lane {
-                        quorum: None,
-                        ..lane
-                    },
-                    rank,
-                ),
-                request,
-            );
+        if let Some(place) = place(request) {
+            self.reserve(place, request, Reason::Diverted);
         }
     }
 
-    fn reserve(&mut self, place: Place, request: &mut Request) {
-        if self.away.len() >= self.sweep_at {
-            self.away.retain(|_, token| is_alive(token));
-            self.sweep_at = SWEEP_MIN.max(2 * self.away.len());
-        }
-        let entry = self.away.entry(place).or_default();
-        if !carries(request, entry) {
-            let token = Arc::new(());
-            *entry = Arc::downgrade(&token);
-            request.begin_detour(token);
-        }
-    }
-
-    /// Returns `Ok` if a command may run now. Otherwise returns why it must wait for an earlier
-    /// command, and reserves its place in the execution order.
+    /// Returns `Ok` if a command may run now. Otherwise reserves its place in the execution order,
+    /// and returns where it goes.
     #[inline]
-    pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Earlier> {
-        match self.away.is_empty() {
+    pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), SetAside> {
+        let has_token = matches!(request.reply_to, ReplyTo::Detour(_));
+        match self.away.is_empty() && !has_token && !self.may_be_stale(request) {
             true => Ok(()),
             false => self.enter_lane(request),
         }
     }
 
-    fn enter_lane(&mut self, request: &mut Request) -> Result<(), Earlier> {
-        let Some(place @ (lane, rank)) = place(request) else {
-            return Ok(());
+    fn enter_lane(&mut self, request: &mut Request) -> Result<(), SetAside> {
+        let Some(place) = place(request) else {
+            return match take_token(request, Arc::as_ptr(&FORWARD)) {
+                true => Err(SetAside::Diverted(Diversion::Forward)),
+                false => Ok(()),
+            };
         };
-        let unstored = Lane {
-            quorum: None,
-            ..lane
+        let reason = self.reason(place, request);
+        if let Some(earlier) = self.earlier(place, reason) {
+            self.reserve(place, request, reason);
+            return Err(SetAside::Postponed(earlier));
+        }
+        let diversion = match reason {
+            Reason::ToForward => Diversion::Forward,
+            Reason::Waiting(_) if self.may_be_stale(request) => Diversion::Readmit,
+            Reason::Waiting(_) | Reason::Diverted => {
+                if let Some(away) = self.away.remove(&place) {
+                    take_token(request, away.token.as_ptr());
+                }
+                return Ok(());
+            }
         };
-        while let Some((&last, token)) = self
-            .away
-            .range((unstored, None)..(unstored, rank))
-            .next_back()
-        {
-            if is_alive(token) {
-                self.leave_unstored(request);
-                return Err(Earlier::Unstored);
-            }
-            self.away.remove(&last);
-        }
-        // This command may itself have been sent after a refused write, and returned because no
-        // other replica could run it. Release the place that it reserved then.
-        self.release((unstored, rank), request);
-        while let Some((&first, token)) = self.away.range((lane, None)..=place).next() {
-            if first != place && is_alive(token) {
-                let token = Weak::clone(token);
-                self.leave(request);
-                return Err(Earlier::Away(token));
-            }
-            self.release(first, request);
-            if first == place {
-                break;
-            }
-        }
-        Ok(())
+        self.reserve(place, request, Reason::Diverted);
+        Err(SetAside::Diverted(diversion))
     }
 
-    /// Removes the reservation for `place`. If `request` holds that reservation's token, removes
-    /// the token from it.
-    fn release(&mut self, place: Place, request: &mut Request) {
-        if (self.away.remove(&place)).is_some_and(|token| carries(request, &token))
-            && let ReplyTo::Detour(own) = &mut request.reply_to
-        {
-            request.reply_to = std::mem::replace(&mut own.to, ReplyTo::Nobody);
+    #[inline]
+    fn may_be_stale(&self, request: &Request) -> bool {
+        (self.diverted_until).is_some_and(|until| request.arrived <= until)
+            && request.work == Work::Command
+    }
+
+    /// Why a command has been away, or would be if it left now. Takes its [`FORWARD`] token.
+    fn reason(&self, place: Place, request: &mut Request) -> Reason {
+        if take_token(request, Arc::as_ptr(&FORWARD)) {
+            return Reason::ToForward;
         }
+        match self.away.get(&place) {
+            Some(away) if away.is_alive() => away.reason,
+            _ => Reason::Waiting(request.consistency.read_quorum()),
+        }
+    }
+
+    /// The token of an earlier command that the command at `place` has to wait for.
+    fn earlier(&mut self, place @ (lane, _): Place, reason: Reason) -> Option<Weak<()>> {
+        let mut before = (Excluded((lane, None)), Excluded(place));
+        while let Some((&first, away)) = self.away.range(before).next() {
+            if !away.is_alive() {
+                if away.reason == Reason::Diverted {
+                    self.diverted_until = Some(Instant::now());
+                }
+                self.away.remove(&first);
+                continue;
+            }
+            let token = match (away.reason, reason) {
+                (Reason::Waiting(theirs), Reason::Waiting(ours)) if theirs != ours => {
+                    before.0 = Excluded(first);
+                    continue;
+                }
+                // These commands run together once the first is back.
+                (Reason::Waiting(_), Reason::Waiting(_)) => &away.token,
+                // These take turns, so each waits for its predecessor.
+                _ => {
+                    let all = self.away.range(before).map(|(_, away)| away);
+                    &all.rev().find(|away| away.is_alive())?.token
+                }
+            };
+            return Some(Weak::clone(token));
+        }
+        None
+    }
+
+    fn reserve(&mut self, place: Place, request: &mut Request, reason: Reason) {
+        if self.away.len() >= self.sweep_at {
+            self.sweep();
+        }
+        let token = Weak::new();
+        let away = self.away.entry(place).or_insert(Away { token, reason });
+        away.reason = reason;
+        if !carries(request, away.token.as_ptr()) {
+            let token = Arc::new(());
+            away.token = Arc::downgrade(&token);
+            request.begin_detour(token);
+        }
+    }
+
+    fn sweep(&mut self) {
+        let dropped = self.away.extract_if(.., |_, away| !away.is_alive());
+        let diverted = dropped.filter(|(_, away)| away.reason == Reason::Diverted);
+        if diverted.count() > 0 {
+            self.diverted_until = Some(Instant::now());
+        }
+        self.sweep_at = SWEEP_MIN.max(2 * self.away.len());
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::VecDeque;
+    use std::time::Duration;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -214,7 +278,7 @@ mod tests {
     struct Fixture {
         order: Order,
         postponed: Postponed,
-        forwarded: Vec<Box<Request>>,
+        diverted: Vec<(Box<Request>, Diversion)>,
         ran: Vec<u64>,
     }
 
@@ -225,8 +289,8 @@ mod tests {
                     assert!(matches!(request.reply_to, ReplyTo::Peer { .. }));
                     self.ran.push(request.id);
                 }
-                Err(Earlier::Away(token)) => self.postponed.push(request, token),
-                Err(Earlier::Unstored) => self.forwarded.push(request),
+                Err(SetAside::Postponed(token)) => self.postponed.push(request, token),
+                Err(SetAside::Diverted(how)) => self.diverted.push((request, how)),
             }
         }
 
@@ -305,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_follow_a_refused_write_to_another_replica_until_all_of_them_are_answered() {
+    fn command_of_any_quorum_waits_for_a_refused_write_and_is_then_admitted_again() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
         (read.consistency.r, other.hash) = (3, 1);
@@ -313,26 +377,86 @@ mod tests {
         fixture.offer(read);
         fixture.offer(other);
         fixture.pass();
-        assert_eq!(fixture.ran, [3]);
+        assert!(fixture.ran == [3] && fixture.diverted.is_empty());
         drop(write);
-        fixture.offer(command(4, now));
-        assert!(fixture.forwarded.drain(..).map(|one| one.id).eq([2, 4]));
-        fixture.offer(command(5, now));
-        assert_eq!(fixture.ran, [3, 5]);
+        fixture.pass();
+        let (read, how) = fixture.diverted.pop().unwrap();
+        assert_eq!(how, Diversion::Readmit);
+        fixture.offer(read);
+        fixture.offer(command(4, Instant::now() + Duration::from_secs(1)));
+        assert_eq!(fixture.ran, [3, 2, 4]);
     }
 
     #[test]
-    fn commands_keep_their_order_if_a_refused_write_is_dropped_instead_of_forwarded() {
-        let (mut fixture, now) = (Fixture::default(), Instant::now());
-        let mut write = command(1, now);
-        fixture.order.leave_unstored(&mut write);
-        fixture.offer(command(2, now));
-        drop(write);
-        fixture.offer(command(3, now));
-        for request in std::mem::take(&mut fixture.forwarded) {
-            fixture.offer(request);
+    fn quorum_read_that_returns_after_a_refused_write_was_answered_is_repeated() {
+        for is_swept in [false, true] {
+            let (mut fixture, now) = (Fixture::default(), Instant::now());
+            let (mut write, mut read) = (command(1, now), command(2, now));
+            fixture.order.leave(&mut read);
+            fixture.order.leave_unstored(&mut write);
+            drop(write);
+            if is_swept {
+                fixture.order.sweep();
+            }
+            fixture.offer(read);
+            assert!(matches!(fixture.diverted[..], [(_, Diversion::Readmit)]));
         }
-        assert_eq!(fixture.ran, [2, 3]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_command_starts_before_an_earlier_forwarded_command_is_answered(
+            // For each command: whether it is marked for forwarding, and whether it has a quorum
+            // read.
+            plans in prop::collection::vec(any::<(bool, bool)>(), 0..60),
+            steps in prop::collection::vec(any::<prop::sample::Index>(), 1..60),
+        ) {
+            let (mut fixture, now) = (Fixture::default(), Instant::now());
+            let mut mailbox = VecDeque::from_iter((0..).zip(&plans));
+            let (mut reading, mut forwarded) = (Vec::new(), None::<Box<Request>>);
+            for (round, step) in steps.iter().cycle().enumerate() {
+                prop_assert!(round < 10_000, "the commands are stuck");
+                // Odd rounds take the events in rotation, so that none is left out for ever.
+                match [step.index(4), round / 2 % 4][round % 2] {
+                    0 => {
+                        let Some((id, &(is_marked, reads))) = mailbox.pop_front() else {
+                            continue;
+                        };
+                        let mut request = command(id, now);
+                        if is_marked {
+                            forward_in_order(&mut request);
+                        }
+                        match reads {
+                            true => {
+                                fixture.order.leave(&mut request);
+                                reading.push(request);
+                            }
+                            false => fixture.offer(request),
+                        }
+                    }
+                    1 if !reading.is_empty() => {
+                        fixture.offer(reading.swap_remove(step.index(reading.len())));
+                    }
+                    2 => fixture.ran.extend(forwarded.take().map(|request| request.id)),
+                    _ => fixture.pass(),
+                }
+                for (mut request, how) in std::mem::take(&mut fixture.diverted) {
+                    prop_assert_eq!(how == Diversion::Forward, plans[request.id as usize].0);
+                    prop_assert!(forwarded.is_none());
+                    match how {
+                        Diversion::Forward => forwarded = Some(request),
+                        Diversion::Readmit => {
+                            fixture.order.leave(&mut request);
+                            reading.push(request);
+                        }
+                    }
+                }
+                if fixture.ran.len() == plans.len() {
+                    break;
+                }
+            }
+            prop_assert!(fixture.ran.iter().copied().eq(0..plans.len() as u64));
+        }
     }
 
     #[test]

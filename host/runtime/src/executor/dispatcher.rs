@@ -247,8 +247,8 @@ impl Dispatcher {
         for (request, failure) in std::mem::take(&mut replies.unstored) {
             Replicator::on_store_refused(self, request, &encode(&failure));
         }
-        for request in std::mem::take(&mut replies.behind_unstored) {
-            Replicator::follow_refused(self, request);
+        for (request, how) in std::mem::take(&mut replies.diverted) {
+            Replicator::on_diverted(self, request, how);
         }
     }
 

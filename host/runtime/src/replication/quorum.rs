@@ -9,6 +9,7 @@
 //! | The local vnode committed a write       | `on_write_committed`                              |
 //! | The local vnode looked up a read's keys | `on_keys_looked_up`                               |
 //! | The local store refused a write         | `on_store_refused`                                |
+//! | The local vnode returned a command      | `on_diverted`                                     |
 //! | A replica answered                      | `on_answer`, then `process_answers`               |
 //! | The router redirected a request         | `on_resubmitted`, `on_routed`                     |
 //! | The view changed                        | `on_view_changed`                                 |
@@ -49,6 +50,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use vnode::order::Diversion;
 use vnode::request::{Consistency, ReplyTo, Request};
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::quorum::{Outcome, Quorum};
@@ -130,13 +132,17 @@ impl Replicator {
         }
     }
 
-    /// Forwards a command to the failover replica, because the local store has refused an earlier
-    /// write that the command must follow. If there is no such replica, that write has failed, and
-    /// the command runs locally.
-    pub(crate) fn follow_refused(port: &mut impl Port, request: Box<Request>) {
-        match failover::next_node(port, &request) {
+    /// Handles a command that the local vnode has returned, once all earlier commands of its sender
+    /// and tag are answered. Forwards it if the local store refuses writes, and otherwise
+    /// coordinates it here.
+    pub(crate) fn on_diverted(port: &mut impl Port, request: Box<Request>, how: Diversion) {
+        let forwards = how == Diversion::Forward || port.replicator().read_only;
+        match failover::next_node(port, &request).filter(|_| forwards) {
             Some(holder) => failover::forward(port, request, &holder),
-            None => port.run_locally(request),
+            None => {
+                let is_incomplete = incomplete::is_incomplete(port, &request);
+                write::coordinate(port, request, None, is_incomplete);
+            }
         }
     }
 

@@ -29,10 +29,9 @@ pub struct Replies {
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
-    /// Commands that follow a write in `unstored`. They must be sent to the same replica as that
-    /// write, so that they see its result.
+    /// Commands that have not run, and that the later commands of their sender and tag wait for.
     #[doc(hidden)]
-    pub behind_unstored: Vec<Box<Request>>,
+    pub diverted: Vec<(Box<Request>, Diversion)>,
     /// Encoded requests that a strong range's primary sends to its followers.
     pub to_followers: Vec<(Exchange, Vec<u8>)>,
     /// Requests to followers that [only confirm](strong::Machine::only_confirms) the term.
@@ -43,6 +42,16 @@ pub struct Replies {
     /// Commands that wait for earlier commands on the same tag.
     #[doc(hidden)]
     pub postponed: Postponed,
+}
+
+/// What the executor does with a command that its vnode has returned without running it.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Diversion {
+    /// Sends the command to the next replica.
+    Forward,
+    /// Admits the command again, because another replica may have run an earlier write meanwhile.
+    Readmit,
 }
 
 /// The committed writes of a batch of commands, which still have to be replicated.
@@ -348,7 +357,7 @@ impl Replies {
             && self.written.is_empty()
             && self.looked.is_empty()
             && self.unstored.is_empty()
-            && self.behind_unstored.is_empty()
+            && self.diverted.is_empty()
             && self.to_followers.is_empty()
             && self.confirmations.is_empty()
             && self.redirected.is_empty()

@@ -313,8 +313,8 @@ async fn read_does_not_overtake_a_write_that_the_store_has_refused() {
     assert_eq!(fixture.answers(), ["*2:0:0"]);
     assert!(fixture.replies.postponed.take_due().is_empty());
     assert_eq!(fixture.replies.unstored.drain(..).count(), 1);
-    let behind = &fixture.replies.behind_unstored;
-    assert_eq!(Vec::from_iter(behind.iter().map(|read| read.id)), [2]);
+    let due = fixture.replies.postponed.take_due();
+    assert_eq!(Vec::from_iter(due.iter().map(|read| read.id)), [2]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
+use vnode::order::forward_in_order;
 use vnode::replica::{is_done, page};
 use vnode::request::{Looked, Request, Work};
 use vnode::trace::first_word;
@@ -19,7 +20,7 @@ use vnode_store::{Batch, Changes};
 use super::in_flight::RequestId;
 use super::read::{last_arrival, merge_of};
 use super::request::Purpose;
-use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
+use super::{Port, SendOptions, failover, in_flight, wait_for_one};
 
 /// The set of pulled digests is cleared when it reaches this size.
 const PULLED_MAX: usize = 16 * 1024;
@@ -158,11 +159,14 @@ pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     // Fail over only if the store refuses writes. After any other error this replica keeps running
     // commands on the same key, and a second coordinating replica would race with it.
     let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
+    port.replicator_mut().read_only = port.is_store_read_only();
     for Looked { mut request, .. } in catch_up.commands {
         // A traced command does not fail over, because its trace must describe this replica.
-        if store_refused && request.trace.is_none() {
+        let fails_over = store_refused && request.trace.is_none();
+        if fails_over && failover::next_node(port, &request).is_some() {
             request.work = Work::Command;
-            Replicator::on_store_refused(port, request, answer);
+            forward_in_order(&mut request);
+            port.run_locally(request);
         } else {
             port.reply(request.reply_to, answer);
         }

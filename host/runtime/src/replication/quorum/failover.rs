@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use vnode::order::forward_in_order;
 use vnode::request::Request;
 use vnode_ring::{Holder, PartitionId};
 
@@ -15,6 +16,11 @@ use super::{Port, SendOptions};
 pub(super) struct HandedOn(BTreeMap<(u16, PartitionId, PartitionId), Arc<()>>);
 
 impl HandedOn {
+    fn add(&mut self, request: &mut Request) {
+        let replica = (request.service, request.partition, request.range);
+        request.begin_detour(Arc::clone(self.0.entry(replica).or_default()));
+    }
+
     /// Whether a command must wait, because it could overtake commands that were forwarded to
     /// another replica.
     pub(super) fn blocks(&self, request: &Request) -> bool {
@@ -32,10 +38,16 @@ impl HandedOn {
 /// Forwards a command that the local replica cannot coordinate for now. The local replica resumes
 /// coordinating only after that command is answered.
 pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
-    let replica = (request.service, request.partition, request.range);
-    let token = port.replicator_mut().handed_on.0.entry(replica);
-    request.begin_detour(Arc::clone(token.or_default()));
+    port.replicator_mut().handed_on.add(&mut request);
     forward(port, request, holder);
+}
+
+/// Like [`hand_on`], for the [next node](next_node). The command first passes through its local
+/// vnode, so that it cannot overtake the commands that are still there.
+pub(super) fn hand_on_in_order(port: &mut impl Port, mut request: Box<Request>) {
+    port.replicator_mut().handed_on.add(&mut request);
+    forward_in_order(&mut request);
+    port.run_locally(request);
 }
 
 /// The replica that coordinates a range in place of the local replica: the next reachable owner on

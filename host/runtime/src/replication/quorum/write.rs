@@ -69,14 +69,12 @@ impl Replicator {
         let Some(request) = duty::divert(port, request) else {
             return;
         };
-        if port.replicator().read_only
-            && let Some(holder) = failover::next_node(port, &request)
-        {
-            return failover::hand_on(port, request, &holder);
-        }
-        let Some(mut request) = aliases::redirect(port, request) else {
+        let Some(request) = aliases::redirect(port, request) else {
             return;
         };
+        if port.replicator().read_only && failover::next_node(port, &request).is_some() {
+            return failover::hand_on_in_order(port, request);
+        }
         let is_incomplete = incomplete::is_incomplete(port, &request);
         if is_incomplete && let Some(holder) = incomplete::next_primary(port, &request) {
             return failover::hand_on(port, request, &holder);
@@ -84,39 +82,7 @@ impl Replicator {
         if port.replicator().handed_on.blocks(&request) {
             return port.hold(request);
         }
-        if request.trace.is_some() {
-            trace::intercept_reply(port, &mut request);
-        } else if request.consistency.looks() {
-            let vnode = (request.service, request.partition, request.range);
-            if aliases::is_sole(port, vnode, &request.consistency) {
-                (request.consistency.r, request.consistency.pr) = (1, 0);
-            }
-        }
-        let consistency = request.consistency;
-        let is_strict = consistency.pw > 0 || consistency.node_confirms > 0;
-        let is_strict = is_strict && port.fits_ring(&request);
-        let spec = port.command_spec(&request);
-        if is_strict
-            && spec.is_some_and(CommandSpec::writes)
-            && let Some(failure) = shortfall::unreachable_quorum(port.view(), &request)
-        {
-            return port.reply(request.reply_to, &shortfall::encode(&failure));
-        }
-        let reads_first = spec.is_some_and(|spec| {
-            let replicator = port.replicator();
-            replicator.reads_first(port.view(), spec, request.range, &consistency)
-                || is_incomplete && spec.looks()
-        });
-        match spec.map(|spec| spec.kind) {
-            Some(CommandKind::Each) if consistency.n > 1 => return each::run(port, request),
-            Some(CommandKind::Read | CommandKind::Write)
-                if reads_first && !is_witnessed(port, &request, witness) =>
-            {
-                request.work = Work::Look;
-            }
-            _ => {}
-        }
-        port.run_locally(request);
+        coordinate(port, request, witness, is_incomplete);
     }
 
     /// Replicates what a local vnode has committed, and delays the client replies until the write
@@ -389,6 +355,49 @@ impl Replicator {
             read_repair::after_read(port, read, &holders);
         }
     }
+}
+
+/// Queues a command that this replica coordinates, behind a quorum read if it needs one.
+#[inline]
+pub(super) fn coordinate(
+    port: &mut impl Port,
+    mut request: Box<Request>,
+    witness: Option<u64>,
+    is_incomplete: bool,
+) {
+    if request.trace.is_some() {
+        trace::intercept_reply(port, &mut request);
+    } else if request.consistency.looks() {
+        let vnode = (request.service, request.partition, request.range);
+        if aliases::is_sole(port, vnode, &request.consistency) {
+            (request.consistency.r, request.consistency.pr) = (1, 0);
+        }
+    }
+    let consistency = request.consistency;
+    let is_strict = consistency.pw > 0 || consistency.node_confirms > 0;
+    let is_strict = is_strict && port.fits_ring(&request);
+    let spec = port.command_spec(&request);
+    if is_strict
+        && spec.is_some_and(CommandSpec::writes)
+        && let Some(failure) = shortfall::unreachable_quorum(port.view(), &request)
+    {
+        return port.reply(request.reply_to, &shortfall::encode(&failure));
+    }
+    let reads_first = spec.is_some_and(|spec| {
+        let replicator = port.replicator();
+        replicator.reads_first(port.view(), spec, request.range, &consistency)
+            || is_incomplete && spec.looks()
+    });
+    match spec.map(|spec| spec.kind) {
+        Some(CommandKind::Each) if consistency.n > 1 => return each::run(port, request),
+        Some(CommandKind::Read | CommandKind::Write)
+            if reads_first && !is_witnessed(port, &request, witness) =>
+        {
+            request.work = Work::Look;
+        }
+        _ => {}
+    }
+    port.run_locally(request);
 }
 
 /// Whether the command can skip its quorum read because the forwarding node's digest matches the

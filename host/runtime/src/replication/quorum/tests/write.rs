@@ -202,6 +202,8 @@ fn read_only_node_forwards_commands_to_the_next_reachable_owner() {
     Replicator::on_store_refused(&mut port, refused, FULL);
     let next = port.command(SET);
     Replicator::on_command(&mut port, next);
+    let next = port.queued.pop().expect("the vnode keeps the order");
+    Replicator::on_diverted(&mut port, next, vnode::order::Diversion::Forward);
     for _ in 0..2 {
         let command = port.take_sent(2).request;
         assert_eq!(command.work, Work::Command);
