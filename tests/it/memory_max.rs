@@ -168,12 +168,22 @@ fn pipelined_reads_see_their_writes_while_a_node_fills_up_and_forwards_them() {
             // All clients share the tag, so that executors run each other's commands.
             let key = format!("{{{round}}}{number}");
             let values = (0..DEPTH).map(|nth| "v".repeat(500 * (nth + 1)));
-            let pair = |value| [line(&format!("SET {key} {value}")), line(&format!("GET {key}"))];
+            let pair = |value| {
+                [
+                    line(&format!("SET {key} {value}")),
+                    line(&format!("GET {key}")),
+                ]
+            };
             let replies = client.pipeline(&Vec::from_iter(values.clone().flat_map(pair)));
             for (replies, value) in replies.chunks(2).zip(values) {
                 if replies[0] == Reply::ok() {
                     let is_own = replies[1] == value.as_str().into();
-                    assert!(is_own, "{key} at {} bytes: {:.60}", value.len(), format!("{:?}", replies[1]));
+                    assert!(
+                        is_own,
+                        "{key} at {} bytes: {:.60}",
+                        value.len(),
+                        format!("{:?}", replies[1])
+                    );
                 }
             }
         }

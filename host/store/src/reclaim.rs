@@ -33,8 +33,10 @@ const GARBAGE_PERCENT: u64 = 25;
 /// leveled compaction then removes garbage anyway.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
 /// The write load counts as heavy for this many garbage estimation intervals after writes have
-/// filled the write buffer or the journal.
+/// filled the write buffer, or have grown the journal quickly.
 const BUSY_ESTIMATES: u32 = 3;
+/// The journal grows quickly if it would reach its limit within this many intervals.
+const BUSY_JOURNAL_INTERVALS: u64 = 32;
 
 /// A breakdown of disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +78,17 @@ impl Threshold {
 }
 
 impl Usage {
+    /// The usage under heavy writes. These soon trigger a flush themselves, so the garbage that
+    /// only a flush can reclaim is no reason for an earlier one. Otherwise a small set of keys that
+    /// is overwritten constantly would be flushed and compacted at every estimate.
+    fn while_busy(self) -> Usage {
+        Usage {
+            superseded: 0,
+            journal: self.unflushed,
+            ..self
+        }
+    }
+
     /// Free space needed to rewrite the live rows, with a margin for the error of the estimate.
     fn room_needed(&self) -> u64 {
         let live = self.tables.saturating_sub(self.garbage + self.superseded);
@@ -113,6 +126,8 @@ pub(super) struct Reclaimer {
     flushes: u64,
     /// The number of upcoming garbage estimates for which the write load still counts as heavy.
     busy_for: u32,
+    /// The size of the journal at the last estimate.
+    journal: u64,
 }
 
 impl Reclaimer {
@@ -124,6 +139,7 @@ impl Reclaimer {
             due: Instant::now() + INTERVAL,
             flushes: 0,
             busy_for: 0,
+            journal: 0,
         }
     }
 
@@ -186,20 +202,20 @@ impl Reclaimer {
     }
 
     fn step(&mut self, shared: &Shared, flushes: u64) -> Result<(), StoreError> {
-        self.busy_for = match flushes > self.flushes {
+        let usage = self.measure(shared)?;
+        let growth = usage.journal.saturating_sub(self.journal);
+        self.journal = usage.journal;
+        let grows_quickly = growth > shared.settings.journal_bytes / BUSY_JOURNAL_INTERVALS;
+        self.busy_for = match grows_quickly || flushes > self.flushes {
             true => BUSY_ESTIMATES,
             false => self.busy_for.saturating_sub(1),
         };
-        let threshold = Threshold {
-            percent: if self.busy_for > 0 {
-                GARBAGE_PERCENT_BUSY
-            } else {
-                GARBAGE_PERCENT
-            },
-            bytes: shared.settings.table_bytes / 64,
+        let (usage, percent) = match self.busy_for {
+            0 => (usage, GARBAGE_PERCENT),
+            _ => (usage.while_busy(), GARBAGE_PERCENT_BUSY),
         };
-        let usage = self.measure(shared)?;
-        let step = usage.next_step(self.last, threshold);
+        let bytes = shared.settings.table_bytes / 64;
+        let step = usage.next_step(self.last, Threshold { percent, bytes });
         self.flushes = flushes + u64::from(step == Step::Flush);
         self.last = step;
         match step {
@@ -260,6 +276,8 @@ mod tests {
             (Usage { garbage: 250, superseded: 100, ..clean }, Flush, Compact),
             (Usage { journal: 500, unflushed: 500, ..clean }, Wait, Wait),
             (Usage { journal: 500, unflushed: 10, ..clean }, Wait, Flush),
+            (Usage { journal: 5000, superseded: 1000, ..clean }.while_busy(), Wait, Wait),
+            (Usage { garbage: 800, superseded: 200, ..clean }.while_busy(), Wait, Compact),
             (Usage { garbage: 500, free: 100, ..clean }, Wait, Thin),
             (Usage { garbage: 990, free: 100, ..clean }, Thin, Compact),
         ];
