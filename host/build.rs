@@ -34,9 +34,8 @@ fn main() -> Result<()> {
     let root = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("..");
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let workspace = read(&root.join("Cargo.toml"))?;
-    // Only these folders are registered with `rerun-if-changed`, because Cargo watches folders
-    // recursively and the others may contain build artifacts. For the others, `read` registers each
-    // file individually.
+    // Register only these folders with `rerun-if-changed`. Cargo watches folders recursively, and
+    // the other folders may contain build artifacts, so `read` registers their files individually.
     for folder in ["wit", "guest-sdk/src", "guest-sdk/tests", "host/templates"] {
         println!("cargo::rerun-if-changed={}", root.join(folder).display());
     }

@@ -25,7 +25,7 @@ pub trait Export {
     /// Version of the crate.
     const VERSION: &'static str;
 
-    /// Runs `f` on the instance, which is `None` before `init`.
+    /// Runs `f` on the guest instance. `f` receives `None` if `init` has not been called yet.
     fn with<R>(f: impl FnOnce(&mut Option<Instance<Self::Vnode>>) -> R) -> R;
 }
 

@@ -60,7 +60,7 @@ impl Error {
         &self.code
     }
 
-    /// The text after the code.
+    /// The error message that follows the error code.
     pub fn message(&self) -> &str {
         &self.message
     }

@@ -17,7 +17,7 @@ pub use crate::{
 /// The severity of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// Something failed.
+    /// An operation failed.
     Error,
     /// A problem that needs attention.
     Warn,

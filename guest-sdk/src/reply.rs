@@ -67,7 +67,7 @@ impl Reply {
         Self::simple("OK")
     }
 
-    /// No value.
+    /// A nil reply.
     pub fn nil() -> Self {
         Self::Nil
     }
@@ -87,7 +87,7 @@ impl Reply {
         Self::Bulk(bytes.into())
     }
 
-    /// A short text on one line.
+    /// Creates a simple string reply, which is a short text on one line.
     pub fn simple(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Simple(text.into())
     }

@@ -45,7 +45,7 @@ pub enum Kind {
     Coverage,
     /// Like [`Coverage`](Self::Coverage), but may write. Its writes are replicated.
     CoverageWrite,
-    /// Runs once. Without a key it runs on a random partition.
+    /// The command runs on one vnode. If it has no key, the partition is chosen at random.
     Any,
 }
 
@@ -58,7 +58,8 @@ pub struct Keys {
     pub last: i32,
     /// The number of argument positions from one key to the next.
     pub step: u32,
-    /// Prepended to a key for hashing only, never for storage. Only for [`Kind::Any`].
+    /// A prefix that is added to a key when it is hashed, but not when it is stored. Only for
+    /// [`Kind::Any`].
     pub prefix: &'static str,
 }
 
@@ -71,7 +72,7 @@ pub enum Aggregate {
     Sum,
     /// Arrays are concatenated.
     Concat,
-    /// The first reply is returned if all replies are ok.
+    /// If no reply is an error, the first reply is returned.
     AllOk,
     /// Each call returns one page of results and a cursor, as Redis' SCAN does.
     Cursor,

@@ -41,9 +41,9 @@ pub struct Scan {
 /// Which part of each row a scan copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Projection {
-    /// Only keys.
+    /// Keys without their values.
     Keys,
-    /// Keys and values.
+    /// Both keys and values are returned.
     Rows,
 }
 

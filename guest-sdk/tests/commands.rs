@@ -25,7 +25,7 @@ guest_sdk::commands! {
             Ok(true)
         }
 
-        /// The notes between two ids, last first
+        /// List the notes between two ids, in reverse order
         #[read]
         fn r#in(&mut self, book: Key, above: &str, most: &str) -> Result<Reply> {
             let range = Range::prefix(book.row("")?).above(book.row(above)?);
@@ -33,7 +33,7 @@ guest_sdk::commands! {
             Ok(Reply::array(rows.into_iter().map(|row| row.value)))
         }
 
-        /// Mark keys, except `bad`
+        /// Mark each key; fails for the key `bad`
         #[write(sum)]
         fn mark(&mut self, weight: i64, key: Vec<Key>) -> Result<i64> {
             match key[..] {
@@ -66,7 +66,7 @@ fn command_declarations_are_derived_from_method_signatures() {
     let mark = write("MARK").arity(-3).keys(2, -1, 1).sum();
     let expected = [
         note.summary("Store a note"),
-        between.summary("The notes between two ids, last first"),
+        between.summary("List the notes between two ids, in reverse order"),
         mark.syntax("weight key [key ...]")
             .summary("Mark keys, except `bad`"),
     ];

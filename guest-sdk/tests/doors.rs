@@ -88,8 +88,8 @@ fn batch_and_typed_interfaces_behave_identically() {
         let mut batch = TestVnode::<Machine>::new().through(Door::Batch);
         let mut typed = TestVnode::<Machine>::new().through(Door::Typed);
         for time in 0..40 {
-            // Prefer steps that the batch interface supports, so that not every command is
-            // deferred.
+            // Prefer steps that the batch interface supports. Otherwise every command would be
+            // deferred to the typed interface.
             let steps = if dice.roll(3) == 0 {
                 &b"gpdovscxtie"[..]
             } else {

@@ -32,7 +32,7 @@ impl Migrate for Ledger {
     }
 }
 
-/// Migrates one value under the key `k`, as text.
+/// Migrates one value, stored under the key `k`, and returns the result as text.
 fn migrate_one(written: u32, wanted: u32, value: &str) -> Result<String, String> {
     let row = Row {
         key: b"k".to_vec(),

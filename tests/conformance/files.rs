@@ -52,7 +52,7 @@ fn wasm_gc_components_compile_unless_guest_gc_is_turned_off() {
     let text = "(component (core module (type (struct (field i32)))))";
     let made = TempGuest::new(&wat::parse_str(text).expect("a component"));
     refused(&[made.path()], &["--guest-gc=false"], &["--guest-gc"]);
-    // By default the component compiles, and is rejected for not being a guest.
+    // Without the flag the component compiles. It is then rejected only because it is not a guest.
     refused(&[made.path()], &[], &["this host supports"]);
 }
 

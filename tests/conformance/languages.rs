@@ -76,7 +76,7 @@ fn serves_traps_and_restarts(language: &str) {
     );
 }
 
-/// The Rust guest, which compiles quickly and is the reference for the others.
+/// The Rust guest. It compiles quickly, and guests in other languages are compared with it.
 fn reference_guest() -> Guest {
     let data = tempfile::tempdir().expect("a folder");
     let file = rust("polyglot-rust");

@@ -7,7 +7,8 @@ use crate::guests::hostile;
 use tests::eventually;
 use tests::resp::{Reply, line};
 
-/// More connections than there are partitions, blocking-pool threads or executors.
+/// The number of connections. It exceeds the numbers of partitions, blocking-pool threads and
+/// executors.
 const CONNECTIONS: usize = 24;
 const ROUNDS: usize = 20;
 
@@ -99,7 +100,8 @@ fn infinite_loop_in_a_guests_init_function_does_not_block_the_executor_thread() 
     let node = hostile(&flags);
     let mut client = node.client();
     assert_eq!(client.run("HOSTILE.SET slow-init v"), Reply::ok());
-    // The panic forces a new instance, whose `init` loops for the one-hour budget.
+    // Make the guest panic, so that the host starts a new instance. That instance's `init` loops
+    // for the whole one-hour budget.
     let mut panics = node.client();
     panics.send(&line("HOSTILE.PANIC {slow-init}").repeat(2));
     eventually("init to run on the blocking pool", || {

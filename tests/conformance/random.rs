@@ -78,7 +78,7 @@ fn all_replicas_that_run_the_same_command_get_the_same_random_seed() {
 fn shadow_guest_version_gets_the_same_random_values_as_the_serving_version() {
     let dice = rust("dice");
     let node = beside_kv(&dice, &[]);
-    // An empty custom section gives the component a different digest.
+    // Append an empty custom section, so that the component gets a different digest.
     let other = TempGuest::new(&[std::fs::read(dice).unwrap(), b"\0\x02\x01x".into()].concat());
     let total = std::thread::scope(|scope| {
         scope.spawn(|| {

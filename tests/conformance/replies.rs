@@ -5,8 +5,8 @@ use crate::guests::{beside_kv, liar};
 use tests::eventually;
 use tests::resp::{Client, Reply, line};
 
-/// Starts a node whose `liar` guest has the fault named by `promise`, and calls `ask` with a client
-/// of that node. Asserts that the `kv` service is unaffected.
+/// Starts a node with the `kv` guest and a `liar` guest that has the fault named by `promise`.
+/// Calls `ask` with a client of that node, and asserts that the `kv` service is unaffected.
 fn with_liar(promise: &str, ask: impl FnOnce(&mut Client)) {
     let guest = liar(promise);
     let node = beside_kv(guest.path(), &["--coverage-timeout", "3s"]);
@@ -26,7 +26,7 @@ fn fails(reply: &Reply, code: &str, word: &str) {
 }
 
 #[test]
-fn liar_guest_works_normally_when_no_fault_is_enabled() {
+fn fault_injection_guest_works_normally_when_no_fault_is_enabled() {
     with_liar("honest", |client| {
         assert_eq!(client.run("LIAR.SET key value"), Reply::ok());
         assert_eq!(client.run("LIAR.GET key"), "value".into());
@@ -125,7 +125,8 @@ fn only_the_faulty_vnode_is_penalised_when_a_multi_vnode_guest_call_fails() {
         );
         let read = client.pipeline(&for_all("LIAR.GET *"));
         assert_eq!(read, vec![Reply::from(promise); 64]);
-        // Only the faulty vnode may record a trap or an overrun, because both penalise the vnode.
+        // Only the faulty vnode may record a trap or a time budget overrun, because a vnode is
+        // penalised for either.
         let vnodes = node.json("/v1/vnodes");
         let failed = |vnode: &&serde_json::Value| vnode["traps"] != 0 || vnode["overruns"] != 0;
         let vnodes = vnodes["vnodes"].as_array().expect("a list").iter();

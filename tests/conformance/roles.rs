@@ -28,7 +28,7 @@ fn guest_sees_whether_its_vnode_is_an_owner_or_a_fallback() {
             "node1@test" => "primary",
             _ => "fallback",
         };
-        // The role changes only once the killed node is detected as down.
+        // Retry, because the role changes only once the killed node is detected as down.
         eventually("the expected replica role", || {
             (client.run(&format!("ROLE {key}")) == expected.into()).then_some(())
         });

@@ -12,7 +12,7 @@ pub(crate) fn golden(file: &str, prefix: &str) -> Vec<Vec<u8>> {
     vectors
 }
 
-/// Runs a target on its seeds, and on truncated and altered copies of them.
+/// Runs a fuzz target on its seeds, and on truncated and altered copies of them.
 pub(crate) fn exercise(seeds: &[Vec<u8>], check: fn(&[u8])) {
     const PLACES: usize = 32;
     for seed in seeds {

@@ -1,4 +1,4 @@
-//! The chat example, a guest in TypeScript, on three nodes.
+//! Tests the chat example, a TypeScript guest, on three nodes.
 
 use serde_json::Value;
 use tests::resp::{Reply, line};

@@ -89,7 +89,7 @@ fn the_disk_space_of_handed_off_partitions_is_reclaimed() {
     ];
     let mut cluster = Cluster::apart(2, &flags);
     fill(cluster.node(1), KEYS);
-    // A clean stop moves the rows from the journal into tables.
+    // Stop the node cleanly, which flushes its rows from the journal into tables.
     cluster.node(1).ask_to_end();
     eventually("the node to stop", || {
         cluster.node_mut(1).has_ended().then_some(())

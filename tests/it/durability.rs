@@ -1,4 +1,5 @@
-//! `kill -9` and restart: acknowledged writes survive, and no value is torn.
+//! Tests that acknowledged writes survive `kill -9` and a restart, and that no value is partly
+//! written.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -21,8 +22,8 @@ struct WriteLog {
     counted: Vec<(i64, Instant)>,
 }
 
-/// A value in which a torn write is detectable: the version, then a run of letters whose length is
-/// derived from the version.
+/// Builds a value in which a torn write is detectable. It consists of the version, followed by a
+/// run of letters whose length depends on the version.
 fn value(version: u64) -> String {
     let length = usize::try_from(version * 37 % 2000).unwrap();
     let letter = char::from(b'a' + u8::try_from(version % 26).unwrap());
@@ -285,7 +286,7 @@ fn a_second_process_on_a_data_directory_is_refused_without_harming_the_first() {
         assert_eq!(client.run("INCR n"), client.run("COUNT n"));
     }
     node.kill();
-    // The directory lock is released even when its process is killed.
+    // Killing the node releases its directory lock, so a new node can start.
     let node = Starter::three(&[]).data(&data).start();
     assert_eq!(node.client().run("GET k"), "v".into());
     assert_eq!(node.client().run("COUNT n"), 3.into());

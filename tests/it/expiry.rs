@@ -142,7 +142,7 @@ fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
     each(cluster.node(1), "firm.SET", "brief", "stale");
     cluster.node(1).must(&["cluster", "wait"]);
 
-    // The killed node keeps the old values, which have no TTL.
+    // Kill node 3 so that it keeps the old values, which have no TTL.
     cluster.kill(3);
     set(cluster.node(1), "brief", "v PX 200");
     for service in SERVICES {

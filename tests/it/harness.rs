@@ -1,4 +1,4 @@
-//! The test harness stops the processes that it starts, even when a test panics.
+//! Tests that the test harness stops the processes that it starts, even when a test panics.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

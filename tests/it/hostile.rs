@@ -53,7 +53,7 @@ fn a_client_that_never_reads_does_not_fill_the_memory_and_others_are_served() {
     assert_eq!(other.call(&["SET", "big", &value]), Reply::ok());
     let before = resident(&node);
     let greedy = node.client();
-    // The replies would total 1.2 GiB.
+    // The replies to these 10 000 requests would total 1.2 GiB if the node buffered them all.
     let asking = ask_for_big(&greedy, 10_000);
     wait_until_it_stalls(&node, &mut other);
     for turn in 0..50 {
@@ -88,7 +88,7 @@ fn memory_stays_bounded_when_large_replies_follow_many_small_ones() {
     let asking = ask_for_big(&greedy, 1200);
     wait_until_it_stalls(&node, &mut other);
     let grown = (resident(&node) - before) / MIB;
-    // The node may have closed the connection already.
+    // Ignore a failed shutdown, because the node may have closed the connection already.
     drop(greedy.stream().shutdown(std::net::Shutdown::Both));
     asking.join().unwrap();
     // Pending replies may reach four times the 32 MiB output limit. The check doubles that again,

@@ -90,7 +90,7 @@ fn a_single_node_is_listed_as_the_only_cluster_member() {
 }
 
 #[test]
-fn the_ring_names_an_owner_for_every_partition() {
+fn the_ring_endpoint_lists_an_owner_for_every_partition() {
     let node = Node::in_memory();
     let ring = node.json("/v1/ring");
     has(&ring, &["size", "epoch", "owners", "pending", "letters"]);

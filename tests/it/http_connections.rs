@@ -173,7 +173,7 @@ fn a_command_that_arrives_in_pieces_is_answered() {
 }
 
 #[test]
-fn after_a_command_an_incomplete_request_body_or_an_idle_connection_times_out() {
+fn idle_http_connection_or_incomplete_request_body_times_out_even_after_a_command() {
     let flags = ["--storage", "memory", "--request-read-timeout", "300ms"];
     let node = Starter::three(&flags).start();
     for is_idle in [false, true] {

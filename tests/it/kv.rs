@@ -246,8 +246,8 @@ fn vput_refuses_a_malformed_causal_context_and_stores_nothing() {
     assert_eq!(client.run("EXISTS k"), 0.into());
 }
 
-/// A `VPUT` with the causal context of another key could overwrite values that the client has never
-/// seen.
+/// `VPUT` must refuse another key's causal context, because that context could overwrite values
+/// that the client has never seen.
 #[test]
 fn vput_refuses_the_causal_context_of_another_key() {
     let node = Node::in_memory();

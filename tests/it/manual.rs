@@ -50,7 +50,7 @@ fn fill_project(shell: &mut Shell, markdown: &str, target: &Path) {
     fs::write(project.join("src/lib.rs"), source).expect("the source can be written");
 }
 
-/// Runs `setup` and then the commands of the pages, in one shell.
+/// Runs `setup` and then the commands shown on the manual's `pages`, all in one shell.
 fn paste(setup: &[&str], pages: &[&str]) {
     if tool("redis-cli").is_none() || tool("curl").is_none() {
         return;
@@ -91,7 +91,7 @@ fn commands_in_the_readme_work_when_pasted_into_a_shell() {
 }
 
 #[test]
-fn the_single_node_tutorial_works_when_pasted() {
+fn the_commands_in_the_single_node_tutorials_work_when_pasted_into_a_shell() {
     let pages = [
         "host/docs/tutorial/first-node.md",
         "host/docs/tutorial/first-guest.md",

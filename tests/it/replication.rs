@@ -124,7 +124,7 @@ fn seen_down(cluster: &Cluster, gone: &[usize]) {
     };
     eventually("the other nodes to see the node as down", || {
         let seen = |node: &Node| {
-            // Do not query a node in `gone`: it may be stalled by SIGSTOP.
+            // Skip the nodes listed in `gone`: they may be stopped by SIGSTOP and would not answer.
             gone(&node.name.as_str()) || !up(&node.json("/v1/cluster")).iter().any(gone)
         };
         cluster.alive().all(seen).then_some(())

@@ -28,7 +28,7 @@ impl Certificates {
         certificates
     }
 
-    /// Replaces the certificates, and keeps the CA.
+    /// Issues new certificates from the existing CA.
     fn issue(&self, flags: &[&str]) {
         let output = run(&[&["tls", "dev", self.dir()], flags].concat());
         assert!(output.status.success(), "{}", text(&output));

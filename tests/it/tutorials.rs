@@ -45,7 +45,7 @@ fn rc_example_tutorial_pings_until_each_of_three_nodes_has_answered() {
 fn rkv_tutorial_forms_a_cluster_and_reads_its_keys_through_every_node() {
     let cluster = Cluster::apart(3, &["--storage", "memory", "--ring-size", "16"]);
     let first = cluster.node(1);
-    // In the tutorial: `:riak_core.join('node1@127.0.0.1')` on node2 and node3.
+    // This step matches the tutorial's `:riak_core.join('node1@127.0.0.1')` on node2 and node3.
     cluster.join(2);
     cluster.join(3);
     let staged = first.must(&["cluster", "status"]);
@@ -75,7 +75,7 @@ fn rkv_tutorial_forms_a_cluster_and_reads_its_keys_through_every_node() {
         table.contains("Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0"),
         "{table}"
     );
-    // In the tutorial: `:riak_core_ring.pretty_print(ring, [:legend])`.
+    // This step corresponds to `:riak_core_ring.pretty_print(ring, [:legend])` in the tutorial.
     let ring = first.must(&["ring"]);
     for line in [
         "Node a: 6 ( 37.5%) node1@test",

@@ -38,7 +38,7 @@ static SHARED: LazyLock<&[AtomicI64; 6]> = LazyLock::new(|| {
     let path = std::env::var_os("DISTORT").expect("DISTORT names a file");
     let file = std::fs::File::options().read(true).write(true).open(path);
     let file = file.expect("the file opens");
-    // SAFETY: the file has six numbers, and the mapping is never removed.
+    // SAFETY: the file holds six 64-bit integers, and the mapping is never unmapped.
     unsafe { &*mmap(0, 48, READ_WRITE, MAP_SHARED, file.as_raw_fd(), 0).cast() }
 });
 

@@ -19,9 +19,9 @@ use crate::node::RESP;
 /// The client's timeout. It exceeds a node's request timeout, so it fires only if the node is
 /// paused or cut off.
 const PATIENCE: Duration = Duration::from_millis(2_500);
-/// The number of turns after which clients move to new keys.
+/// The number of workload iterations (turns) after which clients switch to new keys.
 const TURNS_PER_ROUND: u64 = 60;
-/// Longest pause between two turns of a client, milliseconds.
+/// The longest pause between two turns of a client, in milliseconds.
 const PAUSE_MS_MAX: u64 = 60;
 
 /// The workloads that must lose no acknowledged write under any fault.

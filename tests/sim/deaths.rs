@@ -22,7 +22,7 @@ use crate::{board, disk};
 pub(crate) enum Victim {
     /// The node that reached the failpoint.
     Here,
-    /// The named node, regardless of which node reached the failpoint.
+    /// Crash the named node, regardless of which node reached the failpoint.
     Node(&'static str),
     /// Crash the claimant, regardless of which node reached the failpoint.
     Claimant,
@@ -44,7 +44,7 @@ pub(crate) struct Deaths {
     disks: BTreeMap<&'static str, disk::Shared>,
     /// The parent of all nodes' directories.
     directory: PathBuf,
-    /// All simulated hosts that a crashed node must be cut off from.
+    /// All simulated machines. When a node crashes, its links to them are cut.
     machines: RefCell<Vec<&'static str>>,
     trap: RefCell<Option<Trap>>,
     /// The node that crashed in the current step.
@@ -132,7 +132,8 @@ impl Deaths {
         }
     }
 
-    /// Isolates a node so that nothing it does from now on is visible.
+    /// Simulates a crash: halts and snapshots the node's disk, and cuts its outgoing links, so that
+    /// nothing it does afterwards is visible.
     fn die(&self, node: &'static str) {
         *self.dead.borrow_mut() = Some(node);
         self.disks[node].lock().unwrap().halt();

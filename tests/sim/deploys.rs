@@ -37,7 +37,7 @@ pub(crate) type Component = (Arc<Guest>, Arc<[u8]>);
 pub(crate) enum Goal {
     #[default]
     Nothing,
-    /// The `clerk` service is serving.
+    /// The `clerk` service is deployed and serves commands.
     Deployed,
     /// A version of `clerk` that writes wrong values has been rolled back.
     RolledBack,

@@ -110,7 +110,7 @@ impl Disk {
         }
     }
 
-    /// Discards the unsynced commits, except for a random prefix.
+    /// Simulates a crash: keeps a random prefix of the unsynced commits, and discards the rest.
     pub(crate) fn crash(&mut self) {
         let last = self.halted.take().unwrap_or(self.commit);
         let synced = self.unsynced.first().map_or(last, |undo| undo.commit - 1);

@@ -94,15 +94,15 @@ const RESIZE: [Place; 7] = [
 
 /// Regression cases, which run unless `SIM_FROM` is set.
 const KNOWN: [(&str, Role, u64); 2] = [
-    // Regression: a node delayed anti-entropy for a range by one round when it had just become
-    // responsible for it.
+    // Regression: a node that had just become responsible for a range skipped that range in its
+    // next anti-entropy round.
     ("offer-kept", Role::Sender, 6),
     ("resize-flips", Role::Member, 3),
 ];
 
 /// The seeds to run for one failpoint and one role of the crashing node. Regression seeds run
-/// unless `SIM_FROM` is set. The other seeds run only in a soak run, or if the crashing node is the
-/// one that reaches the failpoint.
+/// unless `SIM_FROM` is set. The other seeds run only if this is a soak run, or if the crashing
+/// node is the one that reaches the failpoint.
 fn seeds(place: &Place, dies: Role) -> Vec<u64> {
     let (first, count) = (number("SIM_FROM", 1), number("SIM_SEEDS", SEEDS));
     let known = KNOWN.iter().filter(|(name, role, _)| {

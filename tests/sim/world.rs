@@ -29,12 +29,13 @@ use crate::node::{self, DesiredState, NODES, Served, Setup};
 const FORM_WITHIN: Duration = Duration::from_secs(60);
 /// The maximum latency of a healthy link.
 const LATENCY_MAX: Duration = Duration::from_millis(8);
-/// The time allowed for a client to finish a turn, which may need a connection and two commands.
+/// The time limit for a client to finish one workload iteration, which may need a new connection
+/// and two commands.
 const TURN_WITHIN: Duration = Duration::from_secs(10);
 /// The names of the clients.
 const CLIENT_NAMES: [&str; 10] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6", "c7", "c8", "c9"];
 
-/// A simulation.
+/// One simulation run: its nodes, clients, disks, clocks and network links.
 pub(crate) struct World {
     pub(crate) sim: Sim<'static>,
     pub(crate) seed: u64,
@@ -173,13 +174,13 @@ impl World {
         world
     }
 
-    /// Sets the members that the operator works towards.
+    /// Sets the membership that the simulated operator tries to reach.
     pub(crate) fn set_members(&self, members: &[&'static str]) {
         self.note(&format!("desired members: {members:?}"));
         self.desired.lock().unwrap().members = members.iter().copied().collect();
     }
 
-    /// Sets the ring size that the operator works towards.
+    /// Sets the simulated operator's target ring size.
     pub(crate) fn set_ring_size(&self, ring: u16) {
         self.note(&format!("desired ring size: {ring}"));
         self.desired.lock().unwrap().ring = ring;

@@ -15,7 +15,7 @@ use crate::{eventually, text};
 pub struct Cluster {
     nodes: Vec<Option<Node>>,
     args: Vec<String>,
-    /// The built-in guests of every node.
+    /// The built-in guests that every node runs.
     guests: &'static [&'static str],
     /// Environment variables of every node.
     env: &'static [(&'static str, &'static str)],
@@ -23,7 +23,8 @@ pub struct Cluster {
     faulty: bool,
     program: PathBuf,
     folder: tempfile::TempDir,
-    // Declared after `nodes`, so that it is dropped after they have stopped.
+    // This field is declared after `nodes`, so that the network is dropped after the nodes have
+    // stopped.
     network: Option<Network>,
     distortion: Option<Distortion>,
 }

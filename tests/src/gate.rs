@@ -24,7 +24,7 @@ struct Shared {
 struct State {
     /// How many times the command has arrived, over all connections.
     arrived: usize,
-    /// The number of occurrences of the command that may be forwarded.
+    /// How many times the proxy may forward the command.
     allowed: usize,
     is_dropped: bool,
 }

@@ -184,8 +184,8 @@ pub fn signal(name: &str, pid: &str) {
         .status();
     assert!(sent.expect("kill runs").success(), "no process {pid}");
     if name == "STOP" {
-        // SIGSTOP reaches one thread first, which then stops the process's other threads. On a busy
-        // machine that can take a long time.
+        // Wait until every thread has stopped. SIGSTOP reaches one thread first, which then stops
+        // the others, and that can take a long time on a busy machine.
         eventually("a process to stop", || has_stopped(pid).then_some(()));
     }
 }

@@ -29,7 +29,7 @@ pub enum Fault {
     },
     /// Resumes a paused node.
     Resume {
-        /// The node.
+        /// The number of the node to resume.
         node: u32,
     },
     /// Drops all traffic between two nodes.
@@ -86,7 +86,7 @@ pub enum Trouble {
     Pause,
     /// The link between two nodes fails. Both can still reach every other node.
     Cut,
-    /// A link is cut one way.
+    /// The link between two nodes fails in one direction only.
     CutOneWay,
     /// A network partition separates a minority of the nodes from the rest. In half of the cases,
     /// the failed links recover one at a time.

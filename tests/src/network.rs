@@ -212,7 +212,7 @@ fn ip(inside: &Namespace, words: &str) {
     done.unwrap_or_else(|why| panic!("ip {words}: {why}"));
 }
 
-/// The empty command prefix, which runs a program in the tests' own namespace.
+/// An empty command prefix, so that the program runs in the test process's own network namespace.
 const HERE: &[String] = &[];
 
 /// Runs `ip` with the space-separated arguments in `words`. The command prefix `entry` selects the

@@ -87,7 +87,8 @@ impl Starter {
         self
     }
 
-    /// Uses the program's default time limits, to test what happens when they are exceeded.
+    /// Uses the program's default time limits instead of the harness's longer ones, for tests that
+    /// exceed a limit.
     pub fn default_time_limits(mut self) -> Starter {
         for (name, _) in PATIENT {
             self.env.remove(name);
@@ -177,7 +178,8 @@ impl Starter {
         if self.ports {
             command.args(["--port", &free_port().to_string()]);
         }
-        // Banner and log lines come through one pipe, in the order in which they were written.
+        // Use one pipe for stdout and stderr, so that the banner and log lines arrive in the order
+        // in which they were written.
         let (output, writer) = std::io::pipe().expect("a pipe");
         let child = command
             .args(["--name", &self.name, "--data"])
@@ -280,7 +282,7 @@ pub struct Node {
     pub name: String,
     /// Where Redis clients connect.
     pub resp: SocketAddr,
-    /// Where HTTP is served.
+    /// The address of the HTTP listener.
     pub http: SocketAddr,
     /// Where other nodes connect.
     pub peer: SocketAddr,
@@ -401,7 +403,8 @@ impl Node {
     /// true.
     pub fn talk(&self, bytes: &[u8], enough: impl Fn(&[u8]) -> bool) -> Vec<u8> {
         let mut socket = self.socket();
-        // The node may close the connection before reading everything; its reply is still read.
+        // Ignore a write error: the node may close the connection before it has read all bytes, and
+        // its reply can still be read.
         drop(socket.write_all(bytes));
         let mut received = Vec::new();
         let mut chunk = [0; 4096];

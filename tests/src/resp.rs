@@ -6,7 +6,7 @@ use std::net::TcpStream;
 /// Version of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// The default for a new connection.
+    /// The protocol that a new connection uses by default.
     Resp2,
     /// The protocol after `HELLO 3`.
     Resp3,

@@ -28,7 +28,7 @@ const STALE_PERCENT: u8 = 10;
 pub enum Kind {
     /// A grow-only set, for the acknowledged-set (C1) and session (C5) checkers.
     Set,
-    /// A causal register with siblings, whose writes carry a context. It is for the causal (C2) and
+    /// A causal register with siblings, whose writes carry a context. Used by the causal (C2) and
     /// session (C5) checkers.
     Causal,
     /// A counter, for the counter (C3), session (C5) and duplicate-execution (C7) checkers.
@@ -48,8 +48,8 @@ pub struct Plan {
     pub keys: usize,
     /// The number of turns after which each client moves to a fresh set of keys; `None` for never.
     pub turns_per_round: Option<u64>,
-    /// The share of turns that are reads. A causal client also reads whenever it has no context to
-    /// write with.
+    /// The percentage of turns that are reads. A causal client also reads whenever it has no causal
+    /// context for a write.
     pub reads_percent: u8,
     /// The percentage of causal writes that are deletions. It applies only when the client has read
     /// a version of the key.
@@ -57,8 +57,9 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// A plan with eight fixed keys. A tenth of the turns are reads (half for registers, which only
-    /// reads can check), and a tenth of the causal writes are deletions.
+    /// Creates a plan with eight fixed keys. Reads make up a tenth of the turns, or half for
+    /// registers, because only reads can check a register. A tenth of the causal writes are
+    /// deletions.
     pub fn new(kind: Kind) -> Plan {
         let (prefix, reads_percent) = match kind {
             Kind::Set => ("set-", 10),

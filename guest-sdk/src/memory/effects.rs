@@ -29,7 +29,7 @@ pub(crate) fn effect(effect: Effect) -> Result<()> {
             .ok_or("only a command with a key can create timers, messages or other effects")?;
         owner.check(&effect)?;
         if memory.effects.len() >= EFFECTS_MAX {
-            let why = format!("a command has at most {EFFECTS_MAX} effects");
+            let why = format!("a command may create at most {EFFECTS_MAX} effects");
             return Err(Error::new("TOOBIG", why));
         }
         memory.effects.push(effect);
@@ -51,7 +51,9 @@ impl Owner {
         match effect {
             Effect::Wait(_) if self.may_wait => Ok(()),
             Effect::Wait(_) => Err("only a command that is listed in WAITS may wait".into()),
-            _ if self.kind != Kind::Write => Err("only a command of kind write can do this".into()),
+            _ if self.kind != Kind::Write => {
+                Err("only a write command can create timers, messages or other effects".into())
+            }
             Effect::SetTimer(_, _, Some(..PERIOD_MIN_MS), _) => {
                 Err(format!("a timer's period must be at least {PERIOD_MIN_MS} ms").into())
             }
@@ -87,7 +89,12 @@ impl Owner {
         let mut tags = keys.map(|key| key.map(|key| hash(key)));
         let first = tags.next().flatten().filter(|_| spec.kind == Kind::Write);
         let tag = first.filter(|_| tags.all(|other| other == first));
-        tag.ok_or_else(|| cannot(call, "it must be of kind write, with keys of one {tag}"))
+        tag.ok_or_else(|| {
+            cannot(
+                call,
+                "it must be a write command whose keys share one {tag}",
+            )
+        })
     }
 }
 

@@ -69,7 +69,7 @@ impl Object {
         encode(&self.clock, None)
     }
 
-    /// Replaces every version with a value or a tombstone.
+    /// Replaces all versions of the object with one new value, or with a tombstone.
     pub(super) fn put(
         &mut self,
         actor: u64,

@@ -57,7 +57,8 @@ pub enum Door {
     /// host.
     #[default]
     Batch,
-    /// Only the typed interface (`vnode.handle`), as for a guest that does not export `batch`.
+    /// Commands use only the typed interface (`vnode.handle`), as in a guest that does not export
+    /// `batch`.
     Typed,
 }
 

@@ -49,7 +49,7 @@ guest_sdk::commands! {
             Ok(left - 1)
         }
 
-        /// Get the milliseconds until the window ends
+        /// Get the number of milliseconds until the rate limit window ends
         #[read]
         fn resets_in(&mut self, bucket: Key, command: &Command) -> Result<i64> {
             let now = command.context().now_ms;

@@ -25,7 +25,8 @@ impl LongDouble {
         // Parse as `f64` first, to validate the syntax.
         let rough: f64 = number::parse(word).filter(|_| word.len() <= TEXT_BYTES_MAX)?;
         if !word.iter().any(u8::is_ascii_digit) {
-            // The sign does not matter, because every sum with an infinity is rejected.
+            // The word has no digits, so it is an infinity or invalid. Ignore an infinity's sign,
+            // because every sum with an infinity is rejected.
             return rough.is_infinite().then_some(Self(X87DoubleExtended::INFINITY));
         }
         let text = str::from_utf8(word).ok()?;
@@ -61,7 +62,7 @@ impl LongDouble {
     }
 }
 
-/// `significand * 2^shift` in decimal.
+/// Formats `significand * 2^shift` as a decimal integer.
 fn whole(significand: u128, mut shift: u32) -> String {
     // Digits in base SCALE, lowest first.
     let mut limbs = vec![significand % SCALE, significand / SCALE];
@@ -78,7 +79,7 @@ fn whole(significand: u128, mut shift: u32) -> String {
     digits.trim_start_matches('0').to_owned()
 }
 
-/// `significand / 2^shift` in decimal, rounded half to even.
+/// Formats `significand / 2^shift` in decimal, rounding half to even.
 fn fractional(significand: u128, shift: u32) -> String {
     // `significand * SCALE` has at most 121 bits, so any shift of 127 or more gives 0. Capping the
     // shift avoids an overflow.

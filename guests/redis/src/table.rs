@@ -37,7 +37,7 @@ pub(crate) const fn write(name: &'static str, arity: i32, run: CommandFn) -> Def
     )
 }
 
-/// A command that visits the whole keyspace page by page.
+/// Defines a command that visits the whole keyspace page by page.
 pub(crate) const fn paged(spec: CommandSpec, run: CoverageFn) -> Definition {
     Definition::new(spec, Handler::Coverage(run))
 }

@@ -34,7 +34,7 @@ pub struct Catalog {
 pub struct CatalogEntry {
     /// The definition that a backup stores for the service.
     pub definition: ServiceDefinition,
-    /// Increases when the service is purged or restored.
+    /// The service's generation number, which increases when the service is purged or restored.
     pub generation: u32,
     /// Whether the guest sees all siblings of a key instead of only the latest value.
     pub keeps_siblings: bool,
@@ -204,6 +204,6 @@ pub struct ImportQuery {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct StepDone {
-    /// Always true.
+    /// Confirms that the step is done. Always true.
     pub done: bool,
 }

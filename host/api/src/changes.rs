@@ -89,7 +89,7 @@ pub struct Change {
 }
 
 impl Change {
-    /// A change without parameters.
+    /// Creates a change that has no parameters.
     pub fn new(action: ChangeAction, node: impl ToString) -> Self {
         Self {
             action,

@@ -146,7 +146,7 @@ pub struct Addresses {
     pub resp: String,
     /// The address of the HTTP API.
     pub http: String,
-    /// The address for other nodes.
+    /// The address to which other nodes connect.
     pub peer: String,
 }
 

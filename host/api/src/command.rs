@@ -21,7 +21,7 @@ pub struct CommandRequest {
     /// options.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stream: bool,
-    /// Report what each vnode did.
+    /// Whether to return a trace of what each vnode did.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub trace: bool,
     /// A timeout in milliseconds that overrides the node's request timeout.

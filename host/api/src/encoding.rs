@@ -14,7 +14,7 @@ macro_rules! string_enum {
         #[serde(from = "String", into = "String")]
         pub enum $name {
             $(#[doc = concat!("`", $text, "`.")] $(#[$meta])* $variant,)+
-            /// A value that this version does not know; empty if the field was missing.
+            /// A value that this release does not recognize; empty if the field was missing.
             Other(String),
         }
 

@@ -1,4 +1,4 @@
-//! One node: its health, statistics and event feed.
+//! API types for one node's health, statistics and event feed.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -20,7 +20,7 @@ pub struct ReadinessQuery {
 pub struct Status {
     /// The overall health.
     pub verdict: Verdict,
-    /// What is wrong, worst first.
+    /// The problems found, most severe first.
     pub problems: Vec<HealthProblem>,
     /// The name of the node that sent this response.
     pub as_seen_by: String,
@@ -65,7 +65,7 @@ string_enum! {
 pub struct HealthProblem {
     /// A stable name for the kind of problem.
     pub code: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub text: String,
     /// When the problem was first seen.
     #[schema(required = true, nullable = false)]
@@ -108,13 +108,13 @@ string_enum! {
     }
 }
 
-/// Confirms that a node has begun to drain.
+/// The response that confirms that a node has started to drain.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Draining {
-    /// The node.
+    /// The name of the draining node.
     pub node: String,
-    /// Always true.
+    /// Whether the node is draining. Always true in this response.
     pub draining: bool,
 }
 
@@ -210,12 +210,12 @@ pub struct ServiceSample {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Event {
-    /// The sequence number. It starts again when the node restarts.
+    /// The event's sequence number. Numbering starts over when the node restarts.
     pub id: u64,
     /// When the event happened.
     #[schema(format = DateTime)]
     pub at: String,
-    /// What the event is about.
+    /// The kind of event.
     pub kind: EventKind,
     /// A description of the event.
     pub text: String,

@@ -1,4 +1,4 @@
-//! Guest logs, slow commands, hot keys and the log level.
+//! API types for guest logs, slow commands, hot keys and the log level.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

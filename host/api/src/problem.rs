@@ -18,7 +18,7 @@ pub struct Problem {
     pub status: u16,
     /// What went wrong.
     pub detail: String,
-    /// What to do next.
+    /// A suggestion for how to resolve the problem.
     pub hint: Option<String>,
     /// The first word of the error that a Redis client would see.
     #[schema(example = "NOREPLICAS")]

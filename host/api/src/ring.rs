@@ -69,9 +69,9 @@ pub struct PendingMove {
     pub partition: u16,
     /// The current owner.
     pub from: String,
-    /// The next owner.
+    /// The node that will own the partition after the transfer.
     pub to: String,
-    /// The progress, as far as the queried node knows.
+    /// The phase of the transfer, as far as the queried node knows.
     pub phase: TransferPhase,
 }
 

@@ -143,7 +143,7 @@ pub struct RolloutPlan {
     pub from: Release,
     /// The new version.
     pub to: Release,
-    /// How the commands differ.
+    /// How the commands of the two versions differ.
     pub changes: CommandChanges,
     /// Whether the rollout can be rolled back without losing data.
     pub way_back: bool,
@@ -153,7 +153,7 @@ pub struct RolloutPlan {
     pub stages: Vec<PlannedStage>,
     /// How long each stage is observed.
     pub soak_milliseconds: u64,
-    /// What an operator should know before starting.
+    /// Warnings that an operator should read before starting the rollout.
     pub warnings: Vec<String>,
     /// Whether the new version migrates stored values.
     pub migrates: bool,
@@ -170,7 +170,7 @@ pub struct CommandChanges {
     pub added: Vec<String>,
     /// Commands that only the old version has.
     pub removed: Vec<String>,
-    /// Commands that the versions declare differently.
+    /// Commands whose declarations differ between the two versions.
     pub changed: Vec<ChangedCommand>,
     /// Why the rollout needs `force`; empty if it does not.
     pub needs_force: Vec<String>,
@@ -255,7 +255,8 @@ pub struct Rollout {
     pub all_at_once: bool,
     /// Whether the rollout was started with `force`.
     pub forced: bool,
-    /// The commands that are meant to behave differently; `*` stands for all.
+    /// The commands that are expected to behave differently in the new version; `*` means all
+    /// commands.
     pub expected_divergence: Vec<String>,
     /// Whether the old version checks every command of the new one.
     pub guard: GuardState,

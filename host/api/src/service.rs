@@ -360,7 +360,7 @@ pub struct KeyRange {
     pub first: u32,
     /// The position of the last key; -1 is the last argument.
     pub last: i32,
-    /// The distance from one key to the next.
+    /// The number of argument positions from one key to the next.
     pub step: u32,
     /// Text that is put in front of a key before it is hashed.
     pub prefix: String,
@@ -411,7 +411,7 @@ pub struct Vnode {
     pub partition: u16,
     /// The node.
     pub node: String,
-    /// What the vnode is doing.
+    /// The vnode's current state.
     pub state: VnodeState,
     /// Whether the node owns the partition.
     pub kind: ReplicaKind,

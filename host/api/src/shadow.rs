@@ -145,7 +145,7 @@ pub struct Timings {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Timing {
-    /// The mean.
+    /// The mean execution time.
     pub mean: Option<f64>,
     /// The median.
     pub p50: Option<f64>,
@@ -153,7 +153,7 @@ pub struct Timing {
     pub p99: Option<f64>,
 }
 
-/// A command that cannot be compared.
+/// A command whose results cannot be compared between guest versions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct SkippedCommand {
@@ -175,7 +175,7 @@ pub struct Difference {
     pub what: DifferenceKind,
     /// The result of the running version.
     pub running: String,
-    /// The result of the shadow.
+    /// The result of the shadow version.
     pub shadow: String,
 }
 

@@ -1,4 +1,4 @@
-//! Dead letters and subscriptions.
+//! API types for dead letters and subscriptions.
 
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

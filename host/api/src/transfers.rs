@@ -40,7 +40,7 @@ pub struct Transfer {
     pub to_size: Option<u16>,
     /// The sender.
     pub from: String,
-    /// The receiver.
+    /// The node that receives the rows.
     pub to: String,
     /// Whether rows are being sent.
     pub state: TransferState,
@@ -52,7 +52,7 @@ pub struct Transfer {
     pub objects: Option<u64>,
     /// The size of the rows to send, if known.
     pub bytes: Option<u64>,
-    /// The number of rows that have arrived.
+    /// The number of rows transferred so far.
     pub moved_objects: u64,
     /// The size of the rows that have arrived.
     pub moved_bytes: u64,
@@ -201,7 +201,7 @@ pub struct RepairRequest {
     pub partition: u32,
 }
 
-/// Confirms that a repair has begun.
+/// The response that confirms that a repair has started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RepairStarted {

@@ -225,8 +225,9 @@ impl Copier<'_, '_> {
             for change in format::decode_rows(page.corrections)? {
                 writer.correct(change)?;
             }
-            // Count only the page's rows against the rate limit, not its corrections (rows that
-            // changed during the read). Slowing down would only cause more corrections.
+            // Apply the rate limit to the page's rows, but not to its corrections (rows that
+            // changed during the read). Throttling the corrections would prolong the read, so even
+            // more rows would change.
             self.pacer.pass(name, page.rows.len())?;
             if page.next.is_empty() {
                 return writer.finish().map(Some);

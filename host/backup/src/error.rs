@@ -37,7 +37,7 @@ pub enum Error {
     /// There is no such backup, or it was not finished.
     #[error("{why}\n  in: {place}\n  next: `host backup list` shows the available backups")]
     Absent {
-        /// The destination.
+        /// The location that was searched for the backup.
         place: String,
         /// A message that says whether the backup is missing or unfinished.
         why: String,

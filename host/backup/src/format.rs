@@ -142,7 +142,7 @@ pub fn digest(bytes: &[u8]) -> String {
     Sha256::digest(bytes)
         .iter()
         .fold(String::new(), |mut hex, byte| {
-            // Writing to a string cannot fail.
+            // Ignore the result, because writing to a string cannot fail.
             let _ = write!(hex, "{byte:02x}");
             hex
         })
@@ -178,7 +178,7 @@ pub fn decode_manifest(file: &[u8]) -> Result<Manifest, FormatError> {
 }
 
 pub(crate) fn decode_versioned(file: &[u8]) -> Result<(Manifest, Option<Additions>), FormatError> {
-    let foreign = || malformed("it is not a manifest");
+    let foreign = || malformed("the file is not a manifest");
     let text = std::str::from_utf8(file).map_err(|_| foreign())?;
     let (head, json) = text.split_once('\n').ok_or_else(foreign)?;
     let mut words = head.splitn(3, ' ');
@@ -215,7 +215,7 @@ fn check_service(service: &ServiceBackup) -> Result<(), FormatError> {
         && vnode_protocol::descriptor::check_service_name(&service.definition.name).is_ok();
     is_well_formed
         .then_some(())
-        .ok_or_else(|| malformed("the entry of a service is invalid"))
+        .ok_or_else(|| malformed("a service entry in the manifest is invalid"))
 }
 
 /// Compresses `content` into a chunk. Returns the chunk's reference and its file.

@@ -30,7 +30,7 @@ pub enum Line {
     Header(Header),
     /// A row: its key and its encoded object.
     Row(Vec<u8>, Vec<u8>),
-    /// The last line.
+    /// The line that marks the end of an export.
     End,
 }
 

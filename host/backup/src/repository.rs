@@ -133,7 +133,8 @@ impl Repository {
         self.versioned_manifest(id).map(|(manifest, _)| manifest)
     }
 
-    /// The manifest of a backup, and its additions if it has format version 2.
+    /// Reads a backup's manifest. For format version 2, also returns the fields that this version
+    /// added.
     pub(crate) fn versioned_manifest(
         &self,
         id: &str,
@@ -270,7 +271,8 @@ fn open_directory(path: &str, create: bool) -> Result<Box<dyn ObjectStore>, Erro
             .recursive(true)
             .mode(0o700)
             .create(path);
-        // If the path is a file, the `read_dir` below gives a clearer error.
+        // Ignore `AlreadyExists`, which means that the path is a file. The `read_dir` below gives a
+        // clearer error for that case.
         if let Err(error) = made
             && error.kind() != std::io::ErrorKind::AlreadyExists
         {

@@ -41,7 +41,7 @@ pub struct Pair {
     pub figures: Vec<Figure>,
 }
 
-/// One metric in both reports.
+/// One metric, with its value in each of the two compared reports.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Figure {
     /// Name with its unit, such as `p99_microseconds`.

@@ -92,7 +92,7 @@ pub enum BenchError {
         /// The node's reply, or a description of the failure.
         words: String,
     },
-    /// No node to connect to.
+    /// No node address was given.
     #[error("there is no node to connect to\n  next: name one with --node ADDR")]
     NoNode,
     /// The key distribution is invalid.

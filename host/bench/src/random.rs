@@ -94,7 +94,7 @@ impl Keys {
     )]
     pub(super) fn draw(&self, rng: &mut SplitMix64) -> u64 {
         let place = match &self.zipf {
-            // Zipf ranks start at 1.
+            // Subtract 1, because Zipf ranks start at 1.
             Some(zipf) => (zipf.sample(rng) as u64).clamp(1, self.count.max(1)) - 1,
             None => rng.below(self.count),
         };

@@ -492,7 +492,7 @@ mod tests {
         settings.faults = ["1h:kill a", "2h:cont a", "3h:run true"]
             .map(|fault| fault.parse().unwrap())
             .into();
-        // The sender is dropped at once, as if all threads had finished.
+        // Drop the channel's sender at once, to simulate that all threads have finished.
         let (_, receiver) = mpsc::channel();
         let marks = |stop| {
             let mut collected = Collected::new(1, Vec::new());

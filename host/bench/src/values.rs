@@ -29,10 +29,10 @@ pub(super) struct WriteId {
 /// The worker number that is reserved for the write ids of preloaded values.
 pub(super) const LOADER: u16 = u16::MAX;
 
-/// The result of verifying a value.
+/// The result of checking which write produced a value that was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// This run wrote the value under the key from which it was read.
+    /// This benchmark run wrote the value, under the same key that it was read from.
     Written(WriteId),
     /// The value has the right length, but is too short to carry a write id.
     Headerless,

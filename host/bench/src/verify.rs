@@ -98,7 +98,8 @@ impl ReplyContext<'_> {
         let pending = |history: &History| history.may_still_apply(write_id.seq);
         match write_id.worker {
             LOADER => !self.refilled.contains(&self.key),
-            // Puts of other workers have no known order relative to this worker's.
+            // Only this worker's own puts can be recognized as stale. Their order relative to other
+            // workers' puts is unknown.
             worker => {
                 worker == self.worker && write_id.seq < seq && !self.history.is_some_and(pending)
             }

@@ -79,7 +79,7 @@ pub enum WorkloadError {
         mix: String,
         /// Why the mix is invalid.
         why: String,
-        /// A valid mix for this workload.
+        /// An example of a valid operation mix for this workload.
         example: String,
     },
 }

@@ -32,7 +32,7 @@ mod tax;
 
 use std::time::Duration;
 
-/// The same allocator as the `host` binary, since allocation is part of what is measured.
+/// Uses the same allocator as the `host` binary, because the measurements include allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -22,7 +22,7 @@ use vnode_wasm::{Guest, Placement, Values, VnodeState};
 pub(crate) const KEYS: usize = 100_000;
 /// The time limit for a guest call, set far above what any benchmarked call needs.
 pub(crate) const BUDGET: Duration = Duration::from_secs(1);
-/// The value of every key.
+/// The value that the benchmarks store under every key.
 pub(crate) const VALUE: [u8; 100] = [b'x'; 100];
 
 /// The distance between the indexes of consecutively used keys. It spreads the accesses out, and
@@ -38,9 +38,9 @@ pub(crate) fn key(number: usize) -> Vec<u8> {
 /// Where rows are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Backend {
-    /// In memory.
+    /// Rows are stored in memory.
     Memory,
-    /// On disk with syncs every 100 ms.
+    /// On disk, synced every 100 ms.
     Disk,
 }
 

@@ -362,7 +362,8 @@ impl Cluster {
     /// Restarts Raft from disk if it has failed. Otherwise this node's map would stay stale while
     /// its peers consider it up. Returns whether Raft had failed.
     pub(crate) async fn restart_failed_raft(self: &Arc<Self>) -> bool {
-        // During a join, the old Raft instance is stopped on purpose and a new one starts.
+        // Do not restart Raft during a join, which stops the old Raft instance on purpose and
+        // starts a new one.
         let Ok(_no_join_in_progress) = self.joining.try_read() else {
             return false;
         };
@@ -525,9 +526,9 @@ impl Cluster {
             }
             ControlRequest::Version => Answer::Version(self.version_report()),
             ControlRequest::Marks(report) => self.answer_marks(from, *report),
-            ControlRequest::WithCredentials(..) => {
-                Answer::Failed("credentials cannot be nested".into())
-            }
+            ControlRequest::WithCredentials(..) => Answer::Failed(
+                "a request with credentials cannot contain another request with credentials".into(),
+            ),
         }
     }
 

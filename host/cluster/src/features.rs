@@ -118,7 +118,7 @@ where
     }
 }
 
-/// Requests the version of every other member, whatever its status.
+/// Requests the version of every other member, regardless of its membership status.
 async fn poll(cluster: &Arc<Cluster>, map: &ClusterMap) -> Reports {
     let (id, deadline) = (Some(map.cluster()), Instant::now() + POLL_TIMEOUT);
     let mut calls = JoinSet::new();

@@ -163,7 +163,7 @@ pub enum DialError {
     Stranger {
         /// The dialled address.
         address: String,
-        /// A description of the server at that address.
+        /// Describes the kind of server that answered at `address`.
         what: &'static str,
     },
     /// The peer refused the hello.
@@ -371,8 +371,8 @@ async fn secure(address: &str, socket: &mut TcpStream, tls: &Tls) -> Result<Sess
             linger(socket).await;
             untrusted(address, tls, &error)
         }
-        // The peer replied in plaintext. A small frame length means a node without TLS; anything
-        // else means another protocol.
+        // The peer replied in plaintext. If the first bytes are a small frame length, the peer is a
+        // node without TLS. Otherwise it uses another protocol.
         HandshakeError::Plain(head) => match usize::try_from(u32::from_le_bytes(head)) {
             Ok(..=HELLO_BYTES_MAX) => DialError::NoTls {
                 address: address.to_owned(),
@@ -543,8 +543,9 @@ async fn greet_without_timeout(
     let mut validated = validate_hello(&frame, me, &stream)?;
     if let Ok(hello) = &mut validated {
         let negotiated = negotiation::require_level(&mut stream, me, hello).await;
-        // The dialler hung up, either because its host is too old or because it timed out. The two
-        // cases look the same here, and an old host logs the refusal itself.
+        // An error means that the dialling node closed the connection, because it runs an old
+        // release or because it timed out. This node cannot distinguish the two cases; an old
+        // release logs the refusal itself.
         negotiated.map_err(|_| GreetError::Refused(format!("{} {NO_ECHO}", hello.node)))?;
     }
     frame.clear();
@@ -615,8 +616,8 @@ fn validate_hello(
     let newest = me.levels().supported.protocol();
     if !(PROTOCOL..=newest).contains(&protocol) {
         return Ok(Err(format!(
-            "{name} speaks protocol {newest}, you speak {protocol}; run the same version on both \
-             nodes"
+            "{name} uses protocol {newest}, but the connecting node uses protocol {protocol}; run \
+             the same version on both nodes"
         )));
     }
     let hello = wire::hello(frame)?;
@@ -625,7 +626,8 @@ fn validate_hello(
     {
         let you = &hello.node;
         return Ok(Err(format!(
-            "you claim to be {you} but your certificate is for {names}; use a certificate for {you}"
+            "the connecting node is named {you}, but its certificate is for {names}; use a \
+             certificate for {you}"
         )));
     }
     if let Some(to) = hello.to.as_ref().filter(|to| *to != name) {
@@ -642,7 +644,8 @@ fn validate_hello(
     {
         *me.missed_by() = Some(theirs);
         return Ok(Err(format!(
-            "{name} belongs to cluster {mine}, you belong to {theirs}; {ONE_CLUSTER}"
+            "{name} belongs to cluster {mine}, but the connecting node belongs to {theirs}; \
+             {ONE_CLUSTER}"
         )));
     }
     if hello.node == *name {

@@ -76,7 +76,7 @@ pub enum JoinError {
     /// The cluster map rejected the join.
     #[error("{0}")]
     Refused(MapError),
-    /// The member could not commit the join.
+    /// The contacted member could not commit this node's join.
     #[error("{address} cannot admit this node to its cluster: {why}")]
     Failed {
         /// The member's address.
@@ -143,14 +143,15 @@ pub enum JoinError {
     },
     /// The cluster has users, and this node did not present valid admin credentials.
     #[error(
-        "that cluster admits a node only with an admin's credentials: {why}; set VNODE_TOKEN, or \
+        "the target cluster requires an admin's credentials to join: {why}; set VNODE_TOKEN, or \
          VNODE_USER and VNODE_PASSWORD"
     )]
     Denied {
         /// What is wrong with the credentials.
         why: String,
     },
-    /// This node has users and the cluster has none, so its rows would lose their access control.
+    /// The joining node has users but the cluster has none, so the node's rows would lose their
+    /// access control.
     #[error(
         "this node has users but the target cluster has none; add an admin to that cluster first"
     )]
@@ -245,8 +246,8 @@ impl Cluster {
         has_rows: bool,
     ) -> Result<(), JoinError> {
         let _exclusive = self.joining.write().await;
-        // Do not retry inside `enter`. The caller retries, and meanwhile reports to clients what
-        // the node is waiting for.
+        // Pass a retry time of zero. The caller retries instead, so that it can report to clients
+        // what the node is waiting for.
         self.enter(address, has_rows, Duration::ZERO).await?;
         let mut contacts = vec![address.to_owned()];
         contacts.extend(self.awaits());
@@ -310,7 +311,7 @@ impl Cluster {
             );
         }
         self.begin_log(&about, number, since).await?;
-        let text = format!("{} asks to join cluster {cluster}", self.name);
+        let text = format!("{} requests to join cluster {cluster}", self.name);
         self.feed.add("member", Some(self.name.as_str()), 0, text);
         Ok(cluster)
     }
@@ -325,8 +326,8 @@ impl Cluster {
         agreed.chain(own).collect()
     }
 
-    /// Finds a local service that prevents the join. Its rows cannot be merged if one of the two
-    /// clusters has purged it.
+    /// Finds a local service that prevents the join because it was purged in only one of the two
+    /// clusters. The rows of such a service cannot be merged.
     fn purged_elsewhere(&self, theirs: &ClusterMap, has_rows: bool) -> Option<String> {
         let ours = self.map()?;
         self.replicas_under(&ours).into_keys().find(|service| {
@@ -487,7 +488,7 @@ impl Cluster {
             Answer::Proposed(Err(error)) => Err(JoinError::Refused(error)),
             Answer::Denied(why) => Err(JoinError::Denied { why }),
             Answer::Failed(why) | Answer::NotYet(why) if replaces => Err(remote.failed(format!(
-                "{} is a member already and cannot be replaced now: {why}",
+                "{} is already a member and cannot be replaced now: {why}",
                 self.name
             ))),
             Answer::Failed(why) => Err(remote.failed(why)),
@@ -498,8 +499,8 @@ impl Cluster {
         }
     }
 
-    /// Replaces this node's Raft instance with an empty log in the cluster of `about`, under the
-    /// member number `number`.
+    /// Replaces this node's Raft instance with a new one that has an empty log. The new instance
+    /// belongs to the cluster that `about` describes, and has the member number `number`.
     pub(crate) async fn begin_log(
         self: &Arc<Self>,
         about: &About,

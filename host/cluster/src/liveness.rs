@@ -64,7 +64,7 @@ const CATCH_UP_EVERY: Duration = Duration::from_secs(5);
 /// The number of nodes asked for an indirect probe.
 const INDIRECT_PROBES: NonZeroUsize = NonZeroUsize::MIN.saturating_add(2);
 
-/// How many times each node transmits one update. Enough for 64 nodes.
+/// How many times each node gossips one update. The value is enough for a cluster of 64 nodes.
 const MAX_TRANSMISSIONS: NonZeroU8 = NonZeroU8::MIN.saturating_add(9);
 
 /// Maximum queued incoming packets. Further packets are dropped.
@@ -95,8 +95,8 @@ impl foca::Identity for Identity {
     }
 }
 
-/// The failure detector for all nodes that `Peers` knows. Dropping it stops it, and this node then
-/// appears down to the others.
+/// The failure detector for all nodes in `Peers`. It stops when it is dropped, and the other nodes
+/// then see this node as down.
 #[derive(Debug)]
 pub struct Liveness {
     packets: mpsc::Sender<Vec<u8>>,
@@ -414,7 +414,8 @@ impl Detector {
             .is_none_or(|member| member.id() != member_id || member.incarnation() != *incarnation)
     }
 
-    /// Announces this node to the known nodes that are not up, and checks the links to the others.
+    /// Announces this node to the known nodes that are not up, and checks the links to the nodes
+    /// that are up.
     fn announce(&mut self) {
         let active: BTreeSet<NodeName> = self
             .foca

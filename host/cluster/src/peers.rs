@@ -40,7 +40,7 @@ const GONE_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// The request was not sent, because the node's address is unknown.
-    #[error("no address of node {node} is known; is it a member?")]
+    #[error("the address of node {node} is unknown; check that it is a member of the cluster")]
     Unknown {
         /// The target node.
         node: NodeName,
@@ -130,7 +130,7 @@ impl Drop for Known {
 /// The failure detector's verdict on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The node responds.
+    /// The node responds to this node.
     Up,
     /// The node does not respond, at least not to this node.
     Down,

@@ -370,9 +370,9 @@ impl Consensus {
         nodes.map(|(_, peer)| peer.clone()).collect()
     }
 
-    /// Enables or disables starting elections on this node. A restored node must first hear from
-    /// enough voters. A node whose log has not reached the last forced recovery must also wait,
-    /// because its list of voters is obsolete.
+    /// Enables or disables starting elections on this node. A node that was restored from an older
+    /// copy must wait until enough voters have reported to it. A node whose log has not reached the
+    /// last forced recovery must also wait, because its list of voters is obsolete.
     pub(crate) fn allow_elections(&self) {
         let must_wait = self.fence.memory.lock().awaits_voters();
         let has_arrived = self.epoch() >= self.fence.own.epoch;

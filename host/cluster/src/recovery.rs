@@ -67,8 +67,8 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
             StandingFile::replace_in(directory, &alone)?;
             return Ok(Recovered::Alone);
         };
-        // This node was switching to the log of another recovered node, which is now lost too. Go
-        // back to this node's previous log.
+        // This node was switching to the Raft log of another recovered node, but that node has been
+        // lost too. Revert to this node's previous log.
         standing.log_era = before;
         standing.contacts.clear();
     }
@@ -77,8 +77,8 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
         // Leave the address empty. The node announces its address once it has started.
         peer_address: String::new(),
     };
-    // Store the recovery epoch first: if rewriting the log then fails, peers reject the node's
-    // requests and it does not campaign.
+    // Store the recovery epoch before rewriting the log. If the rewrite then fails, peers reject
+    // this node's requests and the node starts no election.
     standing.era = now_ms.max(standing.era + LEAP_MIN);
     StandingFile::replace_in(directory, &standing)?;
     let log = standing.log_in(directory);
@@ -87,7 +87,7 @@ pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recover
 }
 
 impl Cluster {
-    /// Like [`recover`], on a running node. It may be called again after a failure.
+    /// Like [`recover`], but for a running node. It can be retried after a failure.
     pub(crate) async fn recover_while_running(self: &Arc<Self>) {
         let _no_other_restart = self.joining.write().await;
         let old = self.consensus();

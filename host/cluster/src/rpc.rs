@@ -13,7 +13,8 @@ use super::raft::encoding::{EncodingError, decode, encode};
 use super::raft::era::Era;
 use super::raft::memory;
 
-/// A request. New kinds are added at the end; a node refuses kinds that it does not know.
+/// A request on a control link. Add new variants at the end; a node refuses variants that it does
+/// not support.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ControlRequest {
     /// A Raft request for the member with number `to`, in the given [recovery
@@ -33,8 +34,8 @@ pub(crate) enum ControlRequest {
     Version,
     /// A probe by a node that is looking for its cluster, or for members that have moved.
     Introduce(Introduction),
-    /// Asks that the caller replace the existing member of the same name. A node sends this after
-    /// it has lost its data directory.
+    /// A request to admit the sender in place of the existing member with the same name. A node
+    /// sends it after losing its data directory.
     Replace(Replacement),
     /// Credentials and an encoded join request, for a cluster that requires authentication.
     WithCredentials(JoinCredentials, Vec<u8>),

@@ -176,7 +176,7 @@ impl StandingFile {
         }
     }
 
-    /// Overwrites the state of a stopped node.
+    /// Overwrites the membership state in the data directory of a stopped node.
     pub(crate) fn replace_in(directory: &Path, standing: &Standing) -> Result<(), StandingError> {
         write(&directory.join(FILE), standing)
     }

@@ -46,7 +46,7 @@ pub enum WireError {
          node protocol"
     )]
     FrameTooLong {
-        /// The claimed length.
+        /// The length that the frame's header declares.
         found: usize,
         /// The limit.
         max: usize,
@@ -64,7 +64,7 @@ pub enum WireError {
     MessageTooLong {
         /// The message's size in bytes.
         found: usize,
-        /// The limit.
+        /// The size limit in bytes.
         max: usize,
     },
     /// The bytes are not a valid message of this protocol version.
@@ -80,21 +80,22 @@ pub enum WireError {
     Broken(io::ErrorKind),
 }
 
-/// What a connection is for.
+/// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
     /// Control-plane RPCs and failure detection; see `link`.
     Control,
-    /// Forwarded commands and replication.
+    /// The connection carries forwarded commands and replication traffic.
     Requests,
-    /// Bulk transfers.
+    /// The connection carries bulk transfers.
     Bulk,
 }
 
 /// The first frame of a connection, from the node that dialled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`PROTOCOL`] or higher. Always the first field, so that every version can read it.
+    /// The protocol number: [`PROTOCOL`] or higher. It must stay the first field, so that every
+    /// host version can read it.
     pub protocol: u16,
     /// The sender's cluster; `None` if it has none yet.
     pub cluster: Option<ClusterId>,
@@ -136,7 +137,7 @@ pub enum Message<'a> {
         #[serde(serialize_with = "as_bytes")]
         body: &'a [u8],
     },
-    /// Answers a request.
+    /// The reply to a request.
     Reply {
         /// The id of the request.
         id: u64,
@@ -215,10 +216,10 @@ pub fn hello(frame: &[u8]) -> Result<Hello, WireError> {
     decode_exact("hello", frame, standard_hello())
 }
 
-/// Decodes a frame as an answer to a hello.
+/// Decodes a frame as the response to a `Hello` handshake message.
 ///
 /// # Errors
-/// If the frame is not a valid answer.
+/// If the frame is not a valid response.
 pub fn answer(frame: &[u8]) -> Result<Answer, WireError> {
     decode_exact("answer to a hello", frame, standard_hello())
 }
@@ -262,7 +263,7 @@ pub async fn read_frame<R: AsyncRead + Unpin>(
     }
     frame.clear();
     frame.reserve(expected.min(FRAME_BYTES_FIRST));
-    // The buffer grows with the bytes received, not with the claimed length.
+    // Grow the buffer as bytes arrive, rather than trusting the length in the frame's header.
     let mut body = from.take(u64::from(u32::from_le_bytes(head)));
     body.read_to_end(frame).await.map_err(broken)?;
     if frame.len() < expected {

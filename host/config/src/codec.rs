@@ -356,8 +356,8 @@ impl Codec for NodeName {
             Ok(Some(text.to_owned()))
         } else {
             Err(format!(
-                "{text:?} is not a node name: 1 to 128 letters, digits and .-_@:[], not starting \
-                 with a dot"
+                "{text:?} is not a node name: use 1 to 128 letters, digits or any of .-_@:[], and \
+                 do not start with a dot"
             ))
         }
     }
@@ -419,7 +419,7 @@ pub(super) fn guests(values: &[String]) -> Result<Vec<GuestSource>, String> {
         };
         if guests.contains(&guest) {
             return Err(format!(
-                "{text:?} is given twice; each guest is one service"
+                "{text:?} is given twice; list each guest only once"
             ));
         }
         guests.push(guest);

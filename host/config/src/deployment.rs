@@ -8,7 +8,7 @@ use serde::Serialize;
 pub enum Consistency {
     /// Eventually consistent, and available on both sides of a network partition.
     Causal,
-    /// Linearizable.
+    /// The commands on each tag are linearizable.
     Strong,
 }
 

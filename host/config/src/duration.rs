@@ -10,7 +10,8 @@ pub fn parse(text: &str) -> Result<Duration, humantime::DurationError> {
     }
 }
 
-/// A warning for a duration such as `5M`, whose author probably meant minutes.
+/// Returns a warning if a duration uses the unit `M` (months), as in `5M`, because its author
+/// probably meant minutes.
 pub fn months_warning(text: &str) -> Option<String> {
     has_months(text).then(|| format!("M in {text:?} means months; write m for minutes"))
 }

@@ -426,7 +426,7 @@ pub enum ConfigError {
     /// The file has a key that is not a setting.
     #[error("{key}: there is no such setting{}\n  in: {origin}", near.as_ref().map(|n| format!("; did you mean {n}?")).unwrap_or_default())]
     Unknown {
-        /// The dotted key.
+        /// The unknown key, as a dotted path.
         key: String,
         /// The file and line of the key.
         origin: Origin,
@@ -438,7 +438,7 @@ pub enum ConfigError {
     Value {
         /// The setting's key, as a dotted path.
         key: String,
-        /// The problem, and which values are valid.
+        /// What is wrong with the value, and which values are valid.
         why: String,
         /// Where the value was set.
         origin: Origin,

@@ -70,8 +70,8 @@ impl HandoffManager {
 /// The partitions of a service that still have local work pending: their rows must be copied to
 /// other replicas after a join, or removed as redundant.
 pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
-    // Read the replica states in the order in which a replica goes through them, so that a replica
-    // that changes state concurrently is never missed.
+    // Read the states in the same order as a replica passes through them. A replica that changes
+    // state concurrently is then never missed.
     let spreads = runtime.replica_state.has_rows_to_spread();
     let spread = runtime.ring_size().partitions().filter(|_| spreads);
     let mut replicas = runtime.replica_state.redundant(service);
@@ -211,8 +211,8 @@ fn has_each_command(service: &Service) -> bool {
     })
 }
 
-/// Copies to the aliases any rows that `Each` commands wrote during the fill. Those commands ran
-/// only on the backing replica.
+/// Copies to the aliases any rows that commands of kind `Each` wrote while the aliases were being
+/// filled. Those commands ran only on the backing replica.
 async fn catch_up(
     runtime: &Runtime,
     service: &Arc<Service>,

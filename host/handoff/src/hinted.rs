@@ -38,7 +38,7 @@ use crate::{HandoffManager, aliases, hooks};
 /// Interval between checks for hints whose owner is up.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Returns hints to their owners until the node stops.
+/// Runs hinted handoff until the node stops: sends each hint to its partition's owner.
 pub async fn hand_back(handoff: Arc<HandoffManager>) {
     let mut views = handoff.runtime.router.views();
     loop {
@@ -152,8 +152,8 @@ async fn hand_back_one(
     Ok(())
 }
 
-/// Ensures that the owner has `rows` on disk. If the partition was `kept` after a handoff, only the
-/// rows that the owner lacks are sent. Returns each row's key and local digest.
+/// Ensures that the owner has `rows` on disk. If `kept` is set, the rows were retained after a
+/// handoff, and only those that the owner lacks are sent. Returns each row's key and local digest.
 async fn send_to_owner(
     handoff: &HandoffManager,
     hint: &Hint,

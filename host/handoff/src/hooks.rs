@@ -16,7 +16,7 @@ use crate::sending::Stop;
 
 /// Time limit for one hook call.
 const BUDGET: Duration = Duration::from_millis(100);
-/// The hook is skipped if the vnode stays busy for this long.
+/// How long a lifecycle hook waits for a busy vnode. After this time, the hook is skipped.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Calls the handoff-starting hook of a partition's guests. Fails if any guest vetoes the handoff.

@@ -119,8 +119,9 @@ impl HandoffManager {
     /// Whether a partition's rows have been copied to `to`, except for recent writes, and `to` is
     /// known to be able to serve them.
     pub fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // Use the view of `replica_state`, even though it may lag behind the caller's view, because
-        // that view determines which alias replicas must be filled before the handoff.
+        // Use the view in `replica_state`, even though it may be older than the caller's view. The
+        // aliases that must be filled before the handoff are computed from the view in
+        // `replica_state`.
         let followed = self.runtime.replica_state.view();
         let is_known = followed.map().transfers().contains_key(&partition);
         if !is_known || self.awaits_aliases() || !self.unserved().services().is_empty() {
@@ -218,8 +219,8 @@ impl HandoffManager {
         }
         failpoint("copy-ends");
         sending.enter(Phase::Dual);
-        // Send the rows that changed during the copy. This also completes both nodes' hash trees,
-        // so the last changes are found quickly.
+        // Send the rows that changed during the copy. This also finishes building both nodes' hash
+        // trees, which makes it fast to find later changes.
         for service in self.runtime.causal_services() {
             self.push_ranges(service, partition, next).await?;
         }
@@ -346,8 +347,8 @@ impl HandoffManager {
         partition: PartitionId,
         next: To<'_>,
     ) -> Result<(), Failure> {
-        // Push the ranges concurrently: a frozen partition cannot afford a round trip for each
-        // range.
+        // Push the ranges concurrently. One round trip after another would keep the partition
+        // frozen for too long.
         let pushes = self.pairs(service, partition, next).map(|pair| async move {
             let mut push = pair.push().await?;
             while push.next().await?.is_some() {}

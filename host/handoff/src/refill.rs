@@ -20,7 +20,7 @@ use crate::sending::Stop;
 use crate::survey::survey;
 use crate::{HandoffManager, restore};
 
-/// Delay after a round that could not finish.
+/// The delay before retrying a refill round that could not finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Time limit for a refill round. After this time the round stops before the next partition, unless
 /// it has not refilled any replica yet.

@@ -74,7 +74,7 @@ pub async fn start(
 ) -> Result<NodeName, String> {
     let view = handoff.runtime.view();
     if !view.ring().size().contains(partition) {
-        return Err(format!("there is no partition {partition} any more"));
+        return Err(format!("partition {partition} no longer exists"));
     }
     let owner = view.ring().owner(partition).clone();
     if owner == *view.me() {
@@ -141,7 +141,8 @@ async fn run_to_completion(handoff: &HandoffManager, which: TransferKey) {
     handoff.transfers().forget(which);
 }
 
-/// Merges the rows of the sources, waits until they are durable and finishes the transfer.
+/// Merges the rows from `sources` into the local replica, waits until they are durable, and
+/// finishes the transfer.
 pub(crate) async fn pull(
     handoff: &HandoffManager,
     which: TransferKey,

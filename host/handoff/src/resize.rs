@@ -46,13 +46,13 @@ pub type KeepRing = Box<dyn Fn(RingSize) -> Result<(), DataDirError> + Send + Sy
 pub struct Resizing {
     /// The id of the resize.
     id: u64,
-    /// The cells whose rows have been fully copied once. Their vnodes track later changes, which
-    /// remain to be copied.
+    /// The cells whose rows have been fully copied once. Their vnodes track the changes made since
+    /// then, which still have to be copied.
     copied: BTreeSet<usize>,
     /// Whether all local rows of the discarded ring have been removed.
     cleaned: bool,
-    /// The ring size for which a check last confirmed that no local rows are left over from another
-    /// ring. The check runs only while no resize is in progress.
+    /// The ring size at the last check that found no local rows left over from another ring. That
+    /// check runs only while no resize is in progress.
     settled: Option<RingSize>,
     /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
@@ -301,7 +301,8 @@ impl Resizer {
         };
     }
 
-    /// Copies to the resize targets all rows not copied yet, including changes since the last copy.
+    /// Sends the resize targets all rows that have not been copied yet, including rows that changed
+    /// since the last copy.
     async fn fill(&self, resize: &Resize, split: &Split) -> Result<(), Failure> {
         placement::place_vnodes(&self.runtime, resize.to)?;
         for source in resize.from.partitions() {

@@ -146,8 +146,8 @@ fn parse<'a>(change: &Change<'a>) -> Option<ObjectRef<'a>> {
     ObjectRef::parse(change.object?).ok()
 }
 
-/// Tells a restored node which of the given rows this node has. Returns `None` unless the local
-/// replica is complete and readable.
+/// Reports to a restored node which of the given rows this node has. Returns `None` unless the
+/// local replica is complete and readable.
 pub async fn verify(handoff: &HandoffManager, request: &Verify) -> Option<Vec<bool>> {
     let Verify {
         partition, range, ..

@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub enum Stop {
     /// The transfer cannot run now, for example because of a limit or a pause.
     Held(String),
-    /// An error occurred.
+    /// The transfer failed with this error.
     Failed(String),
 }
 

@@ -42,7 +42,7 @@ pub enum TransferState {
 /// The status of one transfer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TransferStatus {
-    /// Unique among the sender's transfers.
+    /// The transfer's id, which is unique among the sender's transfers.
     pub id: u64,
     /// The kind of transfer.
     pub kind: Kind,

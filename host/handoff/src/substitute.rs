@@ -135,7 +135,8 @@ async fn copy(
     })
 }
 
-/// The other vnodes that may have rows of a range: its owners, and earlier substitutes.
+/// The vnodes other than `target` that may have rows of a range: its owners and earlier
+/// substitutes.
 fn sources(
     survey: &Survey,
     service: &Arc<Service>,

@@ -53,8 +53,8 @@ pub fn report(handoff: &HandoffManager) -> Report {
         // A conversion to strong mode reads only `n` replicas, so surplus rows must first be moved
         // into those replicas.
         || trim::pending(handoff).iter().any(|(service, _)| service.mode() == Mode::Converting);
-    // Read the services that this node does not run before those that it runs. A service that is
-    // installed in between then appears in at least one of the two lists.
+    // List the services that this node does not run first, and the running services second. A
+    // service that is installed between the two steps then appears in at least one list.
     report.unserved = handoff.unserved().services().clone();
     for service in handoff.runtime.causal_services() {
         let occupied = handoff

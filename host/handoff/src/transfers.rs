@@ -433,7 +433,8 @@ impl Transfers {
     /// Returns the obsolete transfers of one kind: those for which `goes` returns false.
     ///
     /// Transfers that still hold an outgoing slot are omitted, because their tasks are still
-    /// running. After a removal, such a task could update a later transfer with the same key.
+    /// running. If such a transfer were removed, its task could update a later transfer with the
+    /// same key.
     pub fn moot(
         &self,
         kind: Kind,
@@ -446,7 +447,7 @@ impl Transfers {
         moot.map(|(which, _)| *which).collect()
     }
 
-    /// Removes all transfers of one kind, when their task restarts.
+    /// Removes all transfers of one kind. Called when the task that runs them restarts.
     pub(crate) fn reset(&mut self, kind: Kind) {
         self.all.retain(|which, _| which.kind != kind);
     }

@@ -124,8 +124,8 @@ async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
 }
 
 /// Removes surplus rows from a partition. Always removes the ranges for which the partition is only
-/// an idle alias. If `is_agreed`, also removes the ranges for which it is not among the first `n`
-/// replicas.
+/// an idle alias. If all members agree on the view and on `n` (`is_agreed`), also removes the
+/// ranges for which the partition is not among the first `n` replicas.
 async fn trim(
     handoff: &HandoffManager,
     (view, is_agreed): (&View, bool),
@@ -142,7 +142,8 @@ async fn trim(
         while !handoff.await_throttle().await? {}
         let (page, next) =
             replicas::local_rows(&handoff.runtime, service, partition, &cursor).await?;
-        // The replicas that must receive a range's rows; empty if the rows are not surplus.
+        // Returns the replicas that must have a range's rows before they are removed here. The list
+        // is empty if the rows are not surplus.
         let holders_of = |range| match service.gaps.alias(partition, range) {
             Some(alias) if alias.state == AliasState::Idle => vec![alias.keeper],
             None if is_agreed && position(size, partition, range) >= n && service.n() <= n => {

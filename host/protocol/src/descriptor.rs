@@ -91,7 +91,7 @@ pub struct KeyRange {
     pub first: u32,
     /// Position of the last key; -1 is the last argument.
     pub last: i32,
-    /// Distance from one key to the next, at least 1.
+    /// The number of argument positions from one key to the next; at least 1.
     pub step: u32,
     /// Prepended to a key before it is hashed; only for [`CommandKind::Any`].
     pub prefix: String,
@@ -166,7 +166,7 @@ pub enum DescriptorError {
     /// The oldest schema that the guest reads is newer than the schema that it writes.
     #[error("schema-reads-from {from} is newer than schema-writes {writes}")]
     Schema {
-        /// Oldest schema read.
+        /// The oldest schema that the guest reads.
         from: u32,
         /// The schema that the guest writes.
         writes: u32,

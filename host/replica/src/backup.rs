@@ -33,8 +33,8 @@ pub struct Read {
     pub from: Vec<u8>,
     /// The hash at which the span ends, inclusive.
     pub to_hash: u64,
-    /// The reader's id and the page number, if the replica should track changes to the span between
-    /// pages. Page 0 starts the tracking.
+    /// The reader's id and the page number. If set, the replica tracks which rows of the span
+    /// change between pages, starting at page 0.
     pub watch: Option<(u64, u64)>,
 }
 
@@ -139,7 +139,8 @@ impl Watches {
     }
 }
 
-/// Whether a row is useless in another cluster, and so is left out of backups.
+/// Whether a row is left out of backups because another cluster has no use for it: a stored reply
+/// for an idempotency token, or a backup's pause of message delivery.
 fn is_transient(key: &[u8], object: &[u8]) -> bool {
     is_internal(key, object) && (memo::is_memo(key) || tasks::is_hold(key))
 }

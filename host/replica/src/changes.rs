@@ -23,8 +23,8 @@ pub(crate) enum ChangeTracker {
     Rows {
         /// The cursors of the changed rows that the resize has not yet taken for copying.
         waiting: BTreeSet<Vec<u8>>,
-        /// The cursors of the rows that were handed to the resize, but that the target has not
-        /// confirmed storing.
+        /// The cursors of the rows that the resize has taken for copying, but that the target has
+        /// not yet confirmed as stored.
         taken: Vec<Vec<u8>>,
         /// The total size of `waiting`.
         bytes: usize,
@@ -61,12 +61,12 @@ impl ChangeTracker {
         }
     }
 
-    /// Marks changed rows as taken for as long as `wants` returns true. Rows that were taken
-    /// earlier but not confirmed are offered again. Returns whether all changed rows were taken, or
-    /// `None` if tracking is off or has overflowed.
+    /// Takes changed rows for copying, until `wants` returns false. Rows that were taken earlier
+    /// but not confirmed are offered to `wants` again. Returns whether all changed rows were taken,
+    /// or `None` if change tracking is off or has overflowed.
     ///
     /// # Errors
-    /// Propagates errors from `wants`; nothing is taken then.
+    /// Propagates errors from `wants`. In that case no row is taken.
     fn take<E>(
         &mut self,
         mut wants: impl FnMut(&[u8]) -> Result<bool, E>,
@@ -105,8 +105,8 @@ impl ChangeTracker {
         }
     }
 
-    /// Takes about `max_bytes` of changed rows. Returns the rows, and whether they include all
-    /// changed rows.
+    /// Reads about `max_bytes` of changed rows, and marks them as taken for copying. Returns those
+    /// rows, and whether they are all of the changed rows.
     pub(crate) fn take_rows(
         &mut self,
         store: &mut RowStore,
@@ -140,7 +140,7 @@ mod tests {
         /// Copies up to this many changed rows while the listed rows are written concurrently. The
         /// flag says whether the target stores the copied rows.
         Copy(usize, Vec<u8>, bool),
-        /// Reading fails after this many rows.
+        /// Starts to read the changed rows, and fails after this many rows.
         Unread(usize),
     }
 
@@ -173,7 +173,9 @@ mod tests {
             self.own.insert(vec![row], self.writes);
         }
 
-        /// Returns whether all changed rows were taken.
+        /// Copies up to `most` changed rows to the target, while the rows in `writes` are written
+        /// concurrently. The copy is lost unless `stored` is set. Returns whether the tracker
+        /// yielded all changed rows.
         fn copy(&mut self, most: usize, writes: &[u8], stored: bool) -> bool {
             let mut rows = BTreeMap::new();
             let all = self.changed.take(|place| {

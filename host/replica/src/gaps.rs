@@ -43,7 +43,8 @@ pub struct Gaps {
 struct Tables {
     incomplete: BTreeSet<ReplicaId>,
     aliases: BTreeMap<ReplicaId, Alias>,
-    /// For each range, the number of idle aliases that are backed by the range's first replica.
+    /// For each range, the number of idle aliases (replicas that store no rows) whose backing
+    /// replica is the range's first replica.
     idle_of_first: BTreeMap<PartitionId, u8>,
 }
 

@@ -62,8 +62,8 @@ pub(crate) fn counts(key: &[u8], object: &ObjectRef<'_>) -> bool {
     object.is_live() && !is_private(key) && !(is_internal_key(key) && object.versions().any(is_own))
 }
 
-/// Returns the change in liveness to report to the store's key count. A private row is not counted,
-/// so its changes are reported as no change.
+/// Returns the liveness change that the store's key count should apply. Private rows are not
+/// counted, so for them the result is "no change".
 #[inline]
 pub(crate) fn counted(key: &[u8], live: Liveness) -> Liveness {
     if is_private(key) { UNCOUNTED } else { live }

@@ -44,7 +44,7 @@ impl KeyCount {
         uncounted_ranges: 1,
     };
 
-    /// Adds the keys of other ranges.
+    /// Adds the key counts of `other` to these counts.
     pub fn add(&mut self, other: KeyCount) {
         self.keys = self.keys.saturating_add(other.keys);
         self.expiring = self.expiring.saturating_add(other.expiring);

@@ -17,7 +17,7 @@ const POSITION_BYTES_MAX: usize = 28;
 /// A replica's place in the replication log. It has no position while the service is causal.
 #[derive(Default)]
 pub(crate) struct StrongLog {
-    /// The cluster's id, because a position is valid only in the cluster that wrote it.
+    /// The cluster's id. A log position is valid only in the cluster that wrote it.
     cluster: u64,
     position: Option<Position>,
     /// The term in which commands may commit, while the node is the primary.
@@ -148,7 +148,10 @@ pub(crate) fn stage_position(
 ) -> Result<(), StoreError> {
     let (mut buffer, config) = ([0; POSITION_BYTES_MAX], bincode::config::standard());
     let length = bincode::encode_into_slice((cluster, position), &mut buffer, config).unwrap_or(0);
-    assert!(length > 0, "the buffer fits every position");
+    assert!(
+        length > 0,
+        "the encoded log position must fit in the buffer"
+    );
     let dot = Dot {
         actor: Actor(1),
         seq: 1,

@@ -29,7 +29,7 @@ pub enum Compared<'a> {
     Same,
     /// Only the other replica holds an object.
     Nothing,
-    /// This replica holds a different object.
+    /// This replica's object does not match the other replica's digest.
     Other(&'a [u8]),
 }
 

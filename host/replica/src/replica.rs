@@ -120,8 +120,8 @@ impl Replica {
         self.misses().map_or(0, |misses| misses.count())
     }
 
-    /// Lets reads block on the disk again. Returns the disk loads that must run before the failed
-    /// reads can be retried.
+    /// Allows reads to block on the disk again. Returns the disk loads needed by the reads that
+    /// failed while blocking was disallowed.
     pub fn take_misses(&mut self) -> Vec<Load> {
         self.misses().map(Misses::take).unwrap_or_default()
     }
@@ -178,7 +178,7 @@ impl Replica {
             .stamp(self.rows.first_dot(), row, whole_tag)
     }
 
-    /// The dot for a version that the caller builds itself.
+    /// Allocates the dot for a version that the caller builds itself.
     pub fn next_dot(&mut self) -> Result<Dot, StoreError> {
         self.rows.next_dot()
     }

@@ -251,8 +251,8 @@ impl RowStore {
             encode_successor(old.as_ref(), version, out);
             object_bytes = out.len() - start;
         })?;
-        // Check for free space now. If the commit failed for lack of space, it would also fail
-        // other commands' deletes in the same write batch.
+        // Check for free space before the commit. A commit that fails for lack of space would also
+        // fail the deletes of other commands in the same write batch.
         if live.after
             && let Err(refusal) = self.store.check_room(row, object_bytes)
         {
@@ -388,8 +388,8 @@ impl RowStore {
         commit.map(Some)
     }
 
-    /// Swaps the stored rows with those of `other`. In a dry run, also copies the actor, sequence
-    /// number and clock of `other`, and what it has recorded about its rows.
+    /// Swaps this replica's stored rows with those of `other`. In a dry run, also copies the actor,
+    /// sequence number, clock and row bookkeeping (`holdings`) from `other`.
     pub(crate) fn swap(&mut self, other: &mut RowStore) {
         other.writer.learn_seq(other.store.as_mut());
         mem::swap(&mut self.store, &mut other.store);

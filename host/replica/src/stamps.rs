@@ -13,8 +13,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::is_internal_key;
 
-/// The maximum number of watch versions in a replica. At this limit the replica forgets all of
-/// them.
+/// The maximum number of watch versions that a replica keeps. When the limit is reached, the
+/// replica discards all of them.
 const STAMPS_MAX: usize = 16 * 1024;
 
 /// A watch version: identifies the state of a key at one time.
@@ -35,8 +35,8 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    /// Drops the watch versions that a write batch invalidates. A tag's version depends only on
-    /// rows that clients can address.
+    /// Drops the watch versions that a write batch invalidates. Changes to internal and private
+    /// rows do not invalidate a tag's version.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
         if self.numbers.is_empty() {
@@ -54,7 +54,8 @@ impl Stamps {
         self.numbers.clear();
     }
 
-    /// The watch version of a row or its tag. `dot` identifies this opening of the replica.
+    /// Returns the watch version of a row, or of its tag if `whole_tag` is set. `dot` must differ
+    /// each time that the replica is opened.
     pub(crate) fn stamp(&mut self, dot: Dot, row: RowKey<'_>, whole_tag: bool) -> Stamp {
         let Stamps { numbers, issued } = self;
         let whole_tag = whole_tag && !is_internal_key(row.key);

@@ -14,7 +14,8 @@ pub(crate) struct Holdings {
     partition: PartitionId,
     /// The number of replicas of each key.
     n: u16,
-    /// Bit `i` is set if the partition is an idle alias for the range `i` places before it.
+    /// A bit set of the ranges for which this partition is an idle alias. Bit `i` stands for the
+    /// range that starts `i` partitions before this partition.
     idle: u8,
     surplus: bool,
 }

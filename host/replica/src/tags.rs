@@ -46,7 +46,7 @@ impl TagDigests {
         self.0.insert(tag, cached);
     }
 
-    /// Updates the digests for a batch that is about to be applied to `store`.
+    /// Updates the cached tag digests for a write batch that is about to be applied to `store`.
     pub(crate) fn update(
         &mut self,
         batch: &Batch,

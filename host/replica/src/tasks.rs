@@ -200,7 +200,8 @@ impl<'a> TaskWriter<'a> {
         TaskWriter { store, agenda }
     }
 
-    /// Stages the tasks that a command created, and the success of the task that it ran for.
+    /// Stages the tasks that a command created. If a task triggered the command, also stages that
+    /// task's success.
     pub(crate) fn stage_caused(
         &mut self,
         (hash, ran_for): (u64, Option<TaskVersion>),
@@ -232,9 +233,9 @@ impl<'a> TaskWriter<'a> {
                         seq: self.next_seq(hash, &mut last_seq)?,
                         nonce: 0,
                     };
-                    // Receivers drop a strong service's message if its nonce repeats, and a derived
-                    // identity can repeat. Such a message therefore gets a fresh nonce, and stores
-                    // its identity separately.
+                    // The receiver drops a strong service's message if it has already seen the
+                    // nonce. A derived identity can repeat, so it cannot serve as that nonce. Such
+                    // a message gets a fresh nonce, and its identity is stored separately.
                     let is_deduplicated = id.kind == Kind::Message && self.store.is_strong();
                     let (nonce, identity) = match descendants.next(id) {
                         Some(derived) if !is_deduplicated => (derived, None),

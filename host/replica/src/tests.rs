@@ -31,7 +31,8 @@ fn replica() -> Replica {
     Replica::new(ring(), range(), 1, store).unwrap()
 }
 
-/// The nth row of `range()`. Rows are spread over the leaves of its tree.
+/// The key of the `nth` test row in `range()`. The rows are spread over the leaves of the range's
+/// hash tree.
 fn row(nth: u16) -> RowKey<'static> {
     let (first, last) = ring().hash_range(range());
     let hash = first + ((last - first) >> 10) * u64::from(nth);

@@ -109,7 +109,7 @@ impl RangeTree {
         }
     }
 
-    /// Adds the next rows of the range.
+    /// Scans the next page of the range's rows, and adds them to the hash tree.
     fn step(&mut self, store: &mut dyn Store) -> Result<(), ReplicaError> {
         let (first, last) = self.bounds;
         let scan = Scan {
@@ -256,8 +256,8 @@ mod tests {
     }
 
     proptest! {
-        /// The tree is complete after the last page and contains each row once. This holds for any
-        /// page size, and regardless of how many rows the tree had already scanned itself.
+        /// The hash tree must be complete after the last page, and contain each row once. This
+        /// holds for any page size, and however many rows the tree's own scan had already added.
         #[test]
         fn hash_tree_can_be_built_from_row_pages_that_another_scan_has_read(
             rows in prop::collection::btree_set(row(), 0..40),

@@ -1,4 +1,4 @@
-//! Gives a replica's own writes their dots and timestamps.
+//! Assigns dots and timestamps to the writes that a replica coordinates.
 
 use vnode_ring::{Actor, Dot, Hlc, ObjectRef, VersionRef};
 use vnode_store::{Liveness, Store, StoreError};

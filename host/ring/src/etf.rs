@@ -43,7 +43,7 @@ impl Term<'_> {
     }
 }
 
-/// The bytes of `term_to_binary(Term)`.
+/// Encodes `term` as Erlang's `term_to_binary` does.
 #[must_use]
 pub fn term_to_binary(term: Term<'_>) -> Vec<u8> {
     let mut bytes = vec![VERSION];
@@ -91,7 +91,7 @@ mod tests {
             HashId::EtfSha1.hash(b"rc_example", &key)
         };
         let table = [
-            // hash, ring size, partition
+            // Columns: hash, ring size, expected partition.
             (rkv("k1"), 64, 28),
             (rkv("k2"), 64, 30),
             (rkv("k1"), 16, 7),

@@ -181,7 +181,7 @@ fn sha1_of_block(parts: &[&[u8]]) -> Option<[u8; HASH_BYTES]> {
     state.map(u32::to_be_bytes).as_flattened().try_into().ok()
 }
 
-/// The part of a key that determines its placement: Redis Cluster's hash tag rule.
+/// Returns the part of a key that determines its placement, by Redis Cluster's hash tag rule.
 fn hash_tag(key: &[u8]) -> &[u8] {
     // Fast path for keys without a tag: `contains` is vectorised, whereas `position` scans byte by
     // byte.

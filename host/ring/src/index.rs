@@ -201,7 +201,8 @@ impl RingSize {
     pub fn index_decimal(self, partition: PartitionId) -> String {
         let mut digits = Vec::new();
         let mut number = self.index(partition);
-        // Long division by ten, from the top byte down, until nothing is left.
+        // Repeatedly divide the number by ten until it is zero, using long division from the most
+        // significant byte.
         while digits.is_empty() || number.iter().any(|&byte| byte != 0) {
             let mut rest = 0_u16;
             for byte in &mut number {

@@ -66,7 +66,7 @@ pub struct ClusterMap {
     cluster: ClusterId,
     /// The replica count that the ring claim assumes when it spreads replicas over distinct nodes.
     n: u16,
-    /// The ring's epoch is also the map's epoch.
+    /// The ring. Its epoch also serves as the epoch of the cluster map.
     ring: Ring,
     members: BTreeMap<NodeName, Member>,
     transfers: BTreeMap<PartitionId, Transfer>,
@@ -139,7 +139,7 @@ pub enum MapEvent {
     Rollout {
         /// The service.
         service: String,
-        /// The change.
+        /// The change to the service's rollout.
         event: RolloutEvent,
     },
     /// A change to the resize in progress.

@@ -23,8 +23,8 @@ pub enum MemberStatus {
     Leaving,
     /// The node has handed off all its partitions and may shut down.
     Exiting,
-    /// An operator has marked the node as down for an extended time. Only transfers to or from the
-    /// node still wait for it.
+    /// An operator has marked the node as down for an extended time. Nothing waits for the node,
+    /// except transfers to or from it.
     Down,
 }
 
@@ -38,8 +38,9 @@ impl MemberStatus {
         MemberStatus::Down,
     ];
 
-    /// Whether the transition to `next` is legal. Removal is not a status and is always legal. A
-    /// leaving member cannot be marked down, because it would become valid again on its return.
+    /// Whether a member may change from this status to `next`. Removing a member is not a status
+    /// change, and is always allowed. A leaving member cannot be marked down, because it would
+    /// become valid again when it returned.
     #[must_use]
     pub fn may_become(self, next: MemberStatus) -> bool {
         use MemberStatus::{Down, Exiting, Joining, Leaving, Valid};

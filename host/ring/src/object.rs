@@ -92,7 +92,7 @@ pub enum ObjectError {
         "the context is damaged or belongs to another key; read the key again to get a new context"
     )]
     TokenChecksum,
-    /// A context names too many actors.
+    /// A causal context contains too many actors.
     #[error(
         "the context has {count} actors, but at most {CONTEXT_ACTORS_MAX} are allowed; read the \
          key again to get a new context"
@@ -126,7 +126,7 @@ pub struct Version {
 }
 
 impl Version {
-    /// Borrows the version.
+    /// Returns a borrowed view of this version.
     #[must_use]
     pub fn as_ref(&self) -> VersionRef<'_> {
         VersionRef {
@@ -300,8 +300,9 @@ impl Object {
     /// Merges another copy under the last-write policy, keeping only the latest version of the
     /// result.
     ///
-    /// If each copy had dropped the version that the other kept, a plain merge leaves nothing
-    /// although the key was never deleted. The latest version of either copy is then kept.
+    /// If each copy has dropped the version that the other copy kept, a plain merge leaves no
+    /// version, although the key was never deleted. In that case the latest version in the two
+    /// copies is kept.
     pub fn merge_latest(&mut self, other: Object) {
         let versions = self.versions.iter().chain(&other.versions);
         let latest = versions.max_by_key(|version| version.age()).cloned();

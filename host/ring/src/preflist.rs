@@ -102,8 +102,8 @@ pub fn preflist_from(
         .skip(width)
         .map(|(_, node)| node)
         .filter(|node| up(node));
-    // Pass `usize::MAX` as the number of live owners. The real number would let the walk stop
-    // early, but counting it costs as much as the walk.
+    // Pass `usize::MAX` as the number of live owners. The real number would let the ring walk stop
+    // early, but computing it costs as much as the whole walk.
     let stand_ins = stand_ins(others, listed, absent.len(), usize::MAX);
     let fallbacks = absent
         .into_iter()

@@ -52,7 +52,7 @@ impl Quorum {
         }
     }
 
-    /// The count that the quorum demands for one requirement.
+    /// The number of replicas or nodes that the quorum needs to meet `requirement`.
     #[must_use]
     pub fn wanted(&self, requirement: Requirement) -> u8 {
         match requirement {
@@ -107,15 +107,15 @@ pub enum QuorumError {
         /// The rejected replica count.
         n: u8,
     },
-    /// The quorum requires no answers.
+    /// The requested quorum is 0.
     #[error("a quorum of 0 replicas is not allowed; ask for at least 1")]
     NothingNeeded,
-    /// Some requirement cannot be met even when all nodes are up.
+    /// A quorum requires more replicas than `n`, so it cannot be met even when all nodes are up.
     #[error("a quorum of {wanted} {requirement} cannot be met with n={n}; ask for at most {n}")]
     AboveReplicas {
         /// The requirement that is too high.
         requirement: Requirement,
-        /// The requested count.
+        /// The requested number of replicas.
         wanted: u8,
         /// How many replicas a key has.
         n: u8,
@@ -157,7 +157,7 @@ pub struct Shortage {
     pub requirement: Requirement,
     /// The required count.
     pub wanted: u8,
-    /// The count reached so far.
+    /// The number of responses so far that count towards the requirement.
     pub got: u8,
 }
 
@@ -238,7 +238,7 @@ impl Collector {
         self.outcome()
     }
 
-    /// The outcome so far.
+    /// The outcome of the quorum request, given the responses so far.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         let met = |requirement| self.got(requirement) >= self.wanted(requirement);
@@ -258,8 +258,8 @@ impl Collector {
         self.quorum
     }
 
-    /// The number of responses needed to meet a requirement. With `spread`, the number of distinct
-    /// nodes needed depends on how many nodes can still respond.
+    /// The number of responses needed to meet a requirement. If the quorum's `spread` flag is set,
+    /// the required number of distinct nodes depends on how many nodes can still respond.
     fn wanted(&self, requirement: Requirement) -> u8 {
         let wanted = self.quorum.wanted(requirement);
         match requirement {
@@ -342,7 +342,8 @@ impl Collector {
         self.answered() == self.asked()
     }
 
-    /// The count that a requirement would reach if all pending answers succeeded.
+    /// The highest count that `requirement` can still reach, assuming that all outstanding replicas
+    /// succeed.
     fn at_best(&self, requirement: Requirement) -> u8 {
         let open = self.asked.without(self.failed.or(self.absent));
         let applied = self.applied.or(self.absent).or(open);
@@ -471,8 +472,8 @@ mod tests {
     #[test]
     fn quorum_request_succeeds_or_fails_as_soon_as_its_outcome_is_certain() {
         let table = [
-            // Columns: `[n, r or w, pr or pw, dw, node_confirms]`, preference list, answers,
-            // expected outcomes.
+            // Each row has the quorum (`[n, r or w, pr or pw, dw, node_confirms]`), the preference
+            // list, the answers and the expected outcomes.
             ([3, 2, 0, 0, 0], "ABC", "0a 1a 2f", "wwEE"),
             ([3, 2, 0, 0, 0], "ABC", "0f 1a 2f", "wwwI"),
             ([3, 2, 0, 0, 0], "ABC", "0f 1f 2a", "wwII"),

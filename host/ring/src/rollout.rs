@@ -91,7 +91,7 @@ pub enum Stage {
     Wave(u8),
     /// All partitions run the new version, and a rollback is still possible.
     Done,
-    /// The new version is final.
+    /// The rollout is finalized and cannot be rolled back.
     Finalized,
     /// All partitions run the old version again.
     RolledBack,
@@ -172,7 +172,7 @@ pub enum RolloutEvent {
     },
     /// The paused rollout continues.
     Resumed {
-        /// The rollout.
+        /// The id of the rollout.
         id: u64,
     },
     /// All partitions return to the old version.

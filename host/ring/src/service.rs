@@ -120,7 +120,7 @@ pub struct Adoption {
     pub deployment: Deployment,
     /// The generation of the service's rows.
     pub generation: u32,
-    /// Whether its settings were set by an operator rather than by flags.
+    /// Whether the service's settings were set by an operator rather than by flags.
     pub pinned: bool,
 }
 
@@ -130,8 +130,8 @@ pub struct Adoption {
 pub enum ServiceEvent {
     /// An operator adds a service, or brings a removed one back.
     Deployed(Deployment),
-    /// A node registers the services that it was started with. A service that the cluster has or
-    /// once had is ignored.
+    /// A node registers the services that it was started with. Services that already exist in the
+    /// cluster, or once existed, are ignored.
     Adopted(Vec<Adoption>),
     /// An operator changes the settings of a service.
     Changed(String, Change),
@@ -252,9 +252,9 @@ impl Services {
         names.find(|name| self.get(name).is_some_and(has_rows))
     }
 
-    /// The numbers of the members that must delete the rows stored under `stored`, if that is the
-    /// storage name of a purged service. A node that joined after the purge is not listed, because
-    /// its rows under that name are unrelated.
+    /// The member numbers of the nodes that must delete a purged service's rows. `stored` is that
+    /// service's storage name; any other name gives `None`. A node that joined after the purge is
+    /// not listed, because its rows under that name are unrelated.
     #[must_use]
     pub fn purged_on(&self, stored: &str) -> Option<&BTreeSet<u64>> {
         let (name, generation) = split_storage_name(stored);

@@ -46,7 +46,8 @@ impl Split {
         Split::new(from, to, 1)
     }
 
-    /// Returns the mapping between the same two rings, for vnodes that hold one range each.
+    /// Returns the mapping between the same old and new rings, but for vnodes that each hold only
+    /// one range.
     #[must_use]
     pub fn of_single_ranges(&self) -> Split {
         Split { n: 1, ..*self }
@@ -136,8 +137,8 @@ impl Split {
         targets.collect()
     }
 
-    /// The partition owners that the old ring must have, in ring order, for the halved ring to have
-    /// the owners `after`.
+    /// Returns the partition owners that the old ring needs so that halving it gives the owners
+    /// `after`. Both lists are in ring order.
     #[must_use]
     pub fn owners_before(&self, after: &[NodeName]) -> Vec<NodeName> {
         let sources = self.from.partitions();
@@ -174,7 +175,7 @@ mod tests {
         RingSize::new(partitions).unwrap()
     }
 
-    /// Doublings and halvings of rings that are small enough to check exhaustively.
+    /// Every doubling and halving among rings that are small enough to check exhaustively.
     fn splits() -> impl Iterator<Item = Split> {
         let pairs = [8, 16, 32, 64].into_iter().flat_map(|small| {
             let (a, b) = (size(small), size(small).next_generation(small * 2).unwrap());

@@ -49,7 +49,7 @@ impl Position {
     }
 }
 
-/// The stored rows of one copy.
+/// The stored rows of one replica of a strong range.
 pub trait Rows {
     /// Applies the log entries in `batches`, then the rows in `page`, and stores `position` in the
     /// same atomic write. If `position` is `None`, the copy's rows must not be relied on.
@@ -71,12 +71,12 @@ pub trait Rows {
 /// The outcome of [`Rows::install`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Installed {
-    /// Everything was applied.
+    /// The whole page was applied.
     Done,
-    /// The page replaces too many rows for one write batch. Only some of the old rows were deleted,
-    /// and the stored log position was cleared.
+    /// Only some of the old rows were deleted, because the page replaces more rows than fit in one
+    /// write batch. The stored log position was cleared.
     Partly,
-    /// Nothing was applied.
+    /// None of the log entries or rows were applied.
     Failed,
 }
 
@@ -84,7 +84,7 @@ pub enum Installed {
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
-    /// Rule 1: the map changes by compare-and-set.
+    /// Rule 1: the cluster map is changed only by compare-and-set.
     CompareAndSet,
     /// Rules 1 and 6: a restarted node takes part only in terms that began after its restart.
     NewTermAfterRestart,
@@ -100,15 +100,15 @@ enum Rule {
     ConfirmOwnTerm,
     /// Rule 6: the copy with the highest log position becomes primary.
     Furthest,
-    /// Rule 6: if some members do not respond, a new primary does not rely on a single restarted
-    /// copy to have every acknowledged write.
+    /// Rule 6: if some members do not respond, a new primary does not assume that a single
+    /// restarted copy has every acknowledged write.
     Evidence,
-    /// Rule 6: if the primary knows that its disk was restored from an old image, it does not
-    /// assume that even two restarted copies have every acknowledged write.
+    /// Rule 6: a primary that knows that its disk was restored from an old image does not trust
+    /// restarted copies to have every acknowledged write, even if there are two of them.
     KnownRestore,
     /// Rule 7: client replies also wait for a replica that is about to be added to the in-sync set.
     AwaitNewcomer,
-    /// Rule 8: a copy that cannot follow the log has its differing rows overwritten.
+    /// Rule 8: if a copy cannot catch up from the log, its differing rows are overwritten.
     Overwrite,
 }
 

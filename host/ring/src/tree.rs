@@ -63,8 +63,8 @@ impl From<&ObjectRef<'_>> for TreeRow {
     }
 }
 
-/// The leaves of a tree, as replicas send them to each other: [`LEAVES`] numbers, each covering an
-/// equal part of the range.
+/// The leaves of a range's hash tree, as replicas exchange them: [`LEAVES`] hashes, each covering
+/// an equal part of the range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaves(Box<[u64]>);
 
@@ -175,7 +175,8 @@ impl Tree {
 
     fn with(size: RingSize, range: PartitionId, progress: Progress) -> Tree {
         let (first, last) = size.hash_range(range);
-        // A range contains at least 2^52 hashes, and its first hash is a multiple of its width.
+        // A range's width is a power of two, at least 2^52, and its first hash is a multiple of
+        // that width.
         let range_bits = (last - first).count_ones();
         Tree {
             first,
@@ -301,8 +302,9 @@ impl Tree {
         scanned && self.leaf_of(hash).is_some()
     }
 
-    /// Adds a row to its leaf, or removes it if present. The key is not hashed, because a digest
-    /// includes dots and is therefore unique to its key.
+    /// Toggles a row in its leaf's hash: adds the row if absent, and removes it if present. The key
+    /// is left out of the hash, because the digest includes dots and is therefore unique to the
+    /// key.
     fn toggle(&mut self, hash: u64, digest: u64) {
         let leaf = self
             .leaf_of(hash)

@@ -126,7 +126,7 @@ impl View {
         &self.unheard
     }
 
-    /// This node.
+    /// The name of this node.
     #[must_use]
     pub fn me(&self) -> &NodeName {
         &self.me

@@ -41,7 +41,8 @@ fn fresh(partitions: usize, claimers: &[Claimer], n: u16) -> Vec<NodeName> {
     claim(&vec![node(0); partitions], claimers, n).unwrap()
 }
 
-/// How many partitions each claimer owns. Panics if another node owns any.
+/// Counts the partitions that each node in `claimers` owns. Panics if any other node owns a
+/// partition.
 fn counts(owners: &[NodeName], claimers: &[Claimer]) -> Vec<usize> {
     let mut counts: BTreeMap<&NodeName, usize> = claimers.iter().map(|c| (&c.node, 0)).collect();
     for owner in owners {
@@ -271,8 +272,8 @@ mod small_rings {
             search
         }
 
-        /// Enumerates rings up to symmetry: a location's nodes, and locations of equal size, are
-        /// numbered in order of first appearance.
+        /// Enumerates rings, skipping those that differ only by renaming. The nodes of a location
+        /// must first appear in ascending order, and so must locations of equal size.
         fn extend(&mut self, ring: &mut Vec<usize>, used: &mut Vec<usize>) {
             if ring.len() == PARTITIONS {
                 return self.rate(ring);

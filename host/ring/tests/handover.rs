@@ -75,7 +75,8 @@ fn a_primary_that_has_proposed_a_successor_runs_no_more_commands_in_its_term() {
     settle(&mut primary, &mut follower);
     assert_eq!(proposed(&primary), Some(vec![2, 1]));
 
-    // Make the current primary the preferred one again before its proposed handover is committed.
+    // Change the preferred primary back to the current primary, while the handover that it proposed
+    // is still uncommitted.
     assert!(primary.configure(context(1, [1, 2])).is_empty());
     settle(&mut primary, &mut follower);
     assert_eq!(primary.admission(), Admission::Wait);

@@ -326,7 +326,7 @@ fn the_last_owner_cannot_leave_or_be_marked_down() {
     let alone = MapError::OnlyMember { node: node("a") };
     assert_eq!(map.plan().unwrap_err(), MapError::NobodyLeft);
     assert_eq!(map.apply(&MapEvent::MarkedDown(node("a"))), Err(alone));
-    // A joining node can take over the ring.
+    // The only owner can leave if a joining node takes over its partitions.
     map.apply(&join(&map, "b")).unwrap();
     commit(&mut map).unwrap();
     hand_over_all(&mut map);

@@ -132,8 +132,8 @@ fn object() -> impl Strategy<Value = Object> {
             seq,
         });
         let actor = Actor(9);
-        // Add the extra dots to the object's context, by merging a deletion whose writer has seen
-        // them.
+        // Add the extra dots to the object's context. To do so, merge in a tombstone whose context
+        // contains them.
         seen.put(
             &dots.collect(),
             Dot { actor, seq: 1 },

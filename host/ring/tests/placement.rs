@@ -86,7 +86,8 @@ proptest! {
         prop_assert_eq!(&list, &preflist(&ring, &is_up, &hash, n), "preference lists must be deterministic");
         prop_assert!(list.iter().all(|replica| up.contains(&replica.node)), "every listed node must be up");
 
-        // Owners that are up come first, in ring order; the other partitions follow, each once.
+        // The owners that are up come first, in ring order. The fallbacks follow, at most one for
+        // each owner that is down.
         let present: Vec<&Replica> = all.iter().filter(|r| up.contains(&r.node)).collect();
         let head: Vec<&Replica> = list.iter().take_while(|r| r.kind.is_primary()).collect();
         prop_assert_eq!(&head, &present);
@@ -109,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn the_first_replica_owns_the_hash_range_of_the_key(hash in hash(), bits in 3..13u32) {
+    fn hash_range_of_a_keys_first_replica_contains_the_keys_hash(hash in hash(), bits in 3..13u32) {
         let size = RingSize::new(1 << bits).unwrap();
         let first = size.first_replica(&hash);
         let (from, to) = size.hash_range(first);

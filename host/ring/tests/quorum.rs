@@ -96,8 +96,8 @@ fn counts(holders: &[Holder], answered: &[Answered]) -> Counts {
     counts.map(|count| u8::try_from(count).unwrap())
 }
 
-/// Returns the current counts, and the counts for every possible combination of remaining
-/// responses.
+/// Returns the quorum counts for the responses so far, and the set of counts that the outstanding
+/// responses could lead to.
 fn futures(holders: &[Holder], answered: &[Answered]) -> (Counts, BTreeSet<Counts>) {
     let mut futures = vec![Vec::new()];
     for (answered, holder) in answered.iter().zip(holders) {
@@ -164,7 +164,8 @@ fn quorums(n: u8) -> impl Iterator<Item = Quorum> {
         .filter(|quorum| quorum.check().is_ok() && !(quorum.spread && quorum.nodes > 0))
 }
 
-/// One combination of the replicas' responses, and the state that each further response leads to.
+/// One combination of the replicas' responses, with its transitions to the next state for each
+/// further response.
 struct State {
     futures: (Counts, BTreeSet<Counts>),
     next: Vec<(usize, Answer, usize)>,

@@ -53,14 +53,15 @@ fn of_key(key: &[u8], row: TreeRow) -> TreeRow {
     TreeRow { digest, ..row }
 }
 
-/// An event during the construction of a tree.
+/// One event that can occur while a hash tree is being built.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A row is written, or dropped.
+    /// Writes a row, or removes it if the value is `None`.
     Write(Position, Option<TreeRow>),
     /// The scan reads this many rows and passes them to the tree at once.
     Page(usize),
-    /// The scan advances to the end of this leaf, and takes a snapshot of the rows to read later.
+    /// The scan advances to the end of this leaf and snapshots the rows. `Deliver` passes them to
+    /// the tree later.
     Snapshot(u16),
     /// Passes this many rows from the snapshot to the tree.
     Deliver(usize),
@@ -78,7 +79,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A vnode with a tree under construction.
+/// A model of a vnode whose hash tree is being built.
 struct Scan {
     rows: Rows,
     tree: Tree,

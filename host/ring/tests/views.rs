@@ -1,5 +1,5 @@
-//! A view's preference lists must equal those of `preflist_from`, on random rings with random nodes
-//! up.
+//! Tests that a view computes the same preference lists as `preflist_from`, for random rings and
+//! random sets of live nodes.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,7 +124,7 @@ proptest! {
                 prop_assert_eq!(view.is_here(holder), name == view.me());
             }
         }
-        // The second half of these partition ids does not exist on the ring.
+        // Test twice as many partition ids as the ring has, to cover ids that do not exist.
         for partition in (0..2 * view.ring().size().get()).map(PartitionId::from_id) {
             prop_assert_eq!(view.owns(partition), view.ring().is_owner(view.me(), partition));
         }

@@ -37,8 +37,8 @@ pub enum DeployError {
     Unfit(String),
     /// A member runs a release that does not support the change.
     #[error(
-        "services can be managed once every member has been upgraded and is up; \
-         `host cluster status` shows the feature level"
+        "services cannot be managed until every member has been upgraded and is up; `host cluster \
+         status` shows the feature level"
     )]
     OldMembers,
     /// The component cannot be written.
@@ -50,7 +50,7 @@ pub enum DeployError {
     /// The change is committed, but one node has not applied it yet.
     #[error("the change is committed, but {node} has not applied it yet: {why}")]
     Behind {
-        /// The node that is behind.
+        /// The node that has not applied the change yet.
         node: NodeName,
         /// What the node is waiting for.
         why: String,

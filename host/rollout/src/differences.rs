@@ -9,7 +9,8 @@ use vnode_ring::{Rollout, View};
 use crate::RolloutManager;
 
 impl RolloutManager {
-    /// The comparison results from all live nodes, by command. `running` is the new version.
+    /// The comparison results from all live nodes, by command. In these results, the `running`
+    /// fields refer to the new version.
     pub async fn differences(
         &self,
         view: &View,

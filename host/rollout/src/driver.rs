@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Gate {
     /// The id of the rollout that was assessed. A newer rollout may have begun since.
     pub rollout: u64,
-    /// `waiting`, `watching`, `too little traffic`, `guarding` or `good`.
+    /// The gate's state: `waiting`, `watching`, `too little traffic`, `guarding` or `good`.
     pub state: String,
     /// A human-readable explanation of `state`.
     pub text: String,
@@ -38,7 +38,7 @@ pub struct Gate {
     pub watched_ms: u64,
     /// The new version's counters during the observation.
     pub new: Sample,
-    /// The old version's counters during the observation.
+    /// The old version's counters during the observation period.
     pub old: Sample,
     /// The counts from comparing the new version with the old one since the rollout began. The old
     /// version runs as a shadow on the canaries.

@@ -98,7 +98,7 @@ impl RolloutManager {
     pub async fn note_lease_use(&self, id: u64) {
         let since = *self.renewed.lock().entry(id).or_insert_with(Instant::now);
         if since.elapsed() >= IMPLY_RENEWAL_AFTER {
-            // On failure, the next request retries the renewal.
+            // Ignore a failed renewal, because the holder's next request retries it.
             drop(self.renew_lease(id).await);
         }
     }

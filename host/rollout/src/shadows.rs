@@ -60,7 +60,7 @@ pub struct ShadowRun {
     pub comparison: Arc<Comparison>,
     /// The partitions whose commands the shadow receives.
     pub partitions: BTreeSet<PartitionId>,
-    /// The requested duration.
+    /// The requested duration of the shadow run.
     pub within: Duration,
     /// Once the run has ended: how long it ran, and why it ended.
     pub ended: Option<(Duration, String)>,

@@ -95,8 +95,8 @@ impl RolloutManager {
         service: &Arc<Service>,
         versions: &Versions,
     ) -> Result<(), String> {
-        // First limit the schema that writes may use, before starting any version that could write
-        // a newer schema.
+        // Set the highest schema that writes may use before starting any version that could write a
+        // newer schema.
         service.schemas.set_ceiling(versions.ceiling());
         let rollout = versions.rollout();
         let reports = |rollout: &&Rollout| {

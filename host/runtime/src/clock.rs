@@ -177,7 +177,10 @@ fn difference(one: u64, other: u64) -> i64 {
 }
 
 /// The machine's wall clock, milliseconds since 1970.
-#[allow(clippy::disallowed_methods, reason = "only used outside the simulator")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "this function is never called in the simulator"
+)]
 pub fn now_ms() -> u64 {
     SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)

@@ -97,7 +97,8 @@ async fn drive(
                 }
                 () = acknowledge.changed() => {}
                 () = disk.disk_changed(), if waits_for_disk => {}
-                // This cannot fail, since the sender of the view channel outlives the executors.
+                // Ignore the result: `changed` cannot fail, because the view channel's sender
+                // outlives the executors.
                 _ = views.changed() => {}
                 _ = overdue.tick(), if waits_for_others => dispatcher().refuse_overdue(),
                 _ = held.tick(), if holds => {}

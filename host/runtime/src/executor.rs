@@ -221,8 +221,8 @@ impl Executor {
         dispatcher.retry_returned();
         for _ in 0..ROUNDS {
             self.runner.run_due(dispatcher, now);
-            // A follower that has answered can be sent its next request. Apply the answers after
-            // running the vnodes, so that this request includes their new writes.
+            // Applying a follower's answer sends that follower its next request. So apply the
+            // answers after running the vnodes, and the next request includes their new writes.
             self.runner.apply_answers(dispatcher);
             dispatcher.finish_round();
             if dispatcher.is_pass_done() {
@@ -233,7 +233,7 @@ impl Executor {
         self.share(now);
     }
 
-    /// Moves half of the clients or links to another executor if this one is saturated.
+    /// If this executor is saturated, moves half of its clients or peer links to another executor.
     fn share(&mut self, now: Instant) {
         let index = self.index();
         let Delivery {
@@ -262,8 +262,8 @@ impl Executor {
         }
     }
 
-    /// Reports a finished drain, and shuts the executor down if it was told to end. Returns whether
-    /// it has ended.
+    /// Notifies the waiting caller if a requested drain has finished. Shuts the executor down if a
+    /// shutdown was requested and no connection is lingering. Returns whether it shut down.
     pub(crate) fn wind_down(&mut self) -> bool {
         if let Some(done) = self.draining.take_if(|_| self.dispatcher.is_idle()) {
             // Ignore a send error, because the caller may have stopped waiting.

@@ -41,7 +41,8 @@ const FORMATS: [Format; 8] = [
     (check_replica_answer, REPLICAS, "done-traced"),
 ];
 
-/// Reads the input in the format that its first byte selects.
+/// The fuzzer's entry point. The first input byte selects a format, and the remaining bytes are
+/// checked in that format.
 pub fn check(input: &[u8]) {
     if let Some((&format, bytes)) = input.split_first() {
         FORMATS[usize::from(format) % FORMATS.len()].0(bytes);

@@ -1,4 +1,4 @@
-//! Adds a service to a running node, which involves most parts of the [`Runtime`].
+//! Adds a service to a running node's [`Runtime`].
 
 use std::sync::Arc;
 

@@ -70,7 +70,7 @@ pub(crate) const REPLY_GRACE: Duration = Duration::from_millis(200);
 
 /// The sources of the ids and timestamps that are assigned to commands.
 pub struct Stamps {
-    /// The id of the first command; later ones count up.
+    /// The id of the first command. Later commands get increasing ids.
     pub first_id: u64,
     /// The node's wall clock, milliseconds since 1970. It may be wrong and jump.
     pub clock: Box<dyn Fn() -> u64 + Send + Sync>,

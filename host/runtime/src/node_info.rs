@@ -11,7 +11,7 @@ use crate::registry::command_table::CommandTable;
 pub struct Identity<'a> {
     /// The node's name.
     pub node: &'a str,
-    /// An id that changes with each start.
+    /// An id that changes each time the node starts.
     pub run_id: &'a str,
     /// The operating system's process id.
     pub process_id: u32,

@@ -31,7 +31,7 @@ type Subscribers = BTreeMap<Topic, BTreeMap<u64, Arc<Queue<Received>>>>;
 #[derive(Default)]
 pub struct PubSub {
     subscribers: RwLock<Subscribers>,
-    /// Keyed by the hash of a tag and the id of the waiting command.
+    /// The wake-up signals of waiting commands, keyed by tag hash and waiter id.
     waiters: Mutex<BTreeMap<(u64, u64), Arc<Notify>>>,
     waits: AtomicU64,
     waiting: AtomicU64,
@@ -47,7 +47,7 @@ pub struct PubSub {
 pub struct Figures {
     /// The number of messages published by commands that ran on this node.
     pub published: u64,
-    /// The number of notices that may not have reached a peer although the peer was up.
+    /// The number of pub/sub notices that may not have reached a peer although the peer was up.
     pub lost_notices: u64,
     /// The number of subscribers that were dropped because they were too slow.
     pub dropped_subscribers: u64,

@@ -4,8 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Wakes the waiting task, or makes its next wait return at once. It is single-threaded and takes
-/// no lock, since every client request waits on one.
+/// A wake-up signal for one task. Setting it wakes the task, or makes the task's next wait return
+/// at once. It is single-threaded and takes no lock, because every client request waits on a
+/// signal.
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     given: Cell<bool>,

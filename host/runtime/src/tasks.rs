@@ -138,8 +138,8 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
         runtime.clock.trusted().await;
         let now_ms = runtime.clock.now_ms();
         if now_ms + SLEEP_MAX_MS < std::mem::replace(&mut last_ms, now_ms) {
-            // The clock has jumped backwards, which would prolong every lease and backoff, so poll
-            // all ranges again.
+            // The clock has jumped backwards, which would prolong every lease and backoff. Poll all
+            // ranges again to prevent that.
             views.mark_changed();
         }
         // While the local disk is read-only, other replicas serve this node's causal ranges and do
@@ -205,8 +205,8 @@ async fn poll(
         let permit = Arc::clone(&permits).acquire_owned().await;
         let (runtime, service) = (Arc::clone(&runtime), Arc::clone(&service));
         tokio::spawn(async move {
-            // The node that dispatched this range's tasks earlier may have tried this task without
-            // recording the attempt.
+            // Treat a task as a repeat if it was set before this node took over the range. The
+            // previous node may have tried the task without recording the attempt.
             let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
             attempt::run(&runtime, &service, (task, identity), is_repeat).await;
             drop(permit);

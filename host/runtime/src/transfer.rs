@@ -49,7 +49,7 @@ pub struct TransferKey {
 pub type Which = TransferKey;
 
 impl TransferKey {
-    /// The ownership handoff of a partition.
+    /// Returns the key that identifies the ownership handoff of a partition.
     pub fn ownership(partition: PartitionId) -> TransferKey {
         TransferKey {
             kind: Kind::Ownership,

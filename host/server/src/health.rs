@@ -387,7 +387,7 @@ fn missing_services(view: &View) -> impl Iterator<Item = Problem> {
                  with a replica on that node",
                 lacking.join(", ")
             ),
-            format!("restart that node with the guest of {service} added"),
+            format!("restart that node, adding the guest for {service} to its list of guests"),
         )
         .about(service)
     })

@@ -81,8 +81,8 @@ pub async fn serve(
 
 /// Every route, with its middleware.
 pub fn router(shared: Arc<Shared>) -> Router {
-    // Small commands bypass the router (`dispatch`), so a check for all routes belongs in `guarded`
-    // or `access::check`, and not in a layer of its own.
+    // Small command requests bypass the router (see `dispatch`). A check that applies to all routes
+    // must therefore go in `guarded` or `access::check`, and not in a separate middleware layer.
     let guards = |State(node): Node, request: Request, next: Next| async move {
         guarded(&node, request, |request| next.run(request)).await
     };

@@ -27,7 +27,7 @@ pub struct Shared {
     pub run_id: String,
     /// The node's settings.
     pub config: Config,
-    /// Services, routing and executors.
+    /// Gives access to the services, the router and the executors.
     pub coordinator: Arc<Coordinator>,
     /// The control plane: the cluster map, membership and proposals.
     pub cluster: Arc<Cluster>,

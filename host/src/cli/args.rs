@@ -45,7 +45,7 @@ pub struct Cli {
     pub command: Option<Command>,
 }
 
-/// Options of every command.
+/// The options that all subcommands accept.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Common options")]
 pub struct Global {
@@ -115,7 +115,7 @@ pub enum Color {
     Never,
 }
 
-/// All commands.
+/// The CLI's subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Start a node (the default command)

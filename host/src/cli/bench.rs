@@ -102,7 +102,7 @@ fn workload(args: &BenchRun) -> anyhow::Result<Workload> {
         Some(mix) => workload.and_then(|workload| workload.mixed(mix)),
         None => workload,
     };
-    // The workload's error already includes a `next:` hint.
+    // Add no `next:` hint, because the workload's error already has one.
     workload.map_err(|error| Failure::usage(error.to_string()).into())
 }
 

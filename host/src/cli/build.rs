@@ -154,11 +154,13 @@ fn run_cargo(manifest: &Path, purpose: Purpose) -> anyhow::Result<PathBuf> {
             found = component(manifest, &line).or(found);
         }
     }
-    let status = cargo.wait().context("cannot wait for cargo")?;
+    let status = cargo
+        .wait()
+        .context("failed to wait for the cargo process to exit")?;
     if !status.success() {
         return Err(Failure::new("cargo could not build the guest")
             .place(manifest.display())
-            .next("the compiler's message is above")
+            .next("fix the compiler errors shown above")
             .into());
     }
     found.ok_or_else(|| {

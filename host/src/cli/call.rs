@@ -12,7 +12,7 @@ use super::reply;
 use super::report::{Exit, Failure};
 use super::table::Table;
 
-/// Finds the service, runs the command, prints the reply.
+/// Runs a guest command on the service that defines it, and prints the reply.
 pub(super) fn call(session: &mut Session<'_>, args: &Call) -> anyhow::Result<Exit> {
     let mut words = args.words.iter();
     let name = words

@@ -112,8 +112,8 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
         }
         _ if withdrawn => format!("{} is no longer joining and will shut down\n", change.node),
         ChangeAction::Join if outcome.returned == Some(true) => format!(
-            "{} is a member again and refills its partitions\nWait for it with:  host cluster \
-             wait\n",
+            "{} is a member again and is refilling its partitions\nWait for it with:  host \
+             cluster wait\n",
             change.node
         ),
         ChangeAction::Join => format!(

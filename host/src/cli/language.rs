@@ -11,7 +11,7 @@ pub enum Language {
     Rust,
     /// Needs Python 3.11 or later, with venv.
     Python,
-    /// Needs Node.js and npm.
+    /// A TypeScript guest. Needs Node.js and npm.
     Typescript,
 }
 

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn users_text_cannot_imitate_a_style() {
+    fn user_supplied_text_cannot_inject_terminal_styles() {
         let cli = Cli::parse_from(["host", "--color", "always"]);
         let imitation = Session::new(&cli.global, &mut Vec::new()).bad("\u{fdd2}red\u{fdd0}");
         let mut out = Vec::new();

@@ -38,7 +38,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
             )
             .into());
     }
-    // Opening locks the directory, so this fails if the node is running.
+    // `DataDir::open` locks the directory, so it fails if the node is running.
     let directory = DataDir::open(path, &name)?;
     let recovered = match recover(&directory.cluster_path(), &NodeName::new(&name)?, now_ms())? {
         Recovered::Voter(recovered) => recovered,

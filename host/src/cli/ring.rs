@@ -109,7 +109,8 @@ fn letters(ring: &Ring) -> BTreeMap<String, String> {
 /// Prints the preference list of one key.
 pub(super) fn preflist(session: &mut Session<'_>, args: &args::Preflist) -> anyhow::Result<Exit> {
     let Some(key) = args.key.to_str() else {
-        // The API takes the key in a query string, which cannot carry arbitrary bytes.
+        // Reject a binary key, because the API passes the key in a query string, which cannot carry
+        // arbitrary bytes.
         return Err(Failure::usage("the key is not UTF-8")
             .next("use VNODE.PREFLIST in a Redis client for binary keys")
             .into());

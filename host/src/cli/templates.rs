@@ -10,11 +10,11 @@ use clap::ValueEnum;
 pub enum Template {
     /// A key-value store: SET, GET, DEL and KEYS.
     Kv,
-    /// Counters: the shortest guest that stores data.
+    /// A counter service: the smallest guest that stores data.
     Counter,
     /// Replies with its node and partition; stores no data.
     Ping,
-    /// A skeleton with one command.
+    /// A project skeleton with one command.
     Empty,
 }
 

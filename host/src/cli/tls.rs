@@ -91,7 +91,7 @@ fn report(
     let ca = dir.join(CA_FILE);
     let mut text = match made {
         true => format!(
-            "made {}, a CA for testing, and its key in {CA_KEY_FILE}\n",
+            "made {}, a CA for testing; its key is in {CA_KEY_FILE}\n",
             ca.display()
         ),
         false => format!("kept {}, the existing CA\n", ca.display()),

@@ -123,7 +123,7 @@ fn equal(one: &[u8], other: &[u8], values: &[&[u8]], otherwise: &str) -> Result<
         return Ok(());
     }
     Err(format!(
-        "{otherwise}: merging {} gives {} or {}",
+        "{otherwise}: merging {} gives two different results, {} and {}",
         shown(values),
         preview(one),
         preview(other)

@@ -19,9 +19,9 @@ const REMOVED: u8 = 4;
 /// Whether a row counts as live before and after a change. A tombstone is a row that is not live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Liveness {
-    /// The row was live before the change.
+    /// Whether the row was live before the change.
     pub before: bool,
-    /// The row is live after the change.
+    /// Whether the row is live after the change.
     pub after: bool,
 }
 
@@ -112,7 +112,7 @@ impl Batch {
         }
     }
 
-    /// Number of changes.
+    /// The number of changes in the write batch.
     #[inline]
     pub fn len(&self) -> usize {
         self.len as usize
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn write_batch_forget_removes_only_a_change_made_before_the_mark() {
+    fn write_batch_forget_removes_a_rows_change_only_if_it_precedes_the_given_position() {
         let mut batch = Batch::new();
         let [a, b, c] = [b"a", b"b", b"c"].map(|key| RowKey { hash: 7, key });
         for (row, object) in [(a, "a1"), (b, "b1"), (c, "c1")] {

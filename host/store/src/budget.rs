@@ -11,9 +11,10 @@ use super::StoreError;
 /// The limits on the total size of the `memory` backend's rows, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryLimits {
-    /// The limit for writes by commands.
+    /// The memory limit for rows that commands write.
     pub commands: u64,
-    /// The higher limit, for rows that arrive from other replicas.
+    /// The limit for rows that arrive from other replicas. It is higher than the limit for
+    /// commands.
     pub replicas: u64,
 }
 
@@ -47,7 +48,8 @@ impl MemoryBudget {
         self.max().is_some_and(|max| self.used() >= max)
     }
 
-    /// Whether the higher limit is reached, so that even rows from other replicas are refused.
+    /// Whether memory use has reached the limit for replicated rows. At that limit, the store also
+    /// refuses rows from other replicas.
     pub fn is_exhausted(&self) -> bool {
         self.limits
             .is_some_and(|limits| self.used() >= limits.replicas)

@@ -11,7 +11,7 @@ use quick_cache::unsync::Cache;
 use super::RowKey;
 use super::sealed::checksum;
 
-/// The overhead of an entry, in bytes.
+/// The memory overhead of a cache entry, in bytes.
 const ENTRY_BYTES: usize = 72;
 /// The average size of an entry, used to size the cache's hash table.
 const AVERAGE_BYTES: u64 = 256;

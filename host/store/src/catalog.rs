@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Dot, StoreError, random, sealed};
 
-/// The number of sequence numbers that are reserved at a time. Reserving more syncs a file on the
-/// writer's thread, so it must be rare.
+/// The number of sequence numbers that are reserved at a time. It is large because each reservation
+/// syncs a file on the writer's thread.
 const LEASE: u64 = if cfg!(test) { 1_000_000 } else { 1 << 32 };
 const FORMAT: u32 = 1;
 
@@ -156,8 +156,8 @@ impl Catalog {
         place.is_some_and(|place| self.partitions.contains_key(&place))
     }
 
-    /// Returns the key and a new block of sequence numbers for each of these partitions, with a
-    /// single write to disk.
+    /// Returns the partition key and a new block of sequence numbers for each partition in
+    /// `wanted`. Writes to disk only once.
     pub(super) fn lease(
         &mut self,
         wanted: &[(&str, u16)],

@@ -250,7 +250,8 @@ impl DataDir {
     }
 }
 
-/// Returns a task that raises the directory's format before the cluster's feature level rises.
+/// Returns a task that upgrades the data directory's format version before each increase of the
+/// cluster's feature level.
 pub fn track_feature_level(
     data_dir: &Arc<Mutex<DataDir>>,
     cluster: &Arc<Cluster>,

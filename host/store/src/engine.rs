@@ -231,7 +231,7 @@ impl Engine {
         self.forget_all(service, &[partition])
     }
 
-    /// [`forget`](Self::forget) for several partitions, with a single catalog write.
+    /// Like [`forget`](Self::forget), for several partitions and with a single catalog write.
     pub fn forget_all(&self, service: &str, partitions: &[u16]) -> Result<(), StoreError> {
         match &self.backend {
             Backend::Memory(_) => Ok(()),
@@ -296,7 +296,7 @@ impl Engine {
         matches!(&self.backend, Backend::Disk(disk) if disk.failure() != Health::Good)
     }
 
-    /// Whether the store is so full that it refuses new data from other replicas too.
+    /// Whether the store is so full that it refuses replicated rows as well as client writes.
     #[doc(hidden)]
     pub fn is_exhausted(&self) -> bool {
         match &self.backend {
@@ -327,7 +327,7 @@ impl Engine {
         }
     }
 
-    /// Use and limit of the `memory` backend; `None` for any other.
+    /// The memory use and limit of the `memory` backend; `None` for any other backend.
     pub fn memory_budget(&self) -> Option<&MemoryBudget> {
         match &self.backend {
             Backend::Memory(memory) => Some(&memory.budget),
@@ -434,7 +434,8 @@ impl Disk {
             flush: spawn("store-flush", &shared, flush::run)?,
             merge: spawn("store-merge", &shared, flush::merge)?,
         };
-        // The replayed journal may already exceed the flush threshold.
+        // Check whether to flush now, because the replayed journal may already exceed the flush
+        // threshold.
         shared.consider_flush();
         Ok(Self {
             shared,

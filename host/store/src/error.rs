@@ -46,7 +46,7 @@ pub enum StoreError {
     Failed {
         /// The file or directory that failed.
         path: PathBuf,
-        /// The reason, and how to fix it.
+        /// The cause of the failure, and how to fix it.
         why: String,
     },
     /// The disk cannot keep up, and the write buffer is full. The write can be retried.
@@ -82,7 +82,7 @@ pub enum StoreError {
     DiskFull {
         /// Free bytes on the disk.
         free: u64,
-        /// Bytes that new data must leave free.
+        /// The free space, in bytes, that must remain after new data is written.
         headroom: u64,
     },
     /// The engine was closed.

@@ -175,8 +175,8 @@ fn wait(flush: &Flush, retry: bool) -> bool {
     state.stop
 }
 
-/// Runs one flush. If an earlier flush failed, `owed` is the last journal segment that it should
-/// have deleted.
+/// Runs one flush. If an earlier flush failed, `owed` is the last journal segment that the failed
+/// flush should have deleted.
 fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     shared.measure_space();
     // Waits for compaction to catch up, except on a full disk: no new data arrives then, and
@@ -220,7 +220,7 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
                 .iter()
                 .map(|(place, _, totals, rows)| (*place, *totals, &**rows)),
         );
-        // The attempt is counted even if it failed, so that the merge thread wakes up and removes
+        // Count the flush even if it failed, so that the merge thread wakes up and removes the
         // partial files.
         shared.flush.lock().runs += 1;
         ingested?;
@@ -263,7 +263,7 @@ pub(super) fn merge(shared: &Shared) {
         let idle = match merged {
             Ok(true) => Duration::ZERO,
             Ok(false) => relief.unwrap_or_else(|| reclaimer.poll(shared, runs)),
-            // Still tries to reclaim disk space, which may succeed even though compaction failed.
+            // Try to reclaim disk space anyway. That may succeed even though compaction failed.
             Err(_) => {
                 reclaimer.poll(shared, runs);
                 MERGE_RETRY

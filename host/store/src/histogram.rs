@@ -25,7 +25,7 @@ impl Histogram {
         self.sum = self.sum.saturating_add(took);
     }
 
-    /// The count of each bucket; they are not cumulative.
+    /// The count of each bucket. The counts are not cumulative.
     pub fn counts(&self) -> &[u64] {
         &self.counts
     }

@@ -65,7 +65,7 @@ pub(super) struct Journal {
     pub(super) salt: u64,
     /// Bytes in all segments.
     pub(super) file_bytes: AtomicU64,
-    /// The durations of the syncs.
+    /// A histogram of the journal's sync durations.
     pub(super) sync_times: Mutex<Histogram>,
     state: Mutex<State>,
     /// Wakes the sync thread when there is work.
@@ -100,7 +100,7 @@ pub(super) struct State {
 }
 
 impl Journal {
-    /// A journal that continues after commit `last` and segment `sealed`.
+    /// Creates a journal that continues after commit number `last` and segment number `sealed`.
     pub(super) fn new(
         directory: PathBuf,
         durability: Durability,

@@ -73,7 +73,7 @@ pub const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub struct RowKey<'a> {
     /// First 64 bits of the ring hash.
     pub hash: u64,
-    /// The key itself.
+    /// The key's bytes.
     pub key: &'a [u8],
 }
 
@@ -94,7 +94,8 @@ pub struct Dot {
     /// The writer's actor id. It is random, and belongs to one partition during one run of one
     /// node.
     pub actor: u64,
-    /// Increases with each write. There are gaps after a restart.
+    /// The write's sequence number. It increases with each write, and skips numbers after a
+    /// restart.
     pub seq: u64,
 }
 
@@ -185,7 +186,7 @@ impl Page {
 pub enum Ahead {
     /// The first stage: prefetches the index entry that locates the row.
     Far,
-    /// The second stage: prefetches the row itself.
+    /// The second prefetch stage, which loads the row itself into the CPU cache.
     Near,
 }
 

@@ -12,7 +12,7 @@ use super::{
     random,
 };
 
-/// One partition in memory.
+/// The in-memory store of one partition.
 #[derive(Debug)]
 pub(super) struct MemoryStore {
     rows: Rows,

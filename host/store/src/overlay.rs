@@ -105,8 +105,8 @@ impl Overlay {
         self.totals
     }
 
-    /// Returns the rows to flush. After a failed flush these are the same frozen rows again.
-    /// Otherwise the active rows are frozen and returned.
+    /// Freezes the active rows and returns them for flushing. If the previous flush failed, returns
+    /// that flush's frozen rows again instead.
     pub(super) fn freeze(&mut self) -> Option<(Totals, Arc<Rows>)> {
         match &self.frozen {
             Some(frozen) if !frozen.flushed => Some((frozen.totals, Arc::clone(&frozen.rows))),
@@ -136,7 +136,7 @@ impl Overlay {
         }
     }
 
-    /// The frozen rows, for scans.
+    /// The rows that the last flush froze. Scans read them too.
     pub(super) fn frozen(&self) -> Option<&Rows> {
         self.frozen.as_ref().map(|frozen| &*frozen.rows)
     }

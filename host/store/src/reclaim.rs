@@ -32,10 +32,11 @@ const GARBAGE_PERCENT: u64 = 25;
 /// The percentage of garbage at which space is reclaimed under heavy writes. It is higher because
 /// leveled compaction then removes garbage anyway.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
-/// The write load counts as heavy for this many garbage estimation intervals after writes have
-/// filled the write buffer, or have grown the journal quickly.
+/// The number of garbage estimation intervals for which the write load still counts as heavy, after
+/// writes have filled the write buffer or grown the journal quickly.
 const BUSY_ESTIMATES: u32 = 3;
-/// The journal grows quickly if it would reach its limit within this many intervals.
+/// The journal counts as growing quickly if it would reach its limit within this many garbage
+/// estimation intervals.
 const BUSY_JOURNAL_INTERVALS: u64 = 32;
 
 /// A breakdown of disk usage, in bytes.
@@ -78,9 +79,9 @@ impl Threshold {
 }
 
 impl Usage {
-    /// The usage under heavy writes. These soon trigger a flush themselves, so the garbage that
-    /// only a flush can reclaim is no reason for an earlier one. Otherwise a small set of keys that
-    /// is overwritten constantly would be flushed and compacted at every estimate.
+    /// The usage to assume under heavy writes. It omits the garbage that only a flush can reclaim,
+    /// because heavy writes soon trigger a flush anyway. Counting that garbage would cause a flush
+    /// and a compaction at every estimate when a few keys are overwritten constantly.
     fn while_busy(self) -> Usage {
         Usage {
             superseded: 0,

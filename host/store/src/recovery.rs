@@ -27,7 +27,7 @@ const FIRST_COMMIT_MAX: u64 = u64::MAX / 2;
 /// The state of the journal after recovery.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
-    /// The newest segment, 0 if there is none.
+    /// The number of the newest journal segment; 0 if there is none.
     pub(super) last_segment: u64,
     /// The number of the last commit.
     pub(super) commit: u64,
@@ -102,9 +102,9 @@ pub(super) fn delete(
         if number <= sealed {
             let freed = fs::metadata(&path).map_or(0, |about| about.len());
             fs::remove_file(&path).map_err(io_error("delete", &path))?;
-            // The size is subtracted file by file, because a retry after a later failure would no
-            // longer find this file. The subtraction saturates, because a file left by a crash may
-            // be longer than its counted size.
+            // Subtract each file's size as soon as the file is deleted. If a later deletion fails,
+            // the retry will not find this file again. The subtraction saturates, because a file
+            // left by a crash may be longer than its counted size.
             let left = |bytes: u64| Some(bytes.saturating_sub(freed));
             let _ = file_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, left);
         }
@@ -240,7 +240,8 @@ fn later_heads(
     ControlFlow::Continue(())
 }
 
-/// First commit and salt of a segment.
+/// Returns the first commit number and the salt from a segment's header, or `None` if the header is
+/// invalid.
 fn first_commit(bytes: &[u8], segment: u64) -> Option<(u64, u64)> {
     let head = bytes.get(..SEGMENT_HEAD)?;
     let (first, rest) = head.get(16..)?.split_first_chunk()?;

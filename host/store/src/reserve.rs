@@ -22,7 +22,8 @@ const START_BYTES: u64 = 4 << 20;
 /// the node to start.
 pub(super) fn release_for_start(directory: &Path) {
     if free_bytes(directory) < START_BYTES {
-        // Ignore errors. If there is no reserve file, the start fails later with a write error.
+        // Ignore errors, such as a missing reserve file. If no space is freed, the start fails
+        // later with a write error.
         drop(fs::remove_file(directory.join(FILE)));
     }
 }
@@ -46,7 +47,8 @@ impl Reserve {
         }
     }
 
-    /// Resizes the reserve, unless it would grow by more than `spare` bytes.
+    /// Resizes the reserve file to `bytes`. Does nothing if the file would grow by more than
+    /// `spare` bytes.
     pub(super) fn resize(&mut self, bytes: u64, spare: u64) {
         if self.bytes == Some(bytes) || bytes.saturating_sub(self.bytes.unwrap_or(0)) > spare {
             return;

@@ -75,7 +75,7 @@ fn is_followed_by(rows: &[Row], at: usize, hash: u64) -> bool {
     rows.get(at + 1).is_some_and(|next| next.hash() == hash)
 }
 
-/// Ordered rows.
+/// In-memory rows, sorted by hash and key.
 #[derive(Debug, Default)]
 pub(super) struct Rows {
     /// The hash of each chunk's first row, stored separately so that a search touches few cache
@@ -111,8 +111,9 @@ impl Rows {
         Some(self.chunks.get(chunk)?.get(at)?.parts().1)
     }
 
-    /// Sets a row; `None` marks it as removed. Returns the previous size of key and object,
-    /// `Some(None)` if it was marked as removed, or `None` if it was absent.
+    /// Stores a row's object, or marks the row as removed if `object` is `None`. Returns the row's
+    /// previous state: `Some(Some(size))` with the size of its key and object, `Some(None)` if it
+    /// was marked as removed, or `None` if it was absent.
     pub(super) fn put(&mut self, row: RowKey<'_>, object: Option<&[u8]>) -> Option<Option<usize>> {
         let (chunk, at) = self.find(row);
         self.put_at(chunk, at, row, object)
@@ -189,7 +190,8 @@ impl Rows {
         (from, to.unwrap_or(u64::MAX))
     }
 
-    /// The chunk for `hash`, and the estimated index in it.
+    /// Returns the index of the chunk for `hash`, and the estimated position of the hash in that
+    /// chunk.
     fn guess(&self, hash: u64) -> (usize, usize) {
         let after = self.firsts.partition_point(|first| *first <= hash);
         let chunk = after.saturating_sub(1);
@@ -474,7 +476,7 @@ mod tests {
         }
 
         #[test]
-        fn chunks_have_little_unused_capacity(
+        fn in_memory_row_chunks_have_little_unused_capacity(
             hashes in prop::collection::vec(any::<u64>(), 1..1000),
         ) {
             let mut rows = Rows::default();

@@ -15,7 +15,8 @@ const SEAL: &str = "# checksum: ";
 /// exhausting memory.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Replaces the file at `path`. On an error the old text is still there.
+/// Atomically replaces the file at `path` with `text` and its checksum. A failed write never leaves
+/// a partial file at `path`.
 pub fn write(path: &Path, text: &str) -> Result<(), StoreError> {
     let temporary = path.with_extension("tmp");
     let mut file = File::create(&temporary).map_err(io_error("create", &temporary))?;

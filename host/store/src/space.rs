@@ -197,8 +197,8 @@ impl Space {
             level => level,
         };
         let is_full = state.level >= Level::Full;
-        // An object may use only a quarter of the free space, because it is stored in both the
-        // journal and a table for a while.
+        // Limit an object to a quarter of the free space, because it is temporarily stored twice:
+        // in the journal and in a table.
         let object_bytes_max = if is_full { 0 } else { (room / 4).max(1) };
         self.object_bytes_max
             .store(object_bytes_max, Ordering::Relaxed);
@@ -210,7 +210,8 @@ impl Space {
                 free_bytes = state.free,
                 "the disk is full; refusing new data"
             );
-            // Forces a flush, because deletes from before the disk became full were not counted.
+            // Set the count of deleted bytes to its maximum to force a flush. Deletes made before
+            // the disk became full were not counted.
             state.deleted = u64::MAX;
         } else {
             tracing::info!(free_bytes = state.free, "the disk has free space again");
@@ -309,7 +310,7 @@ mod tests {
     use super::Level::{Exhausted, Full, Roomy, Tight};
 
     #[test]
-    fn full_store_accepts_new_data_again_only_after_extra_space_is_free() {
+    fn full_store_accepts_new_data_again_only_once_free_space_exceeds_the_threshold_by_a_margin() {
         for (last, room, next) in [
             (Roomy, 160, Roomy),
             (Roomy, 159, Tight),

@@ -24,8 +24,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// With durability `never`, records are passed to the operating system after this time, without a
 /// sync.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
-/// After the journal has been idle for this long, it appends a marker record that states that all
-/// earlier records are durable.
+/// After this much idle time, the journal appends a marker record to confirm that all earlier
+/// records are durable.
 const QUIET: Duration = Duration::from_millis(100);
 /// A segment is extended by this many zeros at a time, which later records overwrite. Syncing a
 /// file whose size is unchanged is much faster.
@@ -286,7 +286,7 @@ impl Writer {
             self.pending
                 .extend_from_slice(&head.encode(journal.salt, checksum(journal.salt, &[])));
             self.write(journal)?;
-            // Do not schedule a sync only for the marker record.
+            // The marker record alone does not need a sync.
             self.unsynced = false;
         }
         self.unmarked = false;

@@ -68,7 +68,8 @@ pub(super) struct Tables {
     /// Whether a failed table write has left a partial file. The file takes up space until the
     /// tables are reopened.
     has_partial_files: AtomicBool,
-    /// The free space needed to retry a merge that failed on a full disk; otherwise 0.
+    /// The free space needed to retry a compaction that failed on a full disk; 0 if none has
+    /// failed.
     retry_room: AtomicU64,
     /// Whether a full compaction is running, or tables are being rewritten one by one to remove
     /// garbage.
@@ -184,7 +185,8 @@ impl Tables {
     pub(super) fn open(path: &Path, settings: &DiskSettings) -> Result<Self, StoreError> {
         let cancellation = Cancellation::default();
         if !Self::exist(path) {
-            // fjall preallocates 64 MiB for a journal that is never used; reopening truncates it.
+            // Create the database and close it again. fjall preallocates 64 MiB for a journal that
+            // is never used, and reopening the database truncates that journal.
             drop(Open::new(path, settings, &cancellation)?);
         }
         thin::remove_copies(path);
@@ -491,7 +493,7 @@ fn open_files_max() -> usize {
     (limit / 4).clamp(16, 900) as usize
 }
 
-/// Rows of one partition in the tables.
+/// An iterator over one partition's rows in the tables.
 pub(super) struct Cursor<'t> {
     tables: &'t Tables,
     entries: Option<BoxedIterator<'static>>,

@@ -34,7 +34,8 @@ pub(crate) enum Next {
     /// Serve the request at once, without the guest. This applies to requests from other replicas,
     /// to the strong replication protocol, and to the start of a quorum read.
     Serve,
-    /// With an error, because a causal request has reached a replica of a strong service.
+    /// Refuse the request, because it is a causal request and the replica belongs to a strong
+    /// service.
     RefuseCausal,
     /// The request is served without the guest, but is replicated like a command.
     Serial,
@@ -45,14 +46,14 @@ pub(crate) enum Next {
     /// Run the command after a quorum read of the whole tag. The earlier read covered only the
     /// declared keys, because the command was expected to use the batch interface.
     ReadTag,
-    /// The command runs through the typed interface, with a commit of its own.
+    /// Run the command through the typed interface, in a separate commit.
     Alone,
     /// Run the command through the typed interface. It shares a commit with the commands queued
     /// after it.
     Turn,
     /// Run the command through the batch interface.
     Batch,
-    /// The request is refused, with the error that keeps the guest from starting.
+    /// Refuse the request with the error that prevents the guest from starting.
     RefuseDown,
 }
 

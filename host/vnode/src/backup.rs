@@ -25,7 +25,7 @@ pub enum BackupRequest {
     Unwatch(u64),
     /// Begins, renews or ends the *hold* with this id, which pauses message delivery for a backup.
     Hold(u64, HoldStep),
-    /// Stores these rows from a backup. No row occurs twice.
+    /// Stores the encoded rows, which come from a backup. The list must not contain a row twice.
     Restore(Vec<u8>),
     /// Writes the values of these rows. No row occurs twice.
     Import(Vec<u8>),

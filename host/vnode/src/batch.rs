@@ -81,7 +81,8 @@ impl Call {
         self.staged.len()
     }
 
-    /// The number of commands in this call that belong to the next vnode to apply its answers.
+    /// The number of commands in this guest call that belong to the vnode whose answers are applied
+    /// next.
     pub(crate) fn commands_of_part(&self) -> usize {
         self.parts.front().map_or(0, |part| part.commands)
     }
@@ -162,7 +163,8 @@ impl Call {
         true
     }
 
-    /// Whether `next` fits into the part that starts at the index `first`.
+    /// Whether the request `next` can join the group of staged commands that starts at index
+    /// `first`.
     #[inline]
     fn has_room(&self, first: usize, next: &Request) -> bool {
         let of = |request: &Request| (request.range, request.consistency, request.work);

@@ -13,7 +13,7 @@ use crate::vnode::{Failed, Ran, Vnode};
 pub struct BatchMember {
     /// The index of the vnode's cell in the scheduler's vnode table.
     pub seat: usize,
-    /// The vnode.
+    /// The vnode, taken out of its cell.
     pub vnode: Box<Vnode>,
     /// The vnode's commands that are not in a guest call yet.
     pub mailbox: VecDeque<Box<Request>>,

@@ -86,7 +86,8 @@ impl Need<'_> {
         }
     }
 
-    /// Reads the row or digest if it is in memory. Returns true if it needs the disk.
+    /// Tries to read the row or tag digest from memory. Returns true if it must be loaded from
+    /// disk.
     fn is_cold(self, replica: &mut Replica) -> bool {
         let before = replica.count_misses();
         match self {
@@ -213,8 +214,9 @@ impl Cold {
         waiting
     }
 
-    /// Whether a request must wait for the disk or for an earlier request. The uncached rows that
-    /// it needs are added to the `next` load, unless an `earlier` load already reads them.
+    /// Whether a request must wait for the disk or for an earlier request. Adds the uncached rows
+    /// that the request needs to the disk load `next`, unless a load in `earlier` already reads
+    /// them.
     fn must_wait(
         &mut self,
         runner: &mut GuestRunner,

@@ -44,7 +44,8 @@ impl<'a> Finished<'a> {
     }
 }
 
-/// Where the requests of a vnode go when they leave its mailbox.
+/// The components that handle a vnode's requests once they leave its mailbox: ordering,
+/// replication, replies and statistics.
 pub(crate) struct Outbox<'a> {
     pub(crate) replication: &'a mut Replication,
     pub(crate) order: &'a mut Order,

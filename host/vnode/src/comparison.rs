@@ -73,18 +73,18 @@ pub(crate) struct Sample {
     pub(crate) command: String,
     /// The differences; empty if the versions agree.
     pub(crate) differences: Vec<Difference>,
-    /// The shadow refused the command.
+    /// Whether the shadow version refused the command.
     pub(crate) refused: bool,
     /// How long the serving version took.
     pub(crate) running: Duration,
-    /// How long the shadow took.
+    /// How long the shadow version took to run the call.
     pub(crate) shadow: Duration,
 }
 
 /// The reason that a call to the shadow instance failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failed {
-    /// The shadow trapped, or violated the rules of the guest interface.
+    /// The shadow instance trapped, or violated the rules of the guest interface.
     Trap,
     /// The shadow exceeded its time budget.
     Overrun,

@@ -28,8 +28,8 @@ pub(crate) fn start(
     started.map_err(|failed| failed.1)
 }
 
-/// Lends the rows of the serving state `owner` to `instance`, calls `run`, and then moves the rows
-/// back.
+/// Moves the rows of `owner`, the serving instance's state, into `instance`. Then calls `run`, and
+/// moves the rows back.
 pub(crate) fn with_rows<T>(
     instance: &mut Instance,
     owner: &mut VnodeState,

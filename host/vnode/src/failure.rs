@@ -48,7 +48,7 @@ pub enum Failure {
         "vnode {partition} has {queued} commands queued (mailbox_commands_max); retry with backoff"
     )]
     Busy {
-        /// The vnode.
+        /// The vnode's partition.
         partition: PartitionId,
         /// The number of queued commands.
         queued: usize,
@@ -66,7 +66,7 @@ pub enum Failure {
     /// The store rejected the operation or failed.
     #[error("vnode {partition}: {why}")]
     Store {
-        /// The vnode.
+        /// The vnode's partition.
         partition: PartitionId,
         /// The store's error message.
         why: String,
@@ -141,7 +141,7 @@ pub enum Failure {
     /// Too many commands to another node are in flight.
     #[error("{waiting} commands are already in flight to {node}; retry with backoff")]
     PeerBusy {
-        /// The node.
+        /// The node that the commands were sent to.
         node: String,
         /// The number of commands in flight.
         waiting: usize,

@@ -22,7 +22,8 @@ pub struct GuestVersion {
     pub guest: Arc<Guest>,
     version: Arc<str>,
     digest: Arc<str>,
-    /// Indexed by command number; `None` for a command that only other versions have.
+    /// The commands, indexed by command number. An entry is `None` if only other guest versions
+    /// have that command.
     commands: Vec<Option<CommandInfo>>,
     counters: Arc<Counters>,
 }

@@ -8,7 +8,7 @@ use vnode_replica::tasks::{TaskVersion, Ticket};
 
 use self::codec::{Digests, EncodedOrigin, EncodedTransaction, Rows};
 
-/// What a request asks of a vnode.
+/// The operation that a request asks a vnode to perform.
 #[derive(Clone, Copy)]
 pub(crate) enum Op<'a> {
     /// Runs guest code.
@@ -41,7 +41,7 @@ pub(crate) enum Body<'a> {
     Transaction(EncodedTransaction<'a>),
 }
 
-/// A read by another replica. Cursors are empty for the first page.
+/// A read request from another replica. An empty cursor requests the first page.
 #[derive(Clone, Copy)]
 pub(crate) enum ReplicaRead<'a> {
     Fetch(Digests<'a>),
@@ -104,7 +104,7 @@ pub(crate) struct Tasks<'a> {
 }
 
 impl Op<'_> {
-    /// Whether the request reads many rows without naming them.
+    /// Whether the request scans rows instead of looking up specific keys.
     pub(crate) fn scans(&self) -> bool {
         match self {
             Op::Read(read) => !matches!(read, ReplicaRead::Fetch(_)),
@@ -127,8 +127,8 @@ impl Invocation<'_> {
 pub enum Origin {
     /// A client sent the command, and the client can be blocked if the command has to wait.
     Waiter,
-    /// The command runs a task that is stored under the command's own tag, so one commit applies
-    /// the writes and completes the task. The reply is a `Receipt`.
+    /// The command runs a task stored under the same tag as the command. One commit therefore
+    /// applies the writes and completes the task. The reply is a `Receipt`.
     Task(TaskVersion),
     /// The command delivers a message. The [`Ticket`] deduplicates deliveries; without it the
     /// command may run more than once. The reply is a `Receipt`.

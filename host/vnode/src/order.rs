@@ -25,11 +25,12 @@ use crate::request::{ReplyTo, Request, Work};
 /// The minimum size at which the table of waiting commands is swept to remove dropped commands.
 const SWEEP_MIN: usize = 64;
 
-/// The token that [`forward_in_order`] puts on a command.
+/// The marker that [`forward_in_order`] attaches to a command that must be forwarded.
 static FORWARD: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
-/// Marks a command that another replica must run. Its vnode returns it as [`Diversion::Forward`]
-/// once the earlier commands of its sender and tag are answered.
+/// Marks a command that another replica must run. The local vnode waits until all earlier commands
+/// with the same sender and tag are answered, and then returns the command as
+/// [`Diversion::Forward`].
 #[doc(hidden)]
 pub fn forward_in_order(request: &mut Request) {
     request.begin_detour(Arc::clone(&FORWARD));
@@ -54,7 +55,8 @@ enum Sender {
 /// id.
 type Rank = (Instant, u64);
 
-/// A command's key in [`Order::away`]. A rank of `None` sorts before every command of the lane.
+/// The map key of a command in [`Order::away`]. A rank of `None` sorts before every command with
+/// the same tag and sender.
 type Place = (Lane, Option<Rank>);
 
 /// A command's position in its lane. Returns `None` for a command from an internal task: such a
@@ -87,15 +89,16 @@ fn take_token(request: &mut Request, token: *const ()) -> bool {
     is_carried
 }
 
-/// Why a command is away.
+/// Why a command has left the mailbox without having been answered.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reason {
-    /// It waits for a quorum of this size, or for an earlier command. It delays only commands with
-    /// the same read quorum, so that a stalled replica does not delay reads that do not need it.
+    /// The command waits for a read quorum of this size, or for an earlier command. It delays only
+    /// commands with the same read quorum, so that a stalled replica does not delay reads that do
+    /// not need that replica.
     Waiting(u8),
-    /// It waits for its turn to be forwarded.
+    /// The command waits for its turn to be forwarded.
     ToForward,
-    /// Its turn has come, and its executor forwards it or admits it again.
+    /// The command has reached its turn, and its executor is forwarding it or readmitting it.
     Diverted,
 }
 
@@ -110,19 +113,20 @@ impl Away {
     }
 }
 
-/// What happens to a command that may not run now.
+/// How a command that cannot run yet is postponed or diverted.
 pub(crate) enum SetAside {
-    /// It waits until this token of an earlier command is dropped.
+    /// The command is postponed until an earlier command drops this token.
     Postponed(Weak<()>),
     Diverted(Diversion),
 }
 
-/// The commands of one vnode that are away.
+/// Tracks one vnode's commands that have left the mailbox but are not answered yet, so that later
+/// commands do not overtake them.
 #[derive(Default)]
 pub(crate) struct Order {
     away: BTreeMap<Place, Away>,
-    /// When a diverted command was last found to be answered. Commands that arrived until then may
-    /// have missed its write.
+    /// The last time at which a command that another replica ran was found to be answered. Commands
+    /// that arrived before this time may have missed its write.
     diverted_until: Option<Instant>,
     sweep_at: usize,
 }
@@ -145,8 +149,8 @@ impl Order {
         }
     }
 
-    /// Returns `Ok` if a command may run now. Otherwise reserves its place in the execution order,
-    /// and returns where it goes.
+    /// Returns `Ok` if a command may run now. Otherwise reserves the command's place in the
+    /// execution order, and returns whether it is postponed or diverted.
     #[inline]
     pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), SetAside> {
         let has_token = matches!(request.reply_to, ReplyTo::Detour(_));
@@ -188,7 +192,8 @@ impl Order {
             && request.work == Work::Command
     }
 
-    /// Why a command has been away, or would be if it left now. Takes its [`FORWARD`] token.
+    /// Returns the reason to record for a command that waits outside its vnode's mailbox. Removes
+    /// the command's [`FORWARD`] token, if it has one.
     fn reason(&self, place: Place, request: &mut Request) -> Reason {
         if take_token(request, Arc::as_ptr(&FORWARD)) {
             return Reason::ToForward;
@@ -215,9 +220,10 @@ impl Order {
                     before.0 = Excluded(first);
                     continue;
                 }
-                // These commands run together once the first is back.
+                // Commands that wait for the same read quorum run together, so wait only for the
+                // first of them.
                 (Reason::Waiting(_), Reason::Waiting(_)) => &away.token,
-                // These take turns, so each waits for its predecessor.
+                // These commands run one at a time, so each waits for the one directly before it.
                 _ => {
                     let all = self.away.range(before).map(|(_, away)| away);
                     &all.rev().find(|away| away.is_alive())?.token
@@ -369,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn command_of_any_quorum_waits_for_a_refused_write_and_is_then_admitted_again() {
+    fn command_with_any_quorum_waits_behind_a_refused_write_and_then_repeats_admission() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
         (read.consistency.r, other.hash) = (3, 1);
@@ -388,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_read_that_returns_after_a_refused_write_was_answered_is_repeated() {
+    fn quorum_read_is_repeated_if_it_overlapped_a_write_that_the_local_store_refused() {
         for is_swept in [false, true] {
             let (mut fixture, now) = (Fixture::default(), Instant::now());
             let (mut write, mut read) = (command(1, now), command(2, now));
@@ -416,7 +422,8 @@ mod tests {
             let (mut reading, mut forwarded) = (Vec::new(), None::<Box<Request>>);
             for (round, step) in steps.iter().cycle().enumerate() {
                 prop_assert!(round < 10_000, "the commands are stuck");
-                // Odd rounds take the events in rotation, so that none is left out for ever.
+                // Even rounds pick a random event. Odd rounds cycle through all events, so that
+                // none is starved.
                 match [step.index(4), round / 2 % 4][round % 2] {
                     0 => {
                         let Some((id, &(is_marked, reads))) = mailbox.pop_front() else {
@@ -441,7 +448,7 @@ mod tests {
                     _ => fixture.pass(),
                 }
                 for (mut request, how) in std::mem::take(&mut fixture.diverted) {
-                    prop_assert_eq!(how == Diversion::Forward, plans[request.id as usize].0);
+                    prop_assert_eq!(how == Diversion::Forward, plans[usize::try_from(request.id).unwrap()].0);
                     prop_assert!(forwarded.is_none());
                     match how {
                         Diversion::Forward => forwarded = Some(request),

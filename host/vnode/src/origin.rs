@@ -1,5 +1,5 @@
-//! Timers, messages and blocking commands: the bookkeeping that their [`Origin`] adds to a commit,
-//! and their replies.
+//! Handles the commit bookkeeping and the replies of timers, messages and blocking commands. Both
+//! depend on the command's [`Origin`].
 //!
 //! The host starts or reruns these commands itself. They are routed, queued and replicated like a
 //! client's command.
@@ -31,9 +31,9 @@ impl Origin {
         })
     }
 
-    /// Finishes a successful command with this origin: adds the origin's bookkeeping to the
-    /// command's commit, and replaces the command's reply. Returns false for a blocking command
-    /// that must wait.
+    /// Finishes a successful command according to its origin. Stages the origin's own writes, such
+    /// as a message receipt, in the command's commit, and replaces the command's reply. Returns
+    /// false for a blocking command that must wait.
     pub(crate) fn conclude(
         self,
         state: &mut VnodeState,
@@ -64,7 +64,8 @@ impl Origin {
     }
 }
 
-/// Encodes a receipt. It is never a RESP error, because errors mean that the outcome is unknown.
+/// Encodes a receipt as a reply. The reply is never a RESP error, because an error would mean that
+/// the outcome is unknown.
 pub(crate) fn encode_receipt(receipt: &Receipt) -> Vec<u8> {
     let mut reply = Vec::new();
     match receipt {

@@ -40,7 +40,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// A reply without any effects.
+    /// An outcome that has only a reply, with no writes or effects.
     pub(crate) fn of_reply(reply: Reply) -> Outcome {
         Outcome {
             reply,
@@ -140,7 +140,7 @@ impl Outcome {
         self
     }
 
-    /// Classifies how much another outcome differs from this outcome.
+    /// Classifies how much `other` differs from this outcome.
     pub(crate) fn distance(&self, other: &Outcome) -> Distance {
         if self.lifetimes != other.lifetimes {
             return Distance::Different;
@@ -169,7 +169,8 @@ impl Outcome {
         }
     }
 
-    /// Lists how the shadow's outcome of a command differs from this one. `key` is its first key.
+    /// Lists the differences between this outcome of a command and the shadow's outcome. `key` is
+    /// the command's first key.
     pub(crate) fn differences(
         &self,
         shadow: &Outcome,

@@ -17,8 +17,8 @@ use crate::trace::sign;
 pub(crate) const SAME: u32 = u32::MAX;
 /// The prefix of a replica's successful reply. Any payload follows it.
 pub const DONE: &[u8] = b"+";
-/// Replaces [`DONE`] when an incomplete replica replies to a `Work::Fetch`. Older releases do not
-/// know this prefix and treat the reply as a failure, which is safe.
+/// The reply prefix that an incomplete replica uses instead of [`DONE`] for a `Work::Fetch`. Older
+/// releases do not support this prefix and treat the reply as a failure, which is safe.
 pub const INCOMPLETE: &[u8] = b"?";
 
 /// Another replica's reply to a `Work::Fetch` for one key.
@@ -71,7 +71,7 @@ pub fn split_fetched(answer: &[u8], keys: usize) -> Option<(SmallVec<[Fetched<'_
 pub enum Summed {
     /// The replica is still building the tree.
     NotYet,
-    /// The replica's root equals the requester's.
+    /// The root hash of the replica's tree equals the requester's root hash.
     Same,
     /// The roots differ. Contains the leaves of the replica's hash tree.
     Leaves(Leaves),

@@ -20,8 +20,8 @@ use crate::strong::{Event, Status};
 
 /// How a vnode's commits reach the other replicas.
 pub(crate) enum Replication {
-    /// The vnode does not take part in strong replication. `has_log` is true if it once did, and
-    /// stays true until the service is causal again.
+    /// The vnode does not take part in strong replication. `has_log` is true if the vnode took part
+    /// earlier. It is cleared when the service is causal again.
     Causal {
         has_log: bool,
     },
@@ -66,7 +66,7 @@ impl Replication {
         }
     }
 
-    /// Whether the vnode has no strong state to maintain.
+    /// Whether the vnode is causal and has no strong replication log to maintain.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self, Replication::Causal { has_log: false })
@@ -76,7 +76,8 @@ impl Replication {
         matches!(self, Replication::Strong(_))
     }
 
-    /// Whether a vnode of a service that is not causal may run commands.
+    /// Decides whether the vnode runs, delays or redirects a command. Applies only to services that
+    /// are not causal.
     pub(crate) fn admission(&self, mode: Mode) -> Admission {
         match (self, mode) {
             (Replication::Strong(strong), Mode::Strong) => strong.admission(),

@@ -444,15 +444,15 @@ pub struct Entruster {
     pub entrusted: Vec<Entrusted>,
 }
 
-/// A reply address plus a token that later commands wait on, so that they do not overtake this
-/// command. Used when a command skips its preferred coordinating replica, and when it leaves its
-/// vnode for a quorum read.
+/// A command's reply address, plus a token that later commands wait on so that they cannot overtake
+/// the command. Used when a command skips its preferred coordinating replica, or leaves its vnode
+/// for a quorum read.
 #[derive(Debug)]
 pub struct Detour {
     /// The command's original reply address.
     pub to: ReplyTo,
-    /// The token is dropped when the command is answered or routed again. That releases the
-    /// commands that wait for this command.
+    /// An ordering token, which is dropped when the command is answered or routed again. Dropping
+    /// it releases the commands that wait for this command.
     pub token: Arc<()>,
 }
 
@@ -474,7 +474,7 @@ pub enum ReplyTo {
         executor: u16,
         /// The link's id on that executor.
         link: u64,
-        /// The command's id on that link.
+        /// The command's id on the link.
         id: u64,
     },
     /// An async task on this node. It receives the RESP3 value, which may be an error.
@@ -492,7 +492,8 @@ pub enum ReplyTo {
     },
     /// The reply is discarded.
     Nobody,
-    /// The primary vnode of a strong range on this node, which waits for a follower's reply.
+    /// The reply comes from a follower, and goes to the primary vnode of a strong range on this
+    /// node.
     Primary(Box<Exchange>),
     /// Wraps the reply address of a command that later commands must not overtake; see [`Detour`].
     Detour(Box<Detour>),

@@ -20,8 +20,8 @@ use crate::runner::GuestRunner;
 
 /// The maximum number of rows merged in one write batch, unless a single request has more.
 const MERGE_ROWS_MAX: usize = 256;
-/// The maximum size of the requests merged in one write batch, unless a single one is larger. This
-/// stays well below the journal's limit.
+/// The maximum total size of the requests that are merged in one write batch. A single request may
+/// exceed it. The value is well below the journal's size limit.
 const MERGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The maximum number of rows prefetched per request. More would evict each other from the CPU
 /// cache.
@@ -85,7 +85,8 @@ pub(crate) fn serve(
     runner.stop_if_actor_changed(old_actor);
 }
 
-/// Appends the reply to a read; [`crate::replica`] has the decoders.
+/// Serves a replica read and appends the reply to `out`. The decoders for these replies are in
+/// [`crate::replica`].
 fn answer(
     runner: &mut GuestRunner,
     request: &Request,

@@ -17,7 +17,8 @@ use crate::figures::Figures;
 use crate::guest_version::GuestVersion;
 use crate::service::{CallSampler, Service};
 
-/// The `--log` target of this module, kept as it was in earlier releases.
+/// The `--log` target of this module. It differs from the module path so that log filters written
+/// for earlier releases keep working.
 const LOG: &str = "vnode::lifecycle";
 /// After a failed start, commands are refused for this long before the next attempt.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -29,7 +30,8 @@ enum Guest {
     /// The instance is stopped. It is never started on an executor thread, because a start may be
     /// slow.
     Ended(Box<VnodeState>),
-    /// The start failed. The first command after [`RESTART_PAUSE`] retries it.
+    /// The guest failed to start. The first command after [`RESTART_PAUSE`] tries to start it
+    /// again.
     Down {
         state: Option<Box<VnodeState>>,
         why: String,
@@ -65,7 +67,7 @@ pub(crate) type Versions = (Arc<GuestVersion>, Option<Arc<GuestVersion>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Running,
-    /// A start attempt is due.
+    /// The guest is not running, and it is time to try to start it.
     Stopped,
     /// The guest failed to start, or the vnode refuses commands until it is assigned another guest
     /// version.
@@ -75,7 +77,7 @@ pub(crate) enum Readiness {
 /// The guest of one vnode.
 pub(crate) struct GuestRunner {
     service: Arc<Service>,
-    /// The assigned version.
+    /// The guest version assigned to this vnode.
     version: Arc<GuestVersion>,
     partition: PartitionId,
     guest: Guest,
@@ -84,8 +86,8 @@ pub(crate) struct GuestRunner {
     candidate: Option<Box<Candidate>>,
     /// Whether the guest has run since the last idle check.
     used: bool,
-    /// The guest was stopped cleanly or never started, so the next start does not count as a
-    /// restart.
+    /// Whether the guest was stopped cleanly or never started. If so, the next start does not count
+    /// as a restart.
     resting: bool,
     /// The vnode refuses commands until it is assigned another guest version.
     withheld: bool,
@@ -155,7 +157,8 @@ impl GuestRunner {
         Err(error.to_string())
     }
 
-    /// Replaces the versions of a stopped guest, and returns the previous ones.
+    /// Replaces the guest versions of a vnode whose instance is stopped, and returns the previous
+    /// versions.
     fn replace_versions(&mut self, (version, reference): Versions) -> Result<Versions, String> {
         let (Guest::Ended(mut state)
         | Guest::Down {
@@ -353,7 +356,7 @@ impl GuestRunner {
         self.service.log.trap(partition, version.version(), error);
     }
 
-    /// Stops the instance and keeps its state.
+    /// Stops the guest instance, but keeps the vnode's host-side state.
     pub(crate) fn stop(&mut self) {
         self.guest = match self.take_guest() {
             Guest::Running(instance) => Guest::Ended(Box::new(instance.into_state())),

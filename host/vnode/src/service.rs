@@ -70,7 +70,7 @@ pub struct Service {
     /// `n` and `mode` mirror the settings, so that executors can read them without a lock.
     n: AtomicU16,
     mode: AtomicU8,
-    /// The service has run a command or merged rows since the last `take_activity`.
+    /// Whether the service has run a command or merged rows since the last `take_activity`.
     active: AtomicBool,
     retired: AtomicBool,
     /// Whether a restore is still loading the service. Until the restore completes, the service is
@@ -360,7 +360,8 @@ impl Service {
     }
 
     pub(crate) fn note_activity(&self) {
-        // Reads the flag before writing it, so that executors do not contend for its cache line.
+        // Write the flag only if it is not set yet, so that executors do not contend for its cache
+        // line.
         if !self.active.load(Ordering::Relaxed) {
             self.active.store(true, Ordering::Relaxed);
         }
@@ -385,7 +386,7 @@ impl Service {
         Arc::clone(slot.insert(guard.unwrap_or_else(|| Arc::new(new()))))
     }
 
-    /// Frees the guard of a rollout that can no longer be rolled back.
+    /// Drops the rollout guard, once the rollout cannot be rolled back any more.
     pub fn drop_guard(&self) {
         *self.guard.lock() = None;
     }

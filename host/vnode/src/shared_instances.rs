@@ -78,7 +78,7 @@ impl SharedInstances {
         self.0.last_mut()?.instance.as_mut()
     }
 
-    /// Drops the instance of a version after a failure.
+    /// Drops the shared instance of a guest version after a failure.
     pub(crate) fn forget(&mut self, guest_version: &Arc<GuestVersion>) {
         self.0.retain(|shared| !shared.is_of(guest_version));
     }

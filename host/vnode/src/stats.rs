@@ -70,7 +70,7 @@ impl CommandStats {
 pub enum TaskOutcome {
     /// The attempt succeeded, or was skipped because the task had changed meanwhile.
     Done,
-    /// The attempt failed because of the task itself.
+    /// The attempt failed because of a fault in the task, not in the cluster.
     Rejected,
     /// The cluster could not run the task, or the result is unknown.
     Deferred,
@@ -90,7 +90,7 @@ impl TaskOutcome {
 pub struct TaskCounters([[AtomicU64; 3]; 3]);
 
 impl TaskCounters {
-    /// Counts an attempt.
+    /// Counts one attempt to run a task, by kind and outcome.
     pub fn count(&self, kind: Kind, outcome: TaskOutcome) {
         if let Some(counter) = self.of(kind, outcome) {
             counter.fetch_add(1, Ordering::Relaxed);

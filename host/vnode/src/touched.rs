@@ -21,8 +21,9 @@ pub(crate) enum Conflict {
     /// The command overwrites a key without reading it, so an earlier command's write to that key
     /// is dropped.
     Replaced,
-    /// The command must wait for the next guest call. Either it uses a key that an earlier command
-    /// writes and would not see that write, or it writes a key that an earlier command reads.
+    /// The command must wait for the next guest call, because it conflicts with an earlier command
+    /// in this call. Either it would miss the earlier command's write to one of its keys, or it
+    /// writes a key that the earlier command reads.
     MustWait,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct Step {
     calls: Vec<TypedCommand>,
 }
 
-/// The steps of a transaction; `None` if a watched key has changed.
+/// Splits a transaction into the steps to run. Returns `None` if a watched key has changed.
 pub(crate) fn steps(
     runner: &mut GuestRunner,
     transaction: Transaction,
@@ -99,7 +99,8 @@ fn split(spec: &CommandSpec, args: Vec<Vec<u8>>) -> Vec<Vec<Vec<u8>>> {
         .collect()
 }
 
-/// Runs the steps within one budget, without committing them, and appends the reply.
+/// Runs a transaction's steps within one shared time budget, without committing them. Appends the
+/// reply to `out`.
 pub(crate) fn prepare(
     instance: &mut Instance,
     steps: &[Step],

@@ -80,7 +80,7 @@ impl Trial {
         })
     }
 
-    /// Runs a job and commits the writes of the version that serves it.
+    /// Runs a job, and commits the writes of the guest version that served the job.
     pub(crate) fn execute(
         &mut self,
         runner: &mut GuestRunner,

@@ -34,7 +34,7 @@ pub(crate) struct Turn {
 
 struct Step {
     request: Box<Request>,
-    /// The reply's place in the buffer.
+    /// The byte range of the reply in the buffer, or the command's failure.
     result: Result<Range<usize>, Failure>,
     wrote: bool,
 }
@@ -42,7 +42,7 @@ struct Step {
 /// The commands that a turn did not finish, and that must run again on the blocking pool.
 pub(crate) enum Unfinished {
     One(Box<Request>, Retry),
-    /// The commit has failed.
+    /// The commit failed, so all of its commands must run again.
     All(Vec<Box<Request>>),
 }
 
@@ -94,8 +94,8 @@ impl Turn {
         unfinished
     }
 
-    /// Runs one command, which sees the writes of the turn's earlier commands. Returns the request
-    /// if its guest call stopped without a result.
+    /// Runs one command, which sees the uncommitted writes of earlier commands in the same turn.
+    /// Returns the request if its guest call stopped without a result.
     fn step(
         &mut self,
         (runner, version): (&mut GuestRunner, &GuestVersion),

@@ -1,5 +1,5 @@
-//! Runs an invocation through the typed interface with a commit of its own, and runs coverage
-//! pages. [`turn`](crate::turn) is the faster way for plain commands.
+//! Runs commands through the typed interface, each with its own commit. Also runs the pages of
+//! coverage commands. Plain commands use the faster path in [`turn`](crate::turn).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -116,7 +116,10 @@ impl Vnode {
     /// # Errors
     /// If the assigned version does not start. The vnode then keeps its previous assignment.
     pub fn assign(&mut self, assignment: Assignment, starts: bool) -> Result<(), String> {
-        self.terminate("another version takes over", TERMINATE_WITHIN);
+        self.terminate(
+            "another guest version is replacing this one",
+            TERMINATE_WITHIN,
+        );
         self.rest();
         self.runner
             .assign((assignment.version, assignment.reference), starts)?;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use wasmtime::{FrameInfo, WasmBacktrace};
 
-/// The maximum number of frames kept.
+/// The maximum number of stack frames kept in a backtrace.
 const FRAMES_MAX: usize = 12;
 /// The maximum length of a function name, which is untrusted input from the component.
 const NAME_CHARS_MAX: usize = 160;

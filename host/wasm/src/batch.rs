@@ -111,7 +111,7 @@ impl FrameWriter {
 pub enum Answer<'a> {
     /// The command succeeded; its effects are not applied yet.
     Ok {
-        /// Effects in the order the guest made them.
+        /// The effects, in the order in which the guest produced them.
         effects: Effects<'a>,
         /// The reply. It should be one RESP3 value, but has not been validated yet.
         reply: &'a [u8],

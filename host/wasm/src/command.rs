@@ -1,4 +1,4 @@
-//! A command for the typed interface, and the exports that take one.
+//! A command for the typed interface, and the guest exports that accept such a command.
 
 use wasmtime::Store;
 use wasmtime::component::{ComponentType, Lower, TypedFunc};

@@ -45,7 +45,7 @@ pub enum ComponentStoreError {
     Load(#[from] LoadError),
 }
 
-/// The components of a node.
+/// Stores and loads a node's guest components.
 pub struct ComponentStore {
     engine: Engine,
     folder: PathBuf,

@@ -135,8 +135,8 @@ pub(super) fn ticks(budget: Duration) -> u64 {
     u64::try_from(ticks).unwrap_or(u64::MAX / 2).max(1)
 }
 
-/// The thread that advances the engine's epoch. It holds the engine weakly, so that it cannot keep
-/// it alive.
+/// The thread that advances the engine's epoch. It holds only a weak reference to the engine, so
+/// that the engine can be dropped.
 struct Ticker {
     stop: Arc<AtomicBool>,
 }

@@ -53,7 +53,7 @@ use vnode_protocol::descriptor::{
 };
 use vnode_protocol::resp::wire::is_code;
 
-/// Types and traits generated from `wit/`. Nothing outside this module names them.
+/// Types and traits generated from `wit/`. They are private to this crate.
 #[allow(
     missing_docs,
     reason = "generated from wit/, which documents every item"

@@ -26,13 +26,13 @@ pub enum Refusal {
     ValueTooBig {
         /// The value's size in bytes.
         bytes: usize,
-        /// The limit.
+        /// The maximum size in bytes.
         max: usize,
     },
     /// A command's writes exceed the size limit.
     #[error("the command writes more than {max} bytes (memory_per_vnode)")]
     WritesTooBig {
-        /// The limit.
+        /// The maximum number of bytes that a command may write.
         max: usize,
     },
     /// The key is outside the range on which the command runs.
@@ -55,7 +55,7 @@ pub enum Refusal {
          use --hash etf-sha1"
     )]
     NoTag {
-        /// The prefix.
+        /// The requested key prefix.
         prefix: String,
     },
     /// Expiry and effects are not available yet, because some cluster member may be too old to read
@@ -71,7 +71,7 @@ pub enum Refusal {
     /// The command exceeded its limit of host calls.
     #[error("the command made more than {max} calls to the host (host_calls_max)")]
     TooManyCalls {
-        /// The limit.
+        /// The maximum number of host calls.
         max: u32,
     },
     /// The scan cursor is invalid.
@@ -148,8 +148,8 @@ impl From<ReplicaError> for Refusal {
 }
 
 impl Refusal {
-    /// Whether a count, merge or migration exceeded the command's budget. A retry on the blocking
-    /// pool may have more time.
+    /// Whether a count, merge or migration exceeded the command's time budget. A retry on the
+    /// blocking pool may get a larger budget.
     pub fn is_overrun(&self) -> bool {
         matches!(
             self,

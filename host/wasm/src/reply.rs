@@ -12,8 +12,8 @@ const RESP3: Protocol = Protocol::Resp3;
 const DEPTH_MAX: usize = 32;
 
 /// Appends `nodes` to `out` as RESP3, and returns the number of top-level values. Fails if the
-/// nodes are malformed, if the output exceeds `bytes_max`, or if `values` is set and differs from
-/// that number.
+/// nodes are malformed or the output exceeds `bytes_max`. If `values` is set, also fails unless
+/// there are exactly that many top-level values.
 pub(super) fn encode(
     nodes: &[Node],
     values: Option<usize>,

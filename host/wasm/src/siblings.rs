@@ -18,7 +18,7 @@ pub(super) struct SiblingsTooBig {
     max: usize,
 }
 
-/// The total size of an object's values if it has several, and otherwise 0.
+/// The total size of an object's siblings, or 0 if it has at most one value.
 pub(super) fn bytes(object: &Object) -> usize {
     match object.live().nth(1) {
         Some(_) => object.live().map(<[u8]>::len).sum(),

@@ -39,7 +39,8 @@ pub struct Schemas {
 }
 
 impl Default for Schemas {
-    /// No constraints, as for a service with only one guest version.
+    /// Returns the schema state of a service that has only one guest version: values are stored
+    /// without restrictions.
     fn default() -> Schemas {
         Schemas {
             ceiling: AtomicU32::new(u32::MAX),

@@ -22,7 +22,7 @@ const KEYS: u64 = 64;
 /// How long after a join every write to a causal service, even a blind one, is preceded by a read.
 const JOIN_SETTLES: Duration = Duration::from_secs(16);
 
-/// The name, service, command and pipeline length of each row.
+/// The benchmark cases. Each has a name, a service, a command and a pipeline depth.
 const ROWS: [(&str, &str, &str, u64); 9] = [
     ("DEPOSIT, P1", "wallet", DEPOSIT, 1),
     ("DEPOSIT, P16", "wallet", DEPOSIT, 16),
@@ -38,7 +38,7 @@ const ROWS: [(&str, &str, &str, u64); 9] = [
 pub(crate) fn run(bench: &Bench) {
     assert!(
         bench.against.is_none(),
-        "costs are compared with {BASELINE}, not with --against"
+        "the costs scenario does not support --against; it always compares with {BASELINE}"
     );
     let file = tests::root().join(BASELINE);
     let mut baseline = Baseline::parse(&std::fs::read_to_string(&file).expect("the baseline"));
@@ -246,7 +246,7 @@ impl<'a> Counted<'a> {
             .collect()
     }
 
-    /// The TCP segments with data that the first node has sent on its open client connections.
+    /// The number of TCP data segments that the first node has sent on its open client connections.
     fn segments_to_clients(&self) -> f64 {
         let [resp, http] = [self.nodes[0].resp, self.nodes[0].http];
         let filter = format!("src {resp} or src {http}");

@@ -42,7 +42,7 @@ pub struct Bench {
     /// A second build to compare with; each benchmark row alternates between the two builds
     #[arg(long, value_name = "BINARY", value_parser = file)]
     against: Option<PathBuf>,
-    /// Run only the rows whose names contain all these words, such as "three SET"; repeatable
+    /// Run only the benchmarks whose names contain all these words, such as "three SET"; repeatable
     #[arg(long, value_name = "WORDS")]
     rows: Vec<String>,
     /// How many times to measure each row of the results table
@@ -89,7 +89,7 @@ impl Bench {
             eprintln!("error: {}", panic.payload_as_str().unwrap_or("unknown"));
         }));
         self.configure_harness();
-        // workerd keeps three files open for each object.
+        // Raise the open-file limit, because workerd keeps three files open for each object.
         rlimit::increase_nofile_limit(u64::MAX).expect("raise the open-file limit");
         println!("{}", system::machine());
         for build in self.builds() {
@@ -122,7 +122,7 @@ impl Bench {
             .map(|(index, program)| Build::new(self, index, program))
     }
 
-    /// The build that `--host` names.
+    /// The build of the host binary given with `--host`.
     fn build(&self) -> Build<'_> {
         Build::new(self, 0, &self.host)
     }

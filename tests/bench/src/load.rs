@@ -46,7 +46,8 @@ impl Target {
         }
     }
 
-    /// Spreads the connections over these servers, each of which gets only its own keys.
+    /// Spreads the connections over these servers. Each server is sent only the keys that are
+    /// listed with it.
     pub(crate) fn routed(self, servers: Vec<(SocketAddr, Vec<u64>)>) -> Target {
         Target { servers, ..self }
     }

@@ -89,8 +89,8 @@ impl<'a> Hosts<'a> {
     }
 }
 
-/// A cluster. Unlike [`tests::Cluster`], it has the product's default guests and time limits.
-/// Clients and operators talk to its first node.
+/// A benchmark cluster. Unlike [`tests::Cluster`], it has the product's default guests and time
+/// limits. Client and operator requests go to its first node.
 pub(crate) struct Nodes {
     nodes: Vec<Node>,
     program: PathBuf,

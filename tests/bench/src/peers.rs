@@ -12,7 +12,7 @@ use crate::load::Target;
 use crate::system::{Process, output, program};
 use crate::wire::Protocol;
 
-/// A running system. Its first process serves the clients.
+/// A running system that the host is benchmarked against. Its first process serves the clients.
 pub(crate) struct Peer {
     protocol: Protocol,
     address: SocketAddr,
@@ -35,7 +35,7 @@ fn start(command: &mut Command, ready: &str) -> Process {
     process
 }
 
-/// The reply to a POST, if it succeeds.
+/// Sends a POST request, and returns its JSON response if it succeeds.
 fn post(address: SocketAddr, path: &str, body: &str) -> Option<Value> {
     let config = ureq::Agent::config_builder()
         .proxy(None)
@@ -169,7 +169,7 @@ impl Peer {
         }
     }
 
-    /// workerd, installed in `packages`.
+    /// Starts workerd, which is installed in `packages`.
     pub(crate) fn workerd(packages: &Path) -> Peer {
         let (address, mut command) = (address(), npm_binary(packages, "workerd"));
         command.arg("serve").arg(source("workerd.capnp"));

@@ -126,7 +126,8 @@ impl<'a> Row<'a> {
             .collect()
     }
 
-    /// Prints one line for each figure. `results` is indexed by side and then by round.
+    /// Prints one line for each metric. `results` is indexed first by the system or configuration
+    /// under comparison, then by round.
     fn print(&self, results: &[Vec<Figures>]) {
         let mut header = format!("{:64}{:>10}", "", self.sides[0].0);
         for (name, _) in &self.sides[1..] {

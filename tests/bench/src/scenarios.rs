@@ -33,25 +33,25 @@ pub(crate) enum Scenario {
     Defaults,
     /// Deposits compared with workerd, Restate, Valkey and etcd
     Platforms,
-    /// Writes of the redis guest compared with Valkey, and large collections
+    /// Two benchmarks of the redis guest: writes compared with Valkey, and large collections
     Redis,
-    /// The same counter guest in Rust, Python and TypeScript
+    /// Performance of the same counter guest in Rust, Python and TypeScript
     Languages,
     /// Startup time, memory use and the KEYS command
     Start,
     /// A data set larger than the cache
     Large,
-    /// Range reads in a large tag, and the handoff and repair of that tag
+    /// Range reads over many rows with one tag, and the handoff and repair of those rows
     Ranges,
-    /// Pending timers, their lateness, and the rate of messages
+    /// Pending timers, how late they fire, and message throughput
     Timers,
-    /// Joins with and without data
+    /// Joins of a new node to a cluster, with and without data
     Joins,
     /// Pauses and failed commands when a node fails
     Failover,
-    /// Deploys, guards and repeated rollouts
+    /// Deploys, guarded rollouts and repeated rollouts
     Rollouts,
-    /// The overhead of access control and of a backup for clients
+    /// How much access control and a running backup slow clients down
     Production,
     /// Instructions, allocations, system calls and peer messages per command
     Costs,

@@ -46,7 +46,8 @@ pub(crate) fn stat(folder: &Path) -> Vec<String> {
     fields.split_whitespace().map(str::to_owned).collect()
 }
 
-/// A command for a program on the `PATH`. If it is missing, the run fails and names `package`.
+/// Builds a command for a program on the `PATH`. If the program is missing, panics with a message
+/// that names `package`.
 pub(crate) fn program(name: &str, package: &str) -> Command {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path).any(|folder| folder.join(name).is_file());

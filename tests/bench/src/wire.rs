@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use ::tests::resp;
 
-/// The width of `{key}` and `{any}`.
+/// The number of digits that replace the `{key}` and `{any}` placeholders.
 const DIGITS: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,7 +28,7 @@ pub(crate) enum Slot {
 }
 
 impl Protocol {
-    /// The length of what the server sends before any request.
+    /// The size in bytes of the greeting that the server sends before any request.
     pub(crate) fn greeting_bytes(self) -> usize {
         if self == Protocol::Iproto { 128 } else { 0 }
     }

@@ -1,4 +1,4 @@
-//! Logins, failed logins and revocation.
+//! Tests logins, failed logins and the revocation of credentials.
 
 use tests::resp::Reply;
 use tests::{Node, Starter, arg, eventually, guest};

@@ -1,5 +1,5 @@
-//! A restore or import deletes nothing until the replacement data is complete. While it runs, other
-//! operations on the affected services are refused.
+//! Tests that a restore or import deletes nothing until the replacement data is complete, and that
+//! other operations on the affected services are refused meanwhile.
 
 use tests::resp::Reply;
 use tests::{Cluster, Node, Starter, eventually};
@@ -73,7 +73,8 @@ fn a_crash_keeps_the_old_rows_during_a_restore_and_the_restored_rows_after_it() 
     retry(cluster.node(1), "KV.SET k backed-up");
     fill(cluster.node(1), "kv", ("more", 300, 1_000));
     cluster.node(1).must(&["backup", "create", at]);
-    // A write to a causal service survives a crash only after it has been synced to disk.
+    // Use `DW 1`, because a write to a causal service survives a crash only after it has been
+    // synced to disk.
     let synced = retry(cluster.node(1), "VNODE.WITH DW 1 -- KV.SET k later");
     assert_eq!(synced, Reply::ok());
 

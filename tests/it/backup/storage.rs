@@ -1,4 +1,4 @@
-//! Backup files: incremental backups, corruption and interrupted commands.
+//! Tests of backup storage: incremental backups, corrupted files and interrupted commands.
 
 use std::path::Path;
 

@@ -75,7 +75,8 @@ fn location(node: &Node, of: &str) -> Value {
     found.expect("the node is a member")["location"].clone()
 }
 
-/// The claimant is in the minority, so the majority must elect a new one.
+/// The claimant is on the minority side of the network split, so the majority must elect a new
+/// claimant.
 #[test]
 fn a_partitioned_minority_serves_clients_but_cannot_commit_and_catches_up_once_healed() {
     let Some(cluster) = settled(5) else { return };

@@ -122,7 +122,7 @@ fn a_dns_seed_expands_to_all_its_addresses_and_is_resolved_again() {
     let hosts = tempfile::NamedTempFile::new().expect("a temporary file can be created");
     let resolve_to = |numbers: &[u8]| {
         let lines = numbers.iter().map(|n| format!("127.0.0.{n} nodes.test\n"));
-        // Overwrite the file in place, so that the name always resolves.
+        // Overwrite the hosts file in place, so that `nodes.test` resolves at all times.
         let text: String = lines.collect();
         hosts
             .as_file()

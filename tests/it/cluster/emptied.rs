@@ -54,7 +54,8 @@ fn a_wiped_first_node_waits_for_a_majority_instead_of_creating_a_new_cluster() {
     cluster.kill(3);
     cluster.spawn(1, port, &["--join", &seeds]);
     assert_loading(cluster.node(1), "joining", "does not accept connections");
-    // If the emptied node reused its old Raft id, it would form a majority with node 2.
+    // The wiped node must not form a majority with node 2, as it would if it reused its old Raft
+    // id.
     cluster.restart(2);
     assert_loading(cluster.node(1), "joining", "a majority of the voters");
     cluster.restart(3);

@@ -11,8 +11,8 @@ use tests::{Cluster, Node, eventually};
 use super::retry_until_ok;
 
 const KEYS: usize = 600;
-/// The size of each value in bytes. It is chosen so that transferring one of the eight partitions
-/// takes two pages.
+/// The size of each value in bytes. At this size, each of the eight partitions is transferred in
+/// two pages.
 const VALUE: usize = 6 * 1024;
 const FLAGS: &[&str] = &[
     "--sync",
@@ -33,7 +33,7 @@ enum Role {
     Sender,
     /// The joining node.
     Receiver,
-    /// The claimant, which also hands off partitions.
+    /// The claimant, which in these tests is also one of the nodes that hand off partitions.
     Claimant,
 }
 

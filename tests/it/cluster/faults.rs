@@ -145,7 +145,7 @@ fn the_transfer_list_names_nodes_that_did_not_answer() {
 }
 
 #[test]
-fn a_minority_serves_clients_but_refuses_membership_changes_and_converges_later() {
+fn a_minority_of_nodes_serves_clients_refuses_membership_changes_and_later_converges() {
     let mut cluster = Cluster::of(3, DISK);
     set_and_get_everywhere(&cluster, "k", 30);
     cluster.kill(1);
@@ -173,8 +173,8 @@ fn a_minority_serves_clients_but_refuses_membership_changes_and_converges_later(
     );
 }
 
-/// The peers know only the restarted node's old address. Their messages do not reach it, so they
-/// cannot inform it of the new Raft leader.
+/// The peers know only the restarted node's old address, so they cannot inform that node of the new
+/// Raft leader.
 #[test]
 fn a_node_rejoins_at_a_new_address_after_the_claimant_restarted() {
     let mut cluster = Cluster::of(3, DISK);

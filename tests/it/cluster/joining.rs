@@ -109,7 +109,7 @@ fn foreign_server(answer: &'static [u8], connections: usize) -> (SocketAddr, Joi
 }
 
 #[test]
-fn joining_the_port_of_an_unrelated_program_reports_that_programs_response() {
+fn joining_an_address_that_is_not_a_node_gives_an_error_that_describes_the_response() {
     let cluster = Cluster::apart(1, MEMORY);
     let page: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello";
     // The node probes each address with HTTP, then with the peer protocol, and finally with RESP if

@@ -181,7 +181,7 @@ impl Scenario {
         self.assert_all_keys_served();
     }
 
-    /// Kills the victim during a plan request, which must not change the cluster.
+    /// Kills the victim node during a plan request, and checks that the cluster is unchanged.
     fn plan(&mut self) {
         let victim = self.victim();
         let before = self.observer(victim).json("/v1/cluster");

@@ -1,4 +1,4 @@
-//! Partitions with data move to other nodes while clients write to them.
+//! Tests moving partitions with data to other nodes while clients write to them.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

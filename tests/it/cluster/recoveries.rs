@@ -41,7 +41,8 @@ fn host_recover_lets_one_node_continue_after_the_others_are_permanently_lost() {
     cluster.commit_on(1);
     let view = first.json("/v1/cluster");
     assert_eq!(shares(&view), [("node1@test".to_owned(), 64)]);
-    // The surviving node owned 22 of the 64 partitions, enough to have a replica of every key.
+    // All keys are still readable, because the surviving node's 22 of the 64 partitions included a
+    // replica of every key.
     get_everywhere(&cluster, "k", 60);
 }
 

@@ -59,8 +59,8 @@ impl Registers {
         (acked..=tried).contains(&held)
     }
 
-    /// Starts a thread that writes the first `count` keys in a loop until it is stopped. It starts
-    /// at the first key without a value.
+    /// Starts a thread that writes the first `count` keys in a loop until it is stopped. The loop
+    /// begins at the first key that has no acknowledged write.
     pub(super) fn write_through(&self, at: SocketAddr, count: usize) -> Writer {
         let stop = Arc::new(AtomicBool::new(false));
         let stop_requested = Arc::clone(&stop);

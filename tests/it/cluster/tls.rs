@@ -254,7 +254,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, recorded: &Mutex<Vec<u8>>) {
             break;
         }
     }
-    // The other side may already have closed the connection.
+    // Ignore the error, because the peer may already have closed the connection.
     drop(to.shutdown(Shutdown::Both));
 }
 

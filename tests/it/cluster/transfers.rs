@@ -1,4 +1,4 @@
-//! How operators monitor and control transfers.
+//! Tests of how operators monitor and control transfers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -210,7 +210,7 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
     };
     let full = || owned(cluster.node(3), least);
     let (partition, objects) = eventually("a vnode to have the rows", full);
-    // With memory storage, a restart loses the node's rows without its peers knowing.
+    // Restart node 3. With memory storage it loses its rows, and its peers do not notice.
     cluster.kill(3);
     cluster.restart(3);
     cluster.agree();
@@ -224,7 +224,8 @@ fn lose_and_repair(cluster: &mut Cluster, rows: usize, least: u64) -> (Value, Va
 }
 
 fn see_repaired(cluster: &Cluster, (partition, objects): (Value, Value)) {
-    // The node restarted empty, so it refills its other partitions too.
+    // Wait for all repairs, because a node that restarted without data also refills its other
+    // partitions.
     eventually("the repairs to finish", || {
         let mut all = transfers(cluster.node(3)).into_iter();
         let ended = r#"vnode_transfers_finished_total{kind="repair"}"#;
@@ -284,7 +285,7 @@ fn guests_are_notified_of_a_handoff_and_can_postpone_it() {
     ] {
         assert!(ended.printed.contains(line), "{line}: {}", ended.printed);
     }
-    // Empty partitions get the same hook calls as the others.
+    // The guest's handoff hooks are called for empty partitions too.
     let times = |line: &str| ended.printed.matches(line).count();
     assert_eq!(times("starting handoff"), 32, "{}", ended.printed);
     assert_eq!(times("handoff finished"), 32, "{}", ended.printed);

@@ -108,7 +108,7 @@ fn a_dead_letter_is_not_sent_to_an_endpoint_that_was_removed() {
     node.must(&retry);
     assert_eq!(
         await_dead_letters(node, 1)[0]["error"],
-        "the endpoint is no longer allowed"
+        "the URL is no longer on the service's HTTP allowlist"
     );
 
     node.must(&["service", "set", "courier", "--allow-http", &url]);
@@ -237,7 +237,8 @@ fn pending_timers_messages_and_requests_survive_a_ring_resize() {
         for n in 0..TAGS {
             for (tag, note) in [("t", "timer"), ("m", "message"), ("h", "200 pong")] {
                 let notes = await_note(node, &format!("{tag}{n}"), note);
-                // A causal service may run a task more than once.
+                // Check for exactly one run only in strong mode, because a causal service may run a
+                // task more than once.
                 assert!(mode == "causal" || notes == format!("{note};"), "{notes}");
             }
         }

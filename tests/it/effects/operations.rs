@@ -1,4 +1,5 @@
-//! Operations on a service either keep its pending effects or report what happens to them.
+//! Tests that operations on a service either keep its pending effects or report what happens to
+//! those effects.
 
 use serde_json::Value;
 use tests::resp::Reply;

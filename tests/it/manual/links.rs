@@ -49,7 +49,7 @@ fn relative_links(markdown: &str) -> Vec<&str> {
         .collect()
 }
 
-/// The anchors that GitHub gives the headings.
+/// Returns the link anchors that GitHub generates for the headings in `markdown`.
 fn anchors(markdown: &str) -> Vec<String> {
     let anchor = |heading: &str| {
         let title = heading.trim_start_matches('#').trim().to_lowercase();

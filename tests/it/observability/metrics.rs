@@ -1,4 +1,4 @@
-//! Metrics reflect the state of a node and its cluster.
+//! Tests that metrics reflect the state of a node and its cluster.
 
 use tests::{Cluster, Node, Starter, eventually, text};
 

@@ -113,7 +113,8 @@ impl PausedImport {
         gate.allow(1);
         let url = format!("redis://{}", gate.address);
         let import = start(node, &url, &["--timeout", "180s"]);
-        // The import requests a page only after it has written the previous one.
+        // Wait for the request for the second page, which the import sends only after it has
+        // written the first.
         gate.await_held();
         assert_eq!(retry(node, "LLEN long"), Reply::Int(PAGE));
         Some(PausedImport {

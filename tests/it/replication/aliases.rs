@@ -65,8 +65,9 @@ fn in_a_two_node_cluster_each_node_stores_every_row_once_and_can_serve_alone() {
     let mut cluster = filled(2, ALWAYS, "v");
     cluster.join(2);
     cluster.commit();
-    // A node's extra replicas of a range are aliases, which store no rows of their own. Strict
-    // quorums must be met both while the join converts replicas to or from aliases, and afterwards.
+    // A node's extra replicas of a range are aliases, which store no rows of their own. The join
+    // converts some replicas to or from aliases. Strict quorums must be met both during and after
+    // that conversion.
     for round in 1..=3 {
         expect(cluster.node(1), "VNODE.WITH PR 2 -- GET k#", 0..KEYS, "v");
         expect(cluster.node(2), "INCR c#", 0..KEYS, round);

@@ -1,4 +1,4 @@
-//! Concurrent writes, and deletes that an owner missed.
+//! Tests of concurrent writes, and of deletes that a partition's owner missed.
 
 use std::collections::BTreeSet;
 

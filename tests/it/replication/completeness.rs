@@ -167,7 +167,7 @@ fn a_node_that_kept_its_disk_is_ready_once_it_has_the_writes_that_it_missed() {
 }
 
 #[test]
-fn a_node_reports_incomplete_replicas_when_peers_holding_its_hints_start_after_it() {
+fn node_reports_incomplete_replicas_if_it_starts_before_the_peers_that_hold_its_hints() {
     let mut cluster = Cluster::of(3, &[]);
     pause_transfers(&cluster);
     stop(&mut cluster, 3);

@@ -45,8 +45,8 @@ fn a_resumed_node_does_not_run_commands_that_timed_out() {
     let soon = ["--request-timeout", "1s", "--command-budget", "1s"];
     let cluster = Cluster::of(3, &[MEMORY, &soon].concat());
     let mut client = cluster.node(1).client();
-    // Retry even these first writes, because a busy machine can exceed the short timeout without
-    // any injected fault.
+    // Retry the initial writes too, although no fault is injected yet: a busy machine can exceed
+    // the short timeout.
     for n in 0..100 {
         set_despite_fault(&mut client, &format!("k{n}"), "old");
     }
@@ -62,10 +62,10 @@ fn a_resumed_node_does_not_run_commands_that_timed_out() {
     through_all_hold(&cluster, "new");
 }
 
-/// Data sent to a node during a partition stays in the sender's kernel, which would deliver it once
-/// the partition heals.
+/// During a network partition, data sent to a node stays in the sender's kernel buffer. The kernel
+/// must not deliver timed-out commands from that buffer once the partition heals.
 #[test]
-fn commands_that_timed_out_in_a_partition_do_not_run_after_it_heals() {
+fn commands_that_timed_out_in_a_network_partition_do_not_run_after_it_heals() {
     let soon = ["--request-timeout", "1s", "--command-budget", "1s"];
     let Some(cluster) = Cluster::in_network(3, &[MEMORY, &soon].concat()) else {
         return;
@@ -102,8 +102,8 @@ fn commands_that_timed_out_in_a_partition_do_not_run_after_it_heals() {
     through_all_hold(&cluster, "new");
 }
 
-/// Sends deletes for the hundred keys while node 3 is unresponsive, so that some of them fail.
-/// Returns once node 3 is seen as down.
+/// Sends deletes for keys `k0` to `k99` while node 3 is unresponsive, so that some of the deletes
+/// fail. Returns once node 3 is seen as down.
 fn send_failing_deletes(cluster: &Cluster, client: &mut Client) {
     let deletes: String = (0..100).map(|n| format!("DEL k{n}\r\n")).collect();
     client.send(deletes.as_bytes());
@@ -143,7 +143,7 @@ fn through_all_hold(cluster: &Cluster, value: &str) {
 }
 
 #[test]
-fn keys_stay_available_while_an_owner_is_down_and_hints_return_to_it() {
+fn keys_stay_available_while_an_owner_is_down_and_hints_are_handed_off_when_it_returns() {
     let mut cluster = without_the_third();
     for number in [1, 2] {
         let mut client = cluster.node(number).client();
@@ -423,8 +423,8 @@ fn a_node_that_lost_unsynced_writes_does_not_overwrite_them_on_other_replicas() 
     let mut client = cluster.node(1).client();
     let key = first_of(&mut client, "kv", "node3@test");
     let counted = first_of(&mut client, "counter", "node3@test");
-    // Make one row durable. A node that restarts empty is refilled at once, and could regain the
-    // lost writes before the test checks.
+    // Make one row durable, so that the node does not restart empty. An empty node is refilled at
+    // once, and could regain the lost writes before the test checks for them.
     let durable = ["VNODE.WITH", "W", "3", "DW", "3", "--"];
     call(&mut client, &durable, &["SET", &format!("{{{key}}}"), "v"]);
     call(&mut client, ALL, &["VPUT", &key, "one", ""]);

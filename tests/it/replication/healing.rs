@@ -38,8 +38,8 @@ pub(super) fn check_history(cluster: &Cluster, history: &History) {
     ];
     println!("{}", outcomes(history));
     println!("healed in {took:?}");
-    // Informational only: these clients use both sides of a partition, so session guarantees need
-    // not hold.
+    // Print the session check without enforcing it. These clients use both sides of a network
+    // partition, so session guarantees need not hold.
     println!("{}", Sessions::check(history));
     for verdict in verdicts {
         println!("{verdict}");

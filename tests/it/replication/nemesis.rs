@@ -195,8 +195,8 @@ fn strict_quorums_give_read_your_writes_and_monotonic_reads_under_faults() {
     require(&history, &[&sessions]);
 }
 
-/// Validates the fault injection and the checkers: they must detect the violations of a weaker
-/// mode.
+/// Validates the fault injection and the checkers: they must find violations in a mode that does
+/// not promise linearizability.
 #[test]
 fn checker_detects_that_last_write_wins_is_not_linearizable_in_a_partition() {
     let (_folder, config) = settings("[service.kv]\nlast_write_wins = true\n");
@@ -215,7 +215,7 @@ fn checker_detects_that_last_write_wins_is_not_linearizable_in_a_partition() {
                 (seen(1) == 1 && seen(2) == 2).then_some(())
             },
         );
-        // Both sides keep serving, and neither sees the other's writes.
+        // Both sides of the network partition keep serving, and neither sees the other's writes.
         run.await_operations(500);
         cluster.network().heal();
         run.await_operations(200);

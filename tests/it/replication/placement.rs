@@ -17,7 +17,7 @@ fn restart_all(cluster: &mut Cluster, flags: &[&str]) {
 }
 
 #[test]
-fn replicas_are_added_or_removed_before_the_cluster_settles_after_a_change_of_n() {
+fn after_a_change_of_n_the_cluster_settles_only_once_replicas_are_added_or_removed() {
     for nodes in [1, 3] {
         let mut cluster = Cluster::apart(0, &[]);
         cluster.add(ONE_COPY);

@@ -301,7 +301,7 @@ fn a_quorum_that_needs_a_dead_owner_fails_at_once_and_writes_nothing() {
             let written = command.contains("SET");
             assert_eq!(text.ends_with("; nothing was written"), written, "{text}");
         }
-        // Unless `PW` excludes it, the fallback counts towards the quorum.
+        // The fallback counts towards the quorum, unless the `PW` option excludes it.
         for command in [
             "VNODE.WITH W 3 -- SET",
             "VNODE.WITH PW 2 W 3 -- SET",

@@ -38,7 +38,7 @@ fn read_repair_refills_a_replica_that_restarted_empty() {
         .collect();
     assert!(lacking.len() > 90, "{lacking:?}");
     assert_eq!(healed_by_all(&cluster, "read"), 0);
-    // Read repair also works for reads through the empty node.
+    // Send the reads to the empty node. They must trigger read repair too.
     let mut third = cluster.node(3).client();
     for n in 0..100 {
         assert_eq!(
@@ -89,8 +89,8 @@ fn no_key_is_lost_when_nodes_are_force_replaced_in_turn() {
     assert_values_everywhere(&cluster, "k", 300);
 }
 
-/// The bug of riak_kv issue 679: a node that lost its data must not reuse its write sequence
-/// numbers.
+/// Regression test for riak_kv issue 679: a node that lost its data must not reuse its write
+/// sequence numbers.
 #[test]
 fn a_wiped_node_does_not_overwrite_values_that_only_other_replicas_hold() {
     let mut cluster = filled(ALWAYS, 60);
@@ -100,7 +100,7 @@ fn a_wiped_node_does_not_overwrite_values_that_only_other_replicas_hold() {
     std::fs::remove_dir_all(store).expect("the store directory exists");
     cluster.restart(3);
     cluster.agree();
-    // On the keys that node 3 coordinates, write without a context and without reading other
+    // Write the keys that node 3 coordinates, without a causal context and without reading other
     // replicas.
     let mut third = cluster.node(3).client();
     let mut owned = Vec::new();

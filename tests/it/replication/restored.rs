@@ -36,7 +36,7 @@ fn start_the_others(cluster: &mut Cluster) {
     await_settled(cluster);
 }
 
-/// Writes the value `old` under the keys `gone#` and `kept#`.
+/// Writes the value `old` to `KEYS` numbered keys for each of the prefixes `gone` and `kept`.
 fn fill(node: &Node) {
     for prefix in ["gone", "kept"] {
         let set = format!("VNODE.WITH W 3 -- SET {prefix}# old");

@@ -134,7 +134,7 @@ fn a_restarted_node_is_ready_once_it_has_probed_its_peers() {
 }
 
 /// The store only estimates disk usage, and the estimate may stay above zero after rows are
-/// removed. A completed hinted handoff must leave the transfer list regardless.
+/// removed. A completed hinted handoff must still be removed from the transfer list.
 #[test]
 fn a_finished_hinted_handoff_is_no_longer_listed_even_if_its_hints_were_on_disk() {
     let mut cluster = Cluster::of(3, &[]);

@@ -1,4 +1,4 @@
-//! Reads through a node that has stalled and missed writes.
+//! Tests of reads sent to a node that has stalled and missed writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

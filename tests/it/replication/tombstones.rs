@@ -138,7 +138,8 @@ fn restarting_a_node_that_was_removed_while_down_resurrects_no_deleted_key() {
         let reaped: f64 = cluster.alive().map(of).sum();
         (reaped >= KEYS as f64).then_some(())
     });
-    // The removed node considers itself a member until it contacts its peers.
+    // Restart the removed node. It considers itself a member until it contacts its peers, and then
+    // exits.
     cluster.restart(4);
     eventually("the removed node to exit", || {
         cluster.node_mut(4).has_ended().then_some(())
@@ -158,7 +159,7 @@ fn a_node_that_loses_unsynced_writes_resurrects_no_key() {
     for n in 0..KEYS {
         set_on_all_replicas(&mut client, &format!("k{n}"), "old");
     }
-    // A clean shutdown syncs the old values to disk.
+    // Shut the node down cleanly, so that the old values are synced to disk.
     cluster.node(3).ask_to_end();
     eventually("the node to exit", || {
         cluster.node_mut(3).has_ended().then_some(())

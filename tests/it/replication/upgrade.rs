@@ -164,7 +164,7 @@ fn three_nodes_of_the_first_release_are_upgraded_under_load() {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn three_nodes_of_the_second_release_are_upgraded_under_load() {
+fn three_nodes_running_the_second_host_release_are_upgraded_under_load() {
     upgrade_one_by_one(&Release::second());
 }
 

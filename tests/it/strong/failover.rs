@@ -110,7 +110,7 @@ fn a_strong_service_stays_linearizable_when_a_node_is_restored_from_an_old_copy(
 }
 
 #[test]
-fn a_restored_voter_and_a_lagging_voter_do_not_serve_until_the_up_to_date_one_returns() {
+fn restored_and_lagging_voters_do_not_serve_until_the_up_to_date_voter_restarts() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (

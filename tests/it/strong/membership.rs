@@ -1,4 +1,4 @@
-//! A strong service keeps serving while its cluster changes.
+//! Tests that a strong service keeps serving while the cluster's membership changes.
 
 use tests::checkers::Verdict;
 use tests::resp::Reply;

@@ -47,7 +47,7 @@ fn serves_as_before(cluster: &Cluster) {
 }
 
 #[test]
-fn a_version_that_always_traps_is_stopped_at_the_canaries() {
+fn a_guest_version_that_always_traps_is_rolled_back_at_the_canary_stage() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-trap-all");
     let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));
@@ -175,7 +175,7 @@ fn a_version_with_a_higher_p99_latency_is_rolled_back() {
 }
 
 #[test]
-fn a_version_that_uses_more_guest_time_is_stopped_at_the_canaries() {
+fn a_slower_guest_version_is_rolled_back_at_the_canary_stage() {
     let flags = "--storage memory --rollout-commands-min 20 --rollout-p99-percent 1000000";
     let flags: Vec<&str> = flags.split(' ').collect();
     let cluster = cluster(3, &flags);

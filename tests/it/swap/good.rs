@@ -82,7 +82,7 @@ fn no_command_fails_during_repeated_upgrades_and_a_rollback_on_three_nodes() {
 }
 
 #[test]
-fn a_new_command_is_refused_until_all_replicas_run_the_new_version() {
+fn command_added_by_a_new_version_is_refused_until_all_replicas_run_that_version() {
     let cluster = cluster(3, MEMORY);
     let node = cluster.node(1);
     let mut client = node.client();

@@ -180,7 +180,8 @@ fn a_rollback_does_not_wait_for_the_trial_migration_to_finish() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     fill(node, "k");
-    // This variant needs minutes for the trial migration of all rows.
+    // This guest variant migrates so slowly that the trial migration of all rows would take
+    // minutes.
     let variant = guest("clerk-migrates-slow");
     node.must(&["guest", "upgrade", &variant, "--all-at-once"]);
     eventually("the trial migration to start", || {

@@ -39,7 +39,7 @@ pub struct AckedSet {
 pub struct Element {
     /// The set's key.
     pub key: String,
-    /// The element.
+    /// The element of the set.
     pub element: u64,
     /// The operation that added the element, if any. An acknowledged attempt is preferred.
     pub added: Option<Operation>,

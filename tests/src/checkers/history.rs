@@ -54,7 +54,7 @@ pub enum Action {
     },
     /// Writes a register.
     Write {
-        /// The value.
+        /// The value to write.
         value: u64,
     },
 }

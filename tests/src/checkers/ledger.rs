@@ -48,7 +48,7 @@ pub struct Twice {
     pub vnode: String,
     /// The request id.
     pub command: u128,
-    /// How often each guest generation ran the command.
+    /// The number of times that each guest generation ran the command.
     pub runs: BTreeMap<u64, u64>,
 }
 

@@ -34,9 +34,9 @@ pub struct Linearizable {
     pub failed: usize,
     /// The total number of search steps, over all keys.
     pub steps: usize,
-    /// The first violation on each key that has one.
+    /// The first violation found for each non-linearizable key.
     pub violations: Vec<Violation>,
-    /// Keys whose search hit a limit.
+    /// The keys for which the linearizability search hit a limit before reaching a result.
     pub undecided: Vec<String>,
 }
 

@@ -66,7 +66,7 @@ pub struct VaultCall {
     pub command: VaultCommand,
     /// A logical time before the command was sent.
     pub invoked: u64,
-    /// A logical time after the outcome was known.
+    /// A logical timestamp taken after the command's outcome was known.
     pub completed: u64,
     /// How the command ended.
     pub outcome: VaultOutcome,

@@ -39,7 +39,7 @@ pub struct Sessions {
 /// A read that violates a session guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Regression {
-    /// The read.
+    /// The read that missed a value.
     pub read: Operation,
     /// The same client's earlier operation, whose value the read missed.
     pub after: Operation,

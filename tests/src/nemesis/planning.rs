@@ -39,8 +39,8 @@ struct Planning<'a> {
     steps: Vec<Step>,
     /// The time at which each killed or paused node is restarted or resumed.
     down: BTreeMap<u32, u64>,
-    /// The time at which each node's clock skew ends. Likewise, `links` has the time at which each
-    /// cut link heals, and `cuts` the time at which each network fault ends.
+    /// The time at which each node's clock skew ends. The next two fields also hold end times:
+    /// `links` for each cut link, and `cuts` for each network fault.
     clocks: BTreeMap<u32, u64>,
     links: BTreeMap<(u32, u32), u64>,
     cuts: Vec<u64>,

@@ -19,7 +19,7 @@ struct Store {
 impl Store {
     fn ask(&mut self, request: &Request) -> Outcome {
         self.asked += 1;
-        // Every 13th reply is lost, and half of those requests are not applied either.
+        // Every 13th request gets no reply, and every second one of those is also not applied.
         let silent = self.asked.is_multiple_of(13);
         let forgets = self
             .loses

@@ -108,7 +108,7 @@ impl<'a> Collection<'a> {
         Ok(self.elements().page_bytes()? + self.ranking().page_bytes()?)
     }
 
-    /// Makes [`save`](Self::save) write the head even if nothing has changed.
+    /// Makes [`save`](Self::save) write the collection's head row even if nothing has changed.
     pub(crate) fn touch(&mut self) {
         self.roots[0].is_dirty = true;
     }

@@ -46,7 +46,7 @@ impl<'a> Dict<'a> {
         self.0.at(rank).map(unhashed)
     }
 
-    /// Returns whether the member is new.
+    /// Inserts or updates a member. Returns whether the member is new.
     pub(crate) fn put(mut self, member: &[u8], value: &[u8]) -> Result<bool> {
         let key = &hashed(member);
         self.0.put(self.target(key), Entry { key, value })

@@ -66,7 +66,7 @@ pub(super) struct Node {
     pub(super) height: u8,
     /// The number of entries in all leaves at or below this node.
     pub(super) count: usize,
-    /// Whether the node differs from its stored form.
+    /// Whether this tree node differs from its stored form.
     pub(super) is_dirty: bool,
     bytes: Vec<u8>,
 }

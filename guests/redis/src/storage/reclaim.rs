@@ -19,7 +19,7 @@ const PAGES_PER_STEP: u32 = 256;
 /// it sorts just before them.
 struct Owner {
     created_ms: u64,
-    /// The key that the prefix was derived from.
+    /// The key from which the pages' key prefix was derived.
     origin: Vec<u8>,
     /// The collection's current key.
     key: Vec<u8>,
@@ -79,13 +79,13 @@ pub(super) fn register(command: &Command, key: &[u8]) -> Result<Vec<u8>> {
     Ok(prefix)
 }
 
-/// Deletes the owner row and timer of a prefix that has no pages left.
+/// Deletes the owner row and the timer of a key prefix whose pages have all been deleted.
 pub(super) fn unregister(prefix: &[u8]) -> Result<()> {
     store::delete(prefix)?;
     effects::cancel_timer(prefix)
 }
 
-/// Records that the collection is now stored under `key`.
+/// Records that the collection whose pages have this `prefix` is now stored under `key`.
 pub(super) fn transfer(prefix: &[u8], key: &[u8]) -> Result<()> {
     let owner = Owner::get(prefix)?.ok_or_else(corrupt)?;
     Owner {
@@ -115,7 +115,7 @@ pub(crate) fn run(command: &Command) -> Result<Reply> {
         _ => return Ok(Reply::int(0)),
     };
     if let Some(head) = Head::get(&owner.key)?.filter(|head| head.prefix() == Some(prefix)) {
-        // Old collections are less likely to be deleted, so they are checked less often.
+        // Check older collections less often, because they are less likely to be deleted.
         let age_ms = now_ms.saturating_sub(owner.created_ms);
         let due_ms = now_ms + (age_ms / 2).clamp(CHECK_AFTER_MS_MIN, CHECK_AFTER_MS_MAX);
         schedule(

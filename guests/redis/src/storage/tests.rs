@@ -85,8 +85,8 @@ impl Stored {
     }
 }
 
-/// Test bytes that are mostly short, but sometimes longer than a page. Long ones share their first
-/// 2000 bytes.
+/// Generates a test byte string. Most are short, but some are longer than a page. All long strings
+/// have the same first 2000 bytes.
 fn bytes(number: u32) -> Vec<u8> {
     let padding = if number.is_multiple_of(37) {
         2000

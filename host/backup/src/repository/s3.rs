@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn checksums_are_sent_unless_they_are_turned_off() {
+    fn s3_request_checksums_are_enabled_unless_turned_off() {
         let key = AmazonS3ConfigKey::Checksum;
         assert_eq!(configured(&[], key).unwrap(), "sha256");
         let off = [("AWS_REQUEST_CHECKSUM_CALCULATION", "WHEN_REQUIRED")];

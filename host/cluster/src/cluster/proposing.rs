@@ -186,7 +186,8 @@ impl Cluster {
             return Proposed::Done(outcome);
         }
         if consensus.has_lost_quorum() {
-            // A leader without a quorum cannot commit, so appending would only grow its log.
+            // Do not append the proposal: a leader without a quorum cannot commit it, so it would
+            // only grow the log.
             return Proposed::Elsewhere(None);
         }
         let led = consensus.leads();

@@ -137,8 +137,8 @@ impl Cluster {
         }
     }
 
-    /// Writes on the blocking pool: a slow disk must not stall the control runtime, which would
-    /// make the node seem dead.
+    /// Writes the record to disk on the blocking pool. A slow disk would otherwise stall the
+    /// control runtime, and make the node seem dead.
     #[allow(
         clippy::disallowed_methods,
         reason = "the blocking pool is not used in the simulator"
@@ -147,7 +147,9 @@ impl Cluster {
         let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
         let store = move || match file::write(&directory, &record) {
             Ok(()) => memory.lock().note_stored(&record),
-            Err(error) => tracing::debug!(%error, "cannot store the counter that detects restores"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot store the counter that is used to detect a restore from an older copy")
+            }
         };
         match simulation::is_active() {
             true => store(),

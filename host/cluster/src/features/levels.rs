@@ -102,8 +102,8 @@ mod tests {
                 let before = nodes[at];
                 let others = [reports[(at + 1) % 3], reports[(at + 2) % 3]];
                 match action {
-                    // A downgrade cannot go below the prepared level, because such a host would
-                    // refuse to start.
+                    // Upgrade or downgrade the node, but never below its prepared level: a host
+                    // that does not support that level refuses to start.
                     0 => nodes[at].supported = FeatureLevel(level).max(before.prepared),
                     1 => reports[at] = before,
                     2 => nodes[at] = before.adopt(&others[..1]),

@@ -69,8 +69,8 @@ pub struct Discovery {
 struct State {
     /// The addresses of nodes that have probed this one, and when they last did.
     callers: BTreeMap<String, Instant>,
-    /// When the current [`QUIET_PERIOD`] began. It is reset when a new node probes this one, or
-    /// when a round of probes does not allow creating a cluster.
+    /// When the current [`QUIET_PERIOD`] began. The period restarts when a new node probes this
+    /// node, or when a round of probes shows that this node may not create a cluster yet.
     quiet_since: Option<Instant>,
     decided: bool,
 }
@@ -203,7 +203,7 @@ impl Discovery {
         let is_relevant = match &caller.role {
             Role::Starting { .. } => true,
             // Record a member's probe only if the member is searching for a node with this node's
-            // name. Otherwise it is looking for another node that once used this address.
+            // name. Otherwise the probe is meant for another node that once had this address.
             Role::Member { missing, .. } => missing.contains(self.me.name()),
         };
         if is_relevant {

@@ -191,9 +191,9 @@ impl MemberFile {
                 .asked
                 .is_some_and(|asked| asked.cluster == content.cluster);
             let knows_members = match standing.cluster == content.cluster {
-                // The cluster id matches, but the node that created the cluster may have been
-                // restored from a copy made before the others joined. Compare epochs to detect
-                // that.
+                // A matching cluster id does not prove that the node knows the members: if it
+                // created the cluster, it may have been restored from a copy made before the others
+                // joined. Compare epochs to detect that case.
                 true => cluster.consensus().epoch() >= content.epoch,
                 false => has_left || standing.rows_from.contains(&content.cluster),
             };
@@ -242,8 +242,9 @@ impl MemberFile {
         is_gone
     }
 
-    /// Whether the membership recorded in the member file has ended. It has if the cluster no
-    /// longer lists this node, or if all other members respond and have left that cluster.
+    /// Whether the membership recorded in the member file has ended. That is the case if the
+    /// cluster no longer lists this node, or if all other members respond that they have left the
+    /// cluster.
     async fn is_obsolete(&self, lost: &Content) -> bool {
         let (name, tls) = (&self.cluster.name, self.cluster.me.tls());
         let (mut is_unlisted, mut all_left) = (false, !lost.others.is_empty());

@@ -21,8 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) enum Evidence {
     /// The member file names a cluster of which the data directory has no record.
     MemberFile,
-    /// A member of the cluster with this id has dialled the node. Deleting the member file does not
-    /// clear this evidence.
+    /// A member of the cluster with this id has connected to this node. Deleting the member file
+    /// does not clear this evidence.
     Call(ClusterId),
 }
 
@@ -49,7 +49,8 @@ impl OrphanState {
         });
     }
 
-    /// Records an unexpected call from cluster `caller`. Returns whether it is the first.
+    /// Records that a member of the foreign cluster `caller` has dialled this node. Returns whether
+    /// this is the first such connection.
     fn note_call(&self, caller: ClusterId) -> bool {
         self.update(|known| match known {
             Some(Evidence::Call(_)) => known,
@@ -62,7 +63,8 @@ impl OrphanState {
         self.update(|_| None);
     }
 
-    /// Replaces the evidence with the result of `next`, and returns whether it has changed.
+    /// Updates the evidence that this node is an orphan by applying `next` to it. Returns whether
+    /// the evidence changed.
     fn update(&self, next: impl FnOnce(Option<Evidence>) -> Option<Evidence>) -> bool {
         self.evidence.send_if_modified(|evidence| {
             let next = next(*evidence);
@@ -73,8 +75,8 @@ impl OrphanState {
 }
 
 impl Cluster {
-    /// Whether another cluster counts this node as a member and the node has no record of that. The
-    /// state lasts until the node joins a cluster or restarts.
+    /// Whether another cluster lists this node as a member, although the node has no record of that
+    /// membership. Stays true until the node joins a cluster or restarts.
     #[inline]
     pub fn is_orphaned(&self) -> bool {
         self.orphan.is_orphaned.load(Ordering::Relaxed)
@@ -100,8 +102,8 @@ impl Cluster {
         if self.is_standalone() && !was_removed && self.orphan.note_call(caller) {
             tracing::error!(
                 cluster = %caller,
-                "another cluster counts this node as a member, but its data directory has no record \
-                 of that; refusing commands, see `host status`"
+                "another cluster counts this node as a member, but the node's data directory has \
+                 no record of that membership; refusing commands, see `host status`"
             );
         }
     }

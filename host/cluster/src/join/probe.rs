@@ -18,7 +18,7 @@ use crate::rpc::{Answer, ControlRequest};
 pub(crate) struct Introduction {
     /// The node's advertised peer address.
     pub(super) address: String,
-    /// Further addresses that are worth probing.
+    /// Addresses of other nodes to probe.
     pub(super) referrals: Vec<String>,
     pub(super) role: Role,
 }
@@ -52,7 +52,7 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// The further addresses that the node suggests probing.
+    /// Additional addresses that the replying node suggests probing.
     pub fn referrals(&self) -> &[String] {
         self.introduction
             .as_ref()
@@ -63,7 +63,7 @@ impl Reply {
 /// The results of one round of probes. The prober's own addresses are left out.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// Results for the seeds, which are the `--join` addresses.
+    /// The probe results for the seeds, which are the `--join` addresses.
     pub seeds: Vec<Result<Reply, JoinError>>,
     /// Results for the addresses that other nodes supplied.
     pub referred: Vec<Result<Reply, JoinError>>,

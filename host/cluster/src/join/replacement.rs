@@ -133,7 +133,7 @@ fn holds_only_copy(owners: &[NodeName], node: &NodeName, n: u16) -> bool {
 }
 
 /// Whether `me` and `lost` are the only voters, and `lost` cannot have committed anything alone.
-/// There are two voter sets while a change of voters is in progress.
+/// `voter_sets` has two sets while a Raft membership change is in progress.
 fn is_only_survivor(voter_sets: &[BTreeSet<u64>], me: u64, lost: u64) -> bool {
     let voters: BTreeSet<u64> = voter_sets.iter().flatten().copied().collect();
     voters == BTreeSet::from([me, lost]) && voter_sets.last().is_some_and(|set| set.contains(&me))

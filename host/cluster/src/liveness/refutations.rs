@@ -14,8 +14,8 @@ use super::SUSPECT_FOR;
 /// The minimum interval between refutations.
 pub(super) const REFUTE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If this node is declared down again within this time after a refutation, it concludes that peers
-/// remember a higher incarnation. A new suspicion could not have timed out so soon.
+/// The time after a refutation within which a new suspicion cannot have timed out. If this node is
+/// declared down again within this time, its peers must remember a higher incarnation.
 const REMEMBERED_WITHIN: Duration = SUSPECT_FOR;
 
 /// The factor by which the incarnation increment grows with each consecutive refutation. A node
@@ -70,8 +70,8 @@ impl Refutations {
 mod tests {
     use super::*;
 
-    /// Returns the incarnation increments of `count` refutations. `after` is the time from each
-    /// refutation to the next down verdict.
+    /// Refutes `count` down verdicts, and returns how much each refutation raised the incarnation.
+    /// `after` is the time from each refutation to the next verdict.
     fn leaps(after: Duration, count: usize) -> Vec<u64> {
         let (mut refutations, mut now) = (Refutations::default(), Instant::now());
         let leaps = (0..count).map(|_| {

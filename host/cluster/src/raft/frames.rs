@@ -53,7 +53,7 @@ pub enum FrameError {
     /// An earlier write failed, so the file's contents are unknown.
     #[error("cannot write to {} after an earlier write failed; free space or replace the disk", path.display())]
     Broken {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
     },
     /// The data exceeds the size limit of a file or frame.
@@ -252,8 +252,8 @@ impl Scan {
 }
 
 fn scan(path: &Path, bytes: &[u8]) -> Result<Scan, FrameError> {
-    // The file was synced before it was renamed into place, so a crash cannot explain a bad header
-    // or first frame.
+    // The file was synced before it was renamed into place, so a bad header or first frame means
+    // corruption, not an interrupted write.
     if !bytes.starts_with(&FILE_HEADER) {
         return Err(damaged(path, 0, "the file header is invalid"));
     }

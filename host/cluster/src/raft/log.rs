@@ -34,7 +34,7 @@ pub enum LogError {
     /// The file could not be read or written, or is damaged.
     #[error(transparent)]
     Frames(#[from] FrameError),
-    /// A valid frame does not contain a log record.
+    /// A frame is intact, but its content cannot be decoded as a log record.
     #[error("the record at byte {offset} of {} is not readable", path.display())]
     Record {
         /// The log file.
@@ -55,7 +55,7 @@ pub enum LogError {
         path: PathBuf,
         /// The expected index.
         expected: u64,
-        /// The index that was found.
+        /// The log index that was found instead of the expected one.
         found: u64,
     },
 }
@@ -265,7 +265,8 @@ impl Content {
             return Ok(());
         };
         let indexes = entries.iter().map(|entry| entry.log_id.index);
-        // The first new entry may overwrite existing entries; `take` removes those.
+        // The first new entry may have the index of an existing entry. That is not a gap: `take`
+        // then truncates the log at that index.
         let first = indexes.clone().next().unwrap_or_default();
         let next = self.last().map_or(first, |id| id.index + 1);
         for (expected, found) in (first.min(next)..).zip(indexes) {
@@ -299,7 +300,8 @@ impl Content {
             Record::Vote(vote) => self.vote = Some(vote),
             Record::Committed(committed) => self.committed = committed,
             Record::Entries(entries) => {
-                // As in Raft, an entry replaces the one at its index and all later ones.
+                // As in Raft, an appended entry replaces the entry at its index and all later
+                // entries.
                 if let Some(first) = entries.first() {
                     self.entries.split_off(&first.log_id.index);
                 }
@@ -342,7 +344,7 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 }
 
-/// First and last index of a range; `None` when it is empty.
+/// Returns the first and the last index of `range`, or `None` if it is empty.
 fn span(range: &impl RangeBounds<u64>) -> Option<std::ops::RangeInclusive<u64>> {
     use std::ops::Bound::{Excluded, Included, Unbounded};
     let first = match range.start_bound() {

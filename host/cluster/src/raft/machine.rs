@@ -25,7 +25,7 @@ pub enum OpenError {
     /// The log is unusable.
     #[error("cannot open the Raft log")]
     Log(#[from] LogError),
-    /// The snapshots are unusable.
+    /// The snapshots of the cluster map cannot be opened.
     #[error("cannot open the snapshots of the cluster map")]
     Snapshots(#[from] SnapshotError),
     /// The directory cannot be created.
@@ -75,7 +75,7 @@ pub fn open(directory: &Path) -> Result<(Log, Machine), OpenError> {
     Ok((log, machine))
 }
 
-/// The state as of the last applied entry.
+/// The Raft state machine's contents as of the last applied log entry.
 #[derive(Debug, Clone, Default)]
 struct Applied {
     last: Option<LogId>,
@@ -106,7 +106,8 @@ impl Machine {
         })
     }
 
-    /// Watches the map. A slow reader sees the latest one and may miss some in between.
+    /// Subscribes to the cluster map. A slow reader sees the latest map, and may miss intermediate
+    /// ones.
     #[must_use]
     pub fn maps(&self) -> watch::Receiver<Option<Arc<ClusterMap>>> {
         self.maps.subscribe()

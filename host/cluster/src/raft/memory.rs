@@ -80,8 +80,8 @@ pub(crate) struct RaftState {
     pub(crate) voters: Vec<BTreeSet<u64>>,
 }
 
-/// The state that two nodes exchange before any Raft traffic, and that voters exchange
-/// periodically.
+/// The restore-detection record and Raft state of a node. Two nodes exchange reports before any
+/// Raft traffic, and voters also exchange them periodically.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
     record: Record,
@@ -105,8 +105,8 @@ pub(crate) struct Memory {
     /// Peers that refuse this node's Raft requests until they have received its progress counter.
     refusing: BTreeSet<NodeName>,
     floor: Option<Progress>,
-    /// Whether the record has a change that must be stored now, without waiting for the next
-    /// increment of the counter.
+    /// Whether the record has a change that must be stored now, rather than with the next periodic
+    /// update of the progress counter.
     is_dirty: bool,
 }
 
@@ -122,7 +122,8 @@ impl Memory {
         }
     }
 
-    /// Resets the state for a new Raft log. A new member has no earlier state to lose.
+    /// Resets the restore-detection state for a new Raft log. If the member number has changed, the
+    /// record of the previous membership is discarded too.
     pub(crate) fn begin(&mut self, number: u64) {
         if number != self.record.number {
             (self.record, self.found) = (Record::new(number), None);
@@ -185,8 +186,8 @@ impl Memory {
         self.reports.contains_key(peer) || self.found.is_none()
     }
 
-    /// Whether this node's log is known to be restored from an older copy, and no peer has sent a
-    /// report yet.
+    /// Whether this node has detected that its log was restored from an older copy, but no peer has
+    /// reported its vote and log position yet.
     pub(crate) fn is_restored_and_alone(&self) -> bool {
         self.record.log_is_restored && self.reports.is_empty()
     }
@@ -242,8 +243,8 @@ impl Memory {
         })
     }
 
-    /// Returns a vote higher than `vote` that this node may have cast and then lost in a restore,
-    /// if there is one.
+    /// If this node may have cast a vote higher than `vote` and then lost it in a restore, returns
+    /// that vote.
     pub(crate) fn higher_vote(&self, vote: &Vote) -> Option<Vote> {
         let (term, candidate) = self.floor.filter(|floor| floor.vote > rank(vote))?.vote;
         Some(Vote::new(term, candidate))

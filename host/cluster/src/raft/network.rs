@@ -73,7 +73,8 @@ pub(super) enum Answer {
     AppendEntries(AppendEntriesResponse<u64>),
     Vote(VoteResponse<u64>),
     InstallSnapshot(InstallSnapshotResponse<u64>),
-    /// The snapshot's chunks did not match, so the leader must start again.
+    /// The chunk does not continue the snapshot that is being received, so the leader must send the
+    /// snapshot again from the start.
     SnapshotMismatch(SnapshotMismatch),
     /// The request failed, for this reason.
     Failed(String),
@@ -179,7 +180,8 @@ impl Link {
 
 type CallResult<T, E> = Result<T, RPCError<u64, Peer, E>>;
 
-/// Reports every failure as unreachable, because openraft retries other kinds without a delay.
+/// Converts any RPC failure to `Unreachable`, because openraft retries other errors without a
+/// delay.
 fn unreachable<E: std::error::Error>(error: &CallError) -> RPCError<u64, Peer, E> {
     RPCError::Unreachable(Unreachable::new(error))
 }

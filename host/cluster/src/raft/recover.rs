@@ -14,7 +14,7 @@ use vnode_ring::MapEvent;
 /// Why the recovery failed. The directory is unchanged.
 #[derive(Debug, Error)]
 pub enum RecoverError {
-    /// The log is unusable.
+    /// The Raft log cannot be used.
     #[error("cannot use the Raft log")]
     Log(#[from] LogError),
     /// The snapshots are unusable.
@@ -23,12 +23,12 @@ pub enum RecoverError {
     /// The directory holds no cluster map.
     #[error("{} holds no cluster map; is it the directory of a node that was part of a cluster?", path.display())]
     Nothing {
-        /// The directory.
+        /// The path of the directory.
         path: PathBuf,
     },
 }
 
-/// The starting point of the recovered cluster.
+/// The result of a forced recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recovered {
     /// The map's epoch after the recovery.

@@ -86,7 +86,8 @@ impl AsyncRuntime for Runtime {
         tokio::time::sleep_until(deadline)
     }
 
-    /// Openraft uses this function only for RPC timeouts; its timers use the other functions.
+    /// Applies an RPC timeout, raised to at least `RPC_TIMEOUT_MIN`. Openraft calls this function
+    /// only for RPCs, so its timers are not affected.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,

@@ -44,7 +44,7 @@ pub enum SnapshotError {
         /// How many frames were found.
         frames: usize,
     },
-    /// The log starts after the newest readable snapshot, so the entries in between are lost.
+    /// Entries between the newest readable snapshot and the start of the log are lost.
     #[error(
         "no snapshot in {} covers the entries up to {purged}, which the log has purged; \
          restore the directory from a backup, or empty it and let the node join again",

@@ -16,7 +16,7 @@ const OUTCOMES_KEPT: usize = 1000;
 pub struct Proposal {
     /// A random id, unique to this change.
     pub id: u64,
-    /// The change.
+    /// The change to the cluster map.
     pub event: MapEvent,
 }
 
@@ -98,7 +98,7 @@ mod tests {
             assert_eq!(state.take(&refused), Err(MapError::NotTheBeginning));
         }
         assert_eq!(state.epoch(), 3);
-        // Once its outcome has been evicted, a repeated proposal is applied as a new change.
+        // A repeated proposal is applied as a new change once its stored outcome has been evicted.
         for index in 3..OUTCOMES_KEPT as u64 + 3 {
             state.take(&proposal(index)).unwrap();
         }

@@ -63,7 +63,7 @@ fn entries(from: u64, to: u64) -> impl Iterator<Item = Entry> + Clone {
     })
 }
 
-/// A network without other nodes.
+/// Creates the peer links of a node that has no peers.
 fn peers() -> Arc<Peers> {
     let me = Arc::new(Me::new(name(), None, None));
     Peers::new(me, SmallRng::seed_from_u64(1)).0

@@ -229,7 +229,8 @@ impl View<'_> {
         others.max_by_key(|id| (self.votes_at(*id, None), !self.is_reachable(*id), *id))
     }
 
-    /// The voters after a change, if a majority of them is reachable.
+    /// Returns the voter set without `leaving` and with `coming`, or `None` if a majority of that
+    /// set is not reachable.
     fn voters_after(&self, leaving: Option<u64>, coming: Option<u64>) -> Option<BTreeSet<u64>> {
         let stay = self
             .seats

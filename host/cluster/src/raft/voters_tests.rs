@@ -91,7 +91,8 @@ fn a_voter_that_leaves_is_replaced_in_one_change() {
             next_change(&seats(&[1, 2, 3], &[4]), &members),
             votes(&[1, 3, 4])
         );
-        // Without a replacement, the voter set shrinks if it keeps a reachable majority.
+        // If no replacement exists, the voter is still removed, provided that a majority of the
+        // remaining voters is reachable.
         members.remove(&4);
         assert_eq!(
             next_change(&seats(&[1, 2, 3], &[]), &members),
@@ -260,9 +261,9 @@ proptest! {
             let Some(change) = next_change(&seats, &members) else { break };
             let before = seats.clone();
             perform(&mut seats, &change);
-            prop_assert!(reachable_voters(&before, &members) * 2 > before.voters.len(), "no majority before the change");
+            prop_assert!(reachable_voters(&before, &members) * 2 > before.voters.len(), "no majority of the voters was reachable before the change");
             let after = reachable_voters(&seats, &members) * 2 > seats.voters.len();
-            prop_assert!(after, "no majority after the change");
+            prop_assert!(after, "no majority of the voters is reachable after the change");
             let came: Vec<_> = seats.voters.difference(&before.voters).collect();
             let left: Vec<_> = before.voters.difference(&seats.voters).collect();
             prop_assert!(came.len() <= 1 && left.len() <= 1);
@@ -310,8 +311,8 @@ proptest! {
             prop_assert!(seated || member.status == MemberStatus::Exiting);
         }
         prop_assert!(seats.learners.iter().all(|id| members.contains_key(id)));
-        // The voters are balanced: moving a vote from a follower to a non-voting member would not
-        // spread them more evenly over the locations.
+        // Check that the voters are balanced: replacing a voter other than the leader with a
+        // non-voting member would not spread them more evenly over the locations.
         let votes_at = |location: &Option<String>| seats.voters.iter().filter(|id| members[id].location == *location).count();
         let rest = valid.difference(&seats.voters).map(|id| votes_at(&members[id].location)).min();
         let most = seats.voters.iter().filter(|id| **id != seats.leader).map(|id| votes_at(&members[id].location)).max();

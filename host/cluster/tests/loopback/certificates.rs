@@ -73,7 +73,8 @@ async fn node_is_rejected_as_client_and_server_if_its_certificate_names_another_
     let hello = thief.me().hello(Purpose::Control, Some(name("b")));
     let error = hello::dial(&served.address, &hello, thief.me().tls()).await;
     let reason =
-        "you claim to be a but your certificate is for c; use a certificate for a".to_owned();
+        "the connecting node is named a, but its certificate is for c; use a certificate for a"
+            .to_owned();
     let address = served.address.clone();
     assert_eq!(error.unwrap_err(), DialError::Refused { address, reason });
     // Now test the opposite direction, in which the listener's name differs from the name in its

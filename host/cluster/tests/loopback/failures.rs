@@ -58,7 +58,7 @@ async fn peer_that_closes_a_stable_link_is_reported_as_probably_exited() {
 #[tokio::test]
 async fn stalled_peer_does_not_delay_calls_to_other_peers() {
     let (a, _desk, _served) = pair().await;
-    // The kernel accepts connections, but no task reads from them.
+    // Simulate a stalled peer: the kernel accepts its connections, but no task reads from them.
     let stopped = TcpListener::bind("127.0.0.1:0").await.unwrap();
     a.set_address(&name("s"), &stopped.local_addr().unwrap().to_string());
     let deadline = Instant::now() + Duration::from_millis(300);

@@ -54,7 +54,10 @@ async fn handshake_with_mismatched_node_details_is_refused_with_a_reason() {
     let table: [(_, &[&str]); 4] = [
         (
             newer,
-            &["b speaks protocol 3, you speak 4; run the same version on both nodes"],
+            &[
+                "b uses protocol 3, but the connecting node uses protocol 4; run the same version \
+                 on both nodes",
+            ],
         ),
         (
             stranger,

@@ -137,7 +137,7 @@ async fn joiner(directory: &Path, member: &str) -> Arc<Cluster> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cancelled_join_is_removed_from_the_members_map() {
+async fn cancelling_a_join_removes_the_node_from_the_cluster_map() {
     let directory = tempfile::tempdir().unwrap();
     let (member, address) = member(directory.path()).await;
     let joiner = joiner(directory.path(), &address).await;

@@ -43,7 +43,7 @@ pub(crate) struct Board {
     pub(crate) at: u128,
     pub(crate) trace: Vec<String>,
     pub(crate) live: BTreeMap<&'static str, Live>,
-    /// Every map that any node has had.
+    /// Every cluster map that any node has held, by cluster id and epoch.
     pub(crate) maps: BTreeMap<(ClusterId, u64), Agreed>,
     /// The latest epoch that each node has known, across restarts.
     epochs: BTreeMap<(&'static str, ClusterId, u64), u64>,

@@ -1,4 +1,4 @@
-//! Clusters with high latency between their members.
+//! Tests clusters with high latency between their members.
 
 use std::time::Duration;
 

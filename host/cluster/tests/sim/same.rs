@@ -10,7 +10,7 @@ use crate::{number, storm};
 /// each seed runs twice.
 const ROUNDS: usize = 25;
 
-/// The variable that makes a child process of this test print the trace of one seed.
+/// The environment variable that makes a child process of this test print the trace of one seed.
 const SEED: &str = "SIM_PRINT";
 
 fn in_a_process(seed: u64) -> Vec<String> {

@@ -23,7 +23,7 @@ const LATENCY_MAX: Duration = Duration::from_millis(8);
 /// How long the cluster must stay converged.
 const STABLE_FOR: Duration = Duration::from_secs(1);
 
-/// A simulation. Each node starts as its own one-node cluster.
+/// A simulated set of nodes, each of which starts as its own one-node cluster.
 pub(crate) struct World {
     sim: Sim<'static>,
     pub(crate) seed: u64,
@@ -184,7 +184,7 @@ impl World {
         self.board().live.get(node)?.cluster.map()
     }
 
-    /// The newest map of the main cluster.
+    /// The newest cluster map that any node of the main cluster has.
     pub(crate) fn newest(&self) -> Option<Arc<ClusterMap>> {
         let main = self.main?;
         let maps = self.nodes.iter().filter_map(|node| self.map(node));

@@ -76,8 +76,9 @@ impl Resizer {
         }
     }
 
-    /// Copies the rows that have changed since the vnode was fully copied. The number of pages is
-    /// limited unless the vnode is closed. Returns false if the vnode was not tracking its changes.
+    /// Copies the rows that have changed since the vnode was fully copied. Copies only a limited
+    /// number of pages, unless the vnode is closed. Returns false if the vnode was not tracking its
+    /// changes.
     async fn copy_changes(
         &self,
         number: usize,
@@ -166,8 +167,8 @@ impl Resizer {
         split: &Split,
     ) -> Result<(), Failure> {
         if self.is_strong(number) {
-            // No fsync is needed. The journal records the resize targets' log positions before this
-            // removal, so the removal cannot survive a crash without them.
+            // No fsync is needed: the journal records the resize targets' log positions before the
+            // removal of the source vnode. If the removal survives a crash, so do the positions.
             vnode_runtime::strong::retire_in_place(&self.runtime, number).await?;
             return self.remove_vnode(number, source).await;
         }

@@ -36,7 +36,7 @@ pub struct Builtin {
     pub name: &'static str,
     /// Number of arguments including the command and subcommand names; -N means N or more.
     pub arity: i32,
-    /// Group in COMMAND DOCS.
+    /// The command's group in the `COMMAND DOCS` reply.
     pub group: &'static str,
     /// A one-line description.
     pub summary: &'static str,
@@ -115,7 +115,7 @@ impl NodeCommand {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Next {
-    /// The reply has been appended.
+    /// The command is complete, and its reply has been appended to the output.
     Replied(After),
     /// No reply has been appended. The node must execute the command and reply.
     Node(NodeCommand),
@@ -357,8 +357,8 @@ pub fn wrong_arity(name: &str, out: &mut Vec<u8>) {
 
 fn unknown_subcommand(builtin: &Builtin, word: &[u8], out: &mut Vec<u8>) {
     let message = if builtin.name == "cluster" {
-        "CLUSTER has only INFO, SLOTS, SHARDS, NODES, MYID and KEYSLOT; see VNODE.RING, and change \
-         the cluster with `host cluster`"
+        "CLUSTER supports only INFO, SLOTS, SHARDS, NODES, MYID and KEYSLOT; use VNODE.RING to \
+         see the ring, and `host cluster` to change the cluster"
             .to_owned()
     } else {
         let (word, name) = (lossy(word), builtin.name.to_ascii_uppercase());

@@ -29,7 +29,7 @@ pub enum Target {
 /// A guest's command, as positions in [`Catalog::services`] and in the descriptor's `commands`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuestCommand {
-    /// Position of the service.
+    /// The service's index in the list of services.
     pub service: usize,
     /// Position of the command in the service's descriptor.
     pub command: usize,

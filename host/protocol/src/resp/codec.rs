@@ -74,7 +74,7 @@ pub enum ProtocolError {
     /// `$` is not followed by a decimal number and CR LF, or the number is negative or too large.
     #[error("invalid bulk length")]
     BulkLength,
-    /// An argument starts with this byte instead of `$`.
+    /// An argument starts with the given byte instead of `$`.
     #[error("expected '$', got '{}'", printable(*.0))]
     ExpectedDollar(u8),
     /// An argument is longer than its declared length.
@@ -99,7 +99,7 @@ pub enum TooBig {
     Argument {
         /// The length of the argument.
         bytes: usize,
-        /// The limit.
+        /// The size limit of an argument, in bytes.
         max: usize,
     },
     /// The number of arguments exceeds `args_max`.
@@ -115,7 +115,7 @@ pub enum TooBig {
     Request {
         /// A lower bound on the request's size.
         bytes: usize,
-        /// The limit.
+        /// The size limit in bytes.
         max: usize,
     },
 }

@@ -19,7 +19,7 @@ pub struct SlotMap {
     pub nodes: Vec<SlotNode>,
 }
 
-/// One member.
+/// One cluster member, as reported to Redis Cluster clients.
 #[derive(Clone, Debug)]
 pub struct SlotNode {
     /// The node id: 40 hexadecimal digits.

@@ -38,7 +38,7 @@ pub enum Value {
     Error {
         /// The error code: the first word, which programs match on.
         code: String,
-        /// The human-readable rest of the error.
+        /// The human-readable text that follows the error code.
         message: String,
     },
     /// An ordered list of values.

@@ -19,7 +19,7 @@ fn scalar() -> impl Strategy<Value = Value> {
             format: *b"txt",
             text
         }),
-        // The `E` prefix avoids codes such as ASK, which guests may not send.
+        // Start each error code with `E`, so that it is never a reserved code such as `ASK`.
         ("E[A-Z]{0,9}", "[^\r\n]{0,20}").prop_map(|(code, message)| Value::Error { code, message }),
     ]
 }
@@ -53,8 +53,8 @@ fn encoded(value: &Value, proto: Protocol) -> Vec<u8> {
     out
 }
 
-/// Whether the reference decoder's value equals ours. It reorders and deduplicates maps and sets,
-/// so only their type is compared.
+/// Whether the reference decoder's value equals ours. The reference decoder reorders and
+/// deduplicates maps and sets, so only their type is compared.
 fn same(ours: &Value, theirs: &Frame3) -> bool {
     match (ours, theirs) {
         (Value::Nil, Frame3::Null)

@@ -20,7 +20,7 @@ const VALUE_MIN: usize = 3;
 /// Size limits of one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplyLimits {
-    /// Maximum bytes on the wire.
+    /// The maximum encoded size of a reply, in bytes.
     pub bytes_max: usize,
     /// Maximum number of values, counting aggregates and their members.
     pub values_max: usize,
@@ -81,7 +81,7 @@ pub(super) enum Token<'a> {
     Error(&'a str, &'a str),
     /// Number of members.
     Array(usize),
-    /// Number of *pairs*.
+    /// The number of key-value pairs in a map.
     Map(usize),
     /// Number of members.
     Set(usize),

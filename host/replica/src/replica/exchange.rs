@@ -99,7 +99,8 @@ impl Replica {
         self.rows.reap(row, digest)
     }
 
-    /// Whether the store may hold rows of ranges that this partition does not store.
+    /// Whether the store may hold surplus rows: rows of ranges that this partition does not
+    /// replicate.
     pub fn has_surplus(&self) -> bool {
         self.rows.holdings().has_surplus()
     }
@@ -120,8 +121,8 @@ impl Replica {
         self.rows.holdings().idle()
     }
 
-    /// Sets the bit mask of the ranges for which this partition is an idle alias; see
-    /// `idle_positions`.
+    /// Sets the bit mask of the ranges for which this partition is an idle alias, that is, stores
+    /// no writes. `idle_positions` describes the bits.
     pub fn set_idle_positions(&mut self, idle: u8) {
         self.rows.hold(self.rows.holdings().n(), idle);
     }

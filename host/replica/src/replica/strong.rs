@@ -88,7 +88,8 @@ impl Replica {
         self.rows.get_internal(memo.row())
     }
 
-    /// Stages a stored reply that does not exist yet. `now` is the time of the monotonic clock.
+    /// Stages the reply to store for an idempotency token. The token must not have a stored reply
+    /// yet. `now` is the monotonic time.
     pub fn stage_memo(
         &mut self,
         memo: &Memo,
@@ -124,8 +125,8 @@ impl Replica {
         Ok(self.commit_locally().map(drop)?)
     }
 
-    /// Removes one batch of rows from a copy that this node no longer needs. Returns whether the
-    /// copy is now empty.
+    /// Removes one batch of rows from a strong replica that this node no longer needs. Returns
+    /// whether the replica is now empty.
     pub fn discard_copy(&mut self) -> Result<bool, StoreError> {
         if self.log.has_position() {
             self.roll_back();

@@ -108,7 +108,7 @@ impl Replica {
         tasks::has_task(&mut self.rows, version)
     }
 
-    /// A task and the size of its row.
+    /// Returns the task with this id and the size of its row, if the task exists.
     pub fn stored_task(&mut self, id: TaskId) -> Result<Option<(StoredTask, usize)>, ReplicaError> {
         tasks::stored_task(&mut self.rows, id)
     }
@@ -136,7 +136,7 @@ impl Replica {
             .queue_len(self.ring_size(), hash, kind, queue)
     }
 
-    /// Whether the messages of the tag with this hash may have piled up during a backup.
+    /// Whether a backup may have caused a backlog of messages for the tag with this hash.
     pub fn is_behind(&self, hash: u64) -> bool {
         self.indexes.tasks().is_behind(self.ring_size(), hash)
     }

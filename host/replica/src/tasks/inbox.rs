@@ -40,8 +40,8 @@ impl Ticket {
         [KEY_PREFIX, format!("{:x}", self.stream).as_bytes()].concat()
     }
 
-    /// Returns the result to send for this attempt, or `None` if this attempt has to run. `last` is
-    /// the last attempt that the receiver ran, and `receipt` is its result.
+    /// Returns the result to send for this delivery attempt, or `None` if the message must be run.
+    /// `last` is the last attempt that the receiver ran, and `receipt` is that attempt's result.
     ///
     /// If `last` was rejected, earlier attempts that arrive late are rejected too. So a message is
     /// never applied after its sender has given up on it.
@@ -62,7 +62,8 @@ impl Ticket {
     }
 }
 
-/// Checks a message to the tag with this hash for duplicates.
+/// Checks whether a message is a duplicate, and returns its receipt if so. `hash` is the hash of
+/// the receiving tag.
 pub(crate) fn earlier_receipt(
     store: &mut RowStore,
     hash: u64,

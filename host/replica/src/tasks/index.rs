@@ -226,8 +226,8 @@ impl TaskQueues {
             let (due_ms, since_ms) = (found.stored.task.due_ms, found.written_ms);
             let due = due_ms.map(|at_ms| Due { at_ms, since_ms });
             match due.filter(|due| due.at_ms > now_ms && due.corrected(now_ms).is_none()) {
-                // The stored due time is still in the future. The index had moved it earlier while
-                // the local clock was behind, so restore the stored time.
+                // The task is not due yet. The index had given it an earlier due time while the
+                // local clock was behind, so reset the index to the stored due time.
                 Some(due) => {
                     let index = self.ranges.entry(range).or_default();
                     index.queues.reschedule(id, due);

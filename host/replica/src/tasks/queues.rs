@@ -65,7 +65,7 @@ impl std::iter::Sum for Backlog {
 #[derive(Default)]
 pub(super) struct Queues {
     pending: BTreeMap<TaskId, (Due, Option<Arc<Call>>)>,
-    /// The first task of each queue. Only these may run.
+    /// The first task of each queue. No other task may run.
     heads: BTreeSet<(Kind, u64, TaskId)>,
     dead: BTreeSet<TaskId>,
     counts: [u64; 3],
@@ -105,14 +105,14 @@ impl Queues {
         });
     }
 
-    /// Whether `since_ms`, the time at which a due time was set, is so far ahead that the clock may
-    /// have jumped.
+    /// Whether `since_ms`, the time at which a task was scheduled, is so far ahead of `latest_ms`
+    /// that the clock may have jumped.
     pub(super) fn is_clock_jump(&self, since_ms: u64) -> bool {
         is_ahead(since_ms, self.latest_ms)
     }
 
-    /// Corrects the due times that were set by a clock that was ahead. Returns false, without
-    /// examining any task, if `latest_ms` shows that there are no such due times.
+    /// Corrects the due times of tasks that were scheduled while the clock was ahead. Returns
+    /// false, without examining any task, if `latest_ms` shows that no task needs correcting.
     pub(super) fn correct(&mut self, now_ms: u64) -> bool {
         if !is_ahead(self.latest_ms, now_ms) {
             return false;
@@ -155,7 +155,7 @@ impl Queues {
         (*found == kind).then_some((*due_ms, *id))
     }
 
-    /// The length of the queue of `id`, dead letters included.
+    /// The length of the queue that contains task `id`, including dead letters.
     pub(super) fn len_of(&self, id: TaskId) -> usize {
         self.pending.range(id.queue_bounds()).count() + self.dead.range(id.queue_bounds()).count()
     }

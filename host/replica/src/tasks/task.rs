@@ -36,7 +36,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All kinds, in order.
+    /// All task kinds, in order.
     pub const ALL: [Kind; 3] = [Kind::Timer, Kind::Message, Kind::Http];
 
     /// The kind's name in metrics and listings.
@@ -56,7 +56,8 @@ pub struct TaskId {
     pub hash: u64,
     /// The task's kind.
     pub kind: Kind,
-    /// A digest of the task's receiver. Each timer has its own queue.
+    /// Identifies the task's queue by a digest of the task's receiver. Each timer has its own
+    /// queue.
     pub queue: u64,
     /// A sequence number that increases with each message of the tag.
     pub seq: u64,
@@ -332,7 +333,7 @@ pub struct Publication {
 pub enum Deferred {
     /// Adds a task. The number identifies the task's queue, and is ignored for a timer.
     Add(u64, Action),
-    /// The removal of the timer with this name.
+    /// Cancels the timer with this name.
     Cancel(Vec<u8>),
     /// Publishes a pub/sub message.
     Publish(Publication),

@@ -17,7 +17,7 @@ proptest! {
         steps in prop::collection::vec((0..1000_u16, 0..3_u8, 1..1000_u64), 150),
     ) {
         let (mut replica, mut deadlines) = (replica(), BTreeMap::new());
-        // Enough rows for three steps of the scan.
+        // Write enough rows that the key-counting scan takes three steps.
         for nth in 0..1000 {
             for key in [b"a", b"z", b"~"] {
                 write(&mut replica, RowKey { key, ..row(nth) }, Some("v"));

@@ -164,7 +164,8 @@ fn original_and_restored(timer: Deferred) -> [Replica; 2] {
             .unwrap();
     }
     restored.commit().unwrap();
-    // An extra write, so that the restored replica's later writes get different dots.
+    // Make an extra write, so that the restored replica's later writes get different dots than the
+    // original's.
     write(&mut restored, row(2), Some("x"));
     for replica in [&original, &restored] {
         replica.indexes().tasks().agenda().allow_identities(true);
@@ -274,7 +275,7 @@ fn replacement_timer_survives_when_another_replica_concurrently_completes_the_ol
     assert_eq!(take(&mut here, Kind::Timer, NOW_MS)[0].task.due_ms, Some(2));
     assert_eq!(here.store().stats().live, 0);
 
-    // The new timer also survives a later retry of the timer that it replaced.
+    // A timer that has replaced an older timer must survive a later retry of the older timer.
     defer(&mut there, &[timer(3, None)]);
     let old = take(&mut there, Kind::Timer, NOW_MS).remove(0);
     here.stage_deferred((row(1).hash, None), &[timer(4, None)], NOW_MS + 1)

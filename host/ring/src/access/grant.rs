@@ -49,7 +49,7 @@ impl fmt::Display for Role {
 /// A user's permissions: a role, optionally restricted to some services, keys and channels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// The role.
+    /// The role that is granted.
     pub role: Role,
     /// The services that the grant applies to; all if empty.
     pub services: BTreeSet<String>,
@@ -92,13 +92,13 @@ pub enum Denied {
         /// The role that the action requires.
         needs: Role,
     },
-    /// The service is outside the grant.
+    /// The user's grant does not include the service.
     #[error("is limited to the services {0:?}")]
     Service(BTreeSet<String>),
     /// The grant is limited to some key prefixes, but the action accesses other keys or all keys.
     #[error("is limited to keys that start with one of {0:?}, but the command accesses other keys")]
     Key(BTreeSet<String>),
-    /// The channel is outside the grant's prefixes.
+    /// The channel matches none of the grant's channel prefixes.
     #[error("is limited to channels that start with one of {0:?}; see `host user set --channel`")]
     Channel(BTreeSet<String>),
 }
@@ -254,8 +254,8 @@ mod tests {
             (Channel(b"b*1"), "y.y.y"),
             (Pattern(b"a:*"), "y.y.y"),
             (Pattern(b"a*"), "y...y"),
-            // One grant has the literal prefix `b*`. In a pattern `*` is a wildcard, so this
-            // pattern also matches channels outside that prefix.
+            // The pattern `b*1` is not covered by the grant for the literal prefix `b*`. In a
+            // pattern `*` is a wildcard, so it also matches channels outside that prefix.
             (Pattern(b"b*1"), "y...y"),
         ];
         for (resource, expected) in cases {

@@ -91,7 +91,7 @@ impl Step {
     }
 }
 
-/// Applies steps until none improves the ring or the budget runs out.
+/// Improves the assignment step by step, until no step improves it or the search budget is used up.
 pub(super) fn improve(ring: &mut Assignment, judge: &Judge<'_>, budget: &mut Budget) {
     let mut moves = ring.moves_from(judge.before);
     let mut owned = judge.members.owned(ring);

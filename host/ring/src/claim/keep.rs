@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use super::improve::Budget;
 use super::spacing::{Assignment, Badness, NOBODY, Spacing};
 
-/// The minimum number of moves needed to reach the quotas.
+/// The minimum number of partition moves needed for every node to reach its quota.
 pub(super) fn min_moves(owned: &[usize], quotas: &[usize]) -> usize {
     let pairs = owned.iter().zip(quotas);
     pairs

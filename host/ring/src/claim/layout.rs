@@ -73,8 +73,8 @@ pub(super) fn interleaved(groups: &[Vec<usize>]) -> impl Iterator<Item = usize> 
     turns.filter_map(move |group| nodes.get_mut(group)?.next())
 }
 
-/// Places `counts[group]` entries of each group on a circle, and returns the group at each
-/// position.
+/// Arranges entries on a circle, with `counts[group]` entries for each group. Returns the group at
+/// each position.
 fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
     let places: usize = counts.iter().sum();
     let largest = counts.iter().copied().max().unwrap_or(0);

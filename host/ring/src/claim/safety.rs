@@ -35,9 +35,10 @@ pub struct Spread {
     /// A lower bound on the length of `bad` for any assignment of partitions to these nodes. The
     /// bound assumes that no node gets more than twice its weighted share.
     pub unavoidable: usize,
-    /// The number of preference lists that would be unsafe if one node or location failed, in the
-    /// worst case. The next partition's owner is assumed to be the fallback. A list counts as
-    /// unsafe if it would span fewer than `wanted` nodes or locations, and fewer than are still up.
+    /// The number of unsafe preference lists after the worst-case failure of one node or location.
+    /// The next partition's owner is assumed to be the fallback. A list counts as unsafe if the
+    /// number of nodes or locations that it spans is below both `wanted` and the number that are
+    /// still up.
     pub after_loss: usize,
 }
 
@@ -145,9 +146,9 @@ fn unavoidable_by_location(members: &Members, partitions: usize, n: usize) -> us
     )
 }
 
-/// A lower bound on the number of preference lists that must span too few groups (nodes or
-/// locations). `limits` has the maximum number of partitions of each group. The bound is exact if
-/// no limit is below `partitions / n`.
+/// Returns a lower bound on the number of preference lists that span too few groups (nodes or
+/// locations). `limits` holds each group's maximum number of partitions. The bound is exact if no
+/// limit is below `partitions / n`.
 fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     let groups = limits.len();
     if groups <= n {

@@ -42,8 +42,8 @@ impl Assignment {
     }
 }
 
-/// Counts of the preference lists that span too few nodes or locations, most important count first.
-/// Also used for the difference between two sets of counts.
+/// The numbers of preference lists that span too few nodes or locations. The fields are in order of
+/// importance. The type also holds the difference between two such values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Badness {
     /// The number of preference lists that span too few nodes.
@@ -51,12 +51,12 @@ pub(super) struct Badness {
     /// The number of preference lists that span too few locations.
     pub(super) locations: i64,
     /// The number of preference lists that would span too few nodes or locations after one failure,
-    /// with the next partition's owner as the fallback.
+    /// assuming that the next partition's owner is the fallback.
     pub(super) after_loss: i64,
 }
 
 impl Badness {
-    /// Returns `(nodes, locations)`, the two counts that apply while all nodes are up.
+    /// Returns `(nodes, locations)`: the counts of unsafe preference lists while all nodes are up.
     pub(super) fn now(self) -> (i64, i64) {
         (self.nodes, self.locations)
     }

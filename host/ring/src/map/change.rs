@@ -79,7 +79,7 @@ impl Change {
 /// A change that is staged but not yet committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staged {
-    /// The member.
+    /// The member that the change applies to.
     pub node: NodeName,
     /// The change to the member.
     pub change: Change,

@@ -50,7 +50,7 @@ enum Tail {
     Extended(Box<Level3>),
 }
 
-/// The last fields of a serialized map that uses feature level 3.
+/// The trailing fields that feature level 3 adds to a serialized cluster map.
 #[derive(Serialize, Deserialize)]
 struct Level3 {
     resize: Option<Resize>,

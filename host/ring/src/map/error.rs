@@ -31,7 +31,7 @@ pub enum MapError {
          separate data directory"
     )]
     NameTaken {
-        /// The name.
+        /// The node name that is already in use.
         node: NodeName,
     },
     /// The cluster has reached its member limit.
@@ -59,7 +59,7 @@ pub enum MapError {
         /// The node's hash function.
         hash: HashId,
     },
-    /// No other member could own the partitions.
+    /// The node is the only member that may own partitions.
     #[error("no member except {node} may own partitions; let another node join first")]
     OnlyMember {
         /// The node.
@@ -68,14 +68,14 @@ pub enum MapError {
     /// The member's status does not allow the change.
     #[error("{node} is {status}, so it cannot be {wanted}")]
     Status {
-        /// The node.
+        /// The member's name.
         node: NodeName,
         /// The member's current status.
         status: MemberStatus,
-        /// The requested status or action.
+        /// The requested member status or action.
         wanted: String,
     },
-    /// A replacement must be a joining node.
+    /// The node named as a replacement is not a joining node.
     #[error(
         "{by} is {status}; only a joining node can replace a member, so add the replacement with \
          `host cluster join` first"
@@ -94,7 +94,7 @@ pub enum MapError {
         /// The node that `by` replaces.
         node: NodeName,
     },
-    /// There is nothing to plan.
+    /// No change is staged, so there is nothing to plan.
     #[error("nothing is staged; stage a change first, such as `host cluster join`")]
     NothingStaged,
     /// The plan is outdated: a commit would now have a different effect.

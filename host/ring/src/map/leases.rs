@@ -40,7 +40,7 @@ pub enum Purpose {
     Restore,
     /// A restore that may replace services.
     Replace,
-    /// An import.
+    /// The lease is held by an import.
     Import,
 }
 
@@ -81,8 +81,8 @@ pub enum LeaseEvent {
 pub struct Switch {
     /// The lease.
     pub id: u64,
-    /// Every service of the lease, with the commands that clients may call without a service
-    /// prefix. `None` leaves the service in the removed state.
+    /// Every service that the lease covers, with the commands that clients may call without a
+    /// service prefix. `None` leaves the service in the removed state.
     pub services: BTreeMap<String, Option<BTreeSet<String>>>,
     /// The services whose effects (timers, messages and HTTP requests) are to be paused, if they
     /// use any. A service that is already paused stays paused, even if it is not listed.

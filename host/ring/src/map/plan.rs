@@ -62,7 +62,7 @@ pub struct Move {
     pub partition: PartitionId,
     /// The current owner.
     pub from: NodeName,
-    /// The next owner.
+    /// The partition's new owner.
     pub to: NodeName,
     /// Whether the partition's data on `from` is abandoned, because `from` was force-removed.
     pub lossy: bool,
@@ -193,8 +193,8 @@ fn owners_after(
     claimers: &[Claimer],
 ) -> Result<Vec<NodeName>, MapError> {
     let mut owners = map.future_owners();
-    // A node that was already leaving has no partitions for its replacement to take. In that case
-    // the ring claim must run, to give the replacement a share.
+    // A replacement takes over the partitions of the node that it replaces. If that node was
+    // already leaving, it has none, so the ring claim must run to give the replacement a share.
     let owned = |node: &NodeName| owners.contains(node);
     let something_to_take = changes
         .iter()

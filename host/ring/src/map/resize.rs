@@ -92,7 +92,7 @@ pub enum ResizeEvent {
     },
     /// A member has deleted all the rows that it stored under the unused ring's partitions.
     Cleaned {
-        /// The resize.
+        /// The id of the resize.
         id: u64,
         /// The member.
         node: NodeName,
@@ -110,7 +110,7 @@ pub enum ResizeError {
         RingSize::MAX
     )]
     Size {
-        /// The requested size.
+        /// The requested number of partitions.
         found: u16,
     },
     /// A resize can only double or halve the ring.
@@ -130,7 +130,7 @@ pub enum ResizeError {
         /// The size of the ring.
         from: RingSize,
     },
-    /// The replica count does not allow a resize.
+    /// The ring cannot be resized with this replica count.
     #[error(
         "cannot resize the ring with n={n}; the replica count must be odd and must not exceed the \
          old or the new ring size"
@@ -192,8 +192,8 @@ pub enum ResizeError {
         /// A member that has not cleaned up yet.
         left: NodeName,
     },
-    /// The event is for another resize, or for another stage.
-    #[error("no such resize is under way")]
+    /// The event does not match the id or the stage of the resize in progress.
+    #[error("no matching ring resize is under way")]
     None,
     /// A member has not reported that its rows are copied.
     #[error("{node} has not copied its rows to the resized ring yet")]
@@ -346,7 +346,8 @@ pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName
     };
     let split = Split::new(map.ring.size(), to, n).ok_or(ResizeError::Replicas { n })?;
     let initial_owners = match split.doubles() {
-        // The default is never used, because doubling always yields an owner for every partition.
+        // `unwrap_or_default` never falls back here, because doubling yields an owner for every
+        // partition.
         true => split.owners_after(owners).unwrap_or_default(),
         // When two partitions merge, initially assign the merged partition to one of their owners,
         // so that only the other partition has to move.
@@ -359,8 +360,9 @@ pub(super) fn owners_after(map: &ClusterMap, step: &Step) -> Result<Vec<NodeName
     claim(&initial_owners, &map.claimers(), map.n).map_err(|_| MapError::NobodyLeft)
 }
 
-/// Starts or aborts a resize in the map `after`, with `owners` as the final owners. Returns the
-/// partition moves that are needed before the new ring takes over, or that undo an aborted resize.
+/// Applies the start or abort of a resize to the map `after`. `owners` are the final partition
+/// owners. For a start, returns the partition moves needed before the new ring takes over. For an
+/// abort, returns the moves that undo the resize.
 pub(super) fn take(
     after: &mut ClusterMap,
     step: &Step,

@@ -50,7 +50,7 @@ impl ClusterMap {
             .resize()
             .is_some_and(|one| one.is_filling() && one.to.get() < one.from.get());
         let wanted = |range: usize| {
-            // Two ranges that are about to merge need the same members.
+            // While the ring is being halved, give the two ranges that will merge the same members.
             let first = if halves {
                 range.next_multiple_of(2)
             } else {

@@ -33,7 +33,7 @@ impl Hlc {
         Hlc(wall.max(last.0.saturating_add(1)))
     }
 
-    /// The milliseconds part, since the Unix epoch.
+    /// The timestamp's physical part, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn millis(self) -> u64 {
         self.0 >> COUNTER_BITS

@@ -17,7 +17,7 @@ const U16_FOLLOWS: u8 = 251;
 const U32_FOLLOWS: u8 = 252;
 /// Tag of an eight-byte integer.
 const U64_FOLLOWS: u8 = 253;
-/// An option's tag when there is no value.
+/// The tag byte that marks an optional value as absent.
 const NO_VALUE: u8 = 0;
 /// The tag byte that marks an optional value as present.
 const VALUE_FOLLOWS: u8 = 1;

@@ -15,7 +15,7 @@ use super::codec::{self, Reader};
 /// written.
 pub const CONTEXT_ACTORS_MAX: usize = 1024;
 
-/// Token format that holds only a context.
+/// The format number of a token that holds only a causal context.
 const TOKEN_FORMAT: u8 = 1;
 /// Token format that holds a context and the dot of the client's own last write.
 const TOKEN_FORMAT_OWN: u8 = 2;
@@ -35,9 +35,9 @@ pub struct Actor(pub u64);
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Dot {
-    /// The vnode incarnation that coordinated the write.
+    /// The actor id of the vnode that coordinated the write.
     pub actor: Actor,
-    /// The write's sequence number in that actor; never reused, gaps allowed.
+    /// The write's sequence number, counted per actor. Numbers are never reused, but may have gaps.
     pub seq: u64,
 }
 

@@ -136,7 +136,7 @@ impl<'a> ObjectRef<'a> {
             .unwrap_or_default()
     }
 
-    /// Whether no live value is left, as [`Object::is_deleted`].
+    /// Whether no live value is left. Equivalent to [`Object::is_deleted`].
     #[must_use]
     pub fn is_deleted(&self) -> bool {
         self.versions()
@@ -171,7 +171,7 @@ impl<'a> ObjectRef<'a> {
         self.context.collect()
     }
 
-    /// Builds the owned object.
+    /// Decodes the encoded object into an owned `Object`.
     #[must_use]
     pub fn to_object(&self) -> Object {
         let versions = self.versions.map(|version| Version {
@@ -396,7 +396,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn fast_paths_for_one_version_agree_with_the_general_paths(
+        fn fast_paths_for_single_version_objects_agree_with_the_general_paths(
             seen in prop::collection::btree_map(0..3_u64, 249..254_u64, 0..3),
             old in prop::collection::vec((0..3_u64, 249..254_u64), 0..3),
             (actor, seq) in (0..3_u64, 249..254_u64),

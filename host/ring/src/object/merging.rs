@@ -13,11 +13,12 @@ use super::{Dot, ObjectRef, VersionRef, codec};
 /// The outcome of [`merge_encoded`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Merged {
-    /// The result equals our copy, which already contains everything in their copy.
+    /// The merge result equals our copy: their copy adds nothing.
     Ours,
-    /// The result equals their copy: ours adds nothing.
+    /// The merge result equals their copy: our copy adds nothing.
     Theirs,
-    /// Each copy has something that the other lacks. The merged object was written to the output.
+    /// Each copy has changes that the other copy lacks. The merged object was written to the output
+    /// buffer.
     Both,
 }
 
@@ -211,8 +212,8 @@ mod tests {
                 },
                 hlc: Hlc(1),
                 schema,
-                // The value of the later schema sorts lower. This shows that the merge picks the
-                // winner by schema, not by value.
+                // Give the newer schema the value that sorts lower, to check that the merge picks
+                // the winner by schema and not by value.
                 value: Some(if schema == 1 { b"one" } else { b"int" }),
             };
             let mut bytes = Vec::new();
@@ -231,8 +232,8 @@ mod tests {
 
     #[test]
     fn object_digests_match_fixed_test_vectors() {
-        // Nodes of different builds compare digests. The expected values were computed
-        // independently.
+        // Digests must not change, because nodes that run different builds compare them. The
+        // expected values were computed independently.
         let table = [
             (object(&[], &[]), 0),
             (

@@ -33,7 +33,7 @@ pub struct Probe {
     pub new: bool,
     /// The seed that determines the iteration order of the instance's hash maps.
     pub hash_seed: u64,
-    /// Whether to run the command twice on the instance and use the second result.
+    /// Whether to run the command twice on the same instance, and use only the second result.
     pub warm: bool,
 }
 
@@ -42,7 +42,8 @@ pub struct Probe {
 pub enum Cause {
     /// The two guest versions really behave differently.
     Versions,
-    /// The old version is nondeterministic: its reruns differ from each other by this distance.
+    /// The old version is nondeterministic. The field measures how much its reruns differ from each
+    /// other.
     Nondeterminism(Distance),
 }
 
@@ -155,8 +156,9 @@ impl Findings {
     /// Describes how many more commands must be compared before the rollout may stop running both
     /// versions. Returns `None` if enough have been compared.
     ///
-    /// Reads do not test what the new version stores. So if `writes` names any deterministic write
-    /// command, at least half of `commands_min` must be such writes.
+    /// Comparing reads does not test what the new version stores. So if `writes` contains a
+    /// deterministic write command, at least `commands_min / 2` of the compared commands must be
+    /// deterministic writes.
     #[must_use]
     pub fn shortfall(&self, commands_min: u64, writes: &BTreeSet<String>) -> Option<String> {
         let compared = self.total().compared;

@@ -20,7 +20,7 @@ pub enum RolloutError {
         /// The stage of the rollout in progress, as text.
         stage: String,
     },
-    /// The service has no rollout in progress, or one with another id.
+    /// The service has no rollout in progress, or its rollout has a different id.
     #[error("{service} has no such rollout under way; `host guest show` shows its current version")]
     None {
         /// The service.
@@ -29,7 +29,7 @@ pub enum RolloutError {
     /// The service already runs this version.
     #[error("{service} runs {digest} already")]
     Same {
-        /// The service.
+        /// The service's name.
         service: String,
         /// The version.
         digest: String,
@@ -91,7 +91,7 @@ pub enum RolloutError {
         /// The newest schema that the old version reads.
         read: u32,
     },
-    /// The event refers to a step other than the current one.
+    /// The event refers to a rollout step that is not the current step.
     #[error("the rollout is at step {current}, not {found}")]
     Stale {
         /// The rollout step that the event refers to.

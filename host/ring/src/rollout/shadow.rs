@@ -87,9 +87,9 @@ pub struct Difference {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
-    /// The reply.
+    /// The command's reply.
     Reply,
-    /// The writes.
+    /// The command's writes.
     Effects,
 }
 
@@ -125,7 +125,7 @@ pub enum Expected {
     /// No command's results may differ between the two versions.
     #[default]
     Nothing,
-    /// Any command may differ.
+    /// The results of any command may differ between the two versions.
     Anything,
     /// Only the results of the named commands may differ.
     Of(BTreeSet<String>),

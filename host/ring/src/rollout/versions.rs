@@ -21,7 +21,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// The versions of a service that has had no rollout.
+    /// Creates the version record of a service that has never had a rollout.
     pub(crate) fn only(current: Release) -> Versions {
         Versions {
             current,

@@ -51,7 +51,7 @@ impl Endpoints {
         is_plain(url) && rests.any(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
     }
 
-    /// The prefixes, in order.
+    /// The allowed URL prefixes, in order.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(String::as_str)
     }

@@ -38,9 +38,9 @@ pub enum ServiceError {
          or delete the rows with `host service remove {service} --purge --yes`"
     )]
     Unreadable {
-        /// The service.
+        /// The service's name.
         service: String,
-        /// The oldest schema that the service's last version read.
+        /// The oldest schema that the service's last guest version could read.
         oldest: u32,
         /// The schema that the service's last version wrote.
         newest: u32,

@@ -33,7 +33,8 @@ pub struct Settings {
     pub dw: u32,
     /// The number of distinct nodes that the responding replicas must be on.
     pub node_confirms: u32,
-    /// Keeps only the latest of concurrent writes, whatever the guest declares.
+    /// Whether to keep only the latest of concurrent writes, even if the guest declares another
+    /// merge policy.
     pub last_write_wins: bool,
     /// Per-service limits, which can only lower the limits that each node sets.
     pub limits: Limits,
@@ -78,7 +79,8 @@ pub enum Mode {
     /// The service is being converted from causal to strong. Commands wait while each range's rows
     /// are collected.
     Converting,
-    /// One primary for each range; see [`strong`](crate::strong).
+    /// The service is strongly consistent, with one primary for each range; see
+    /// [`strong`](crate::strong).
     Strong,
 }
 
@@ -111,7 +113,7 @@ pub struct Change {
     pub node_confirms: Option<u32>,
     /// A limit of 0 reverts to the node's limit.
     pub limits: Limits,
-    /// `None` removes a key.
+    /// Changes to the guest's configuration. A value of `None` removes the key.
     pub config: BTreeMap<String, Option<String>>,
     pub mode: Option<Mode>,
     /// URL prefixes to allow (`true`) or disallow (`false`).

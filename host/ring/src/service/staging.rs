@@ -75,8 +75,9 @@ impl Services {
         Some(key)
     }
 
-    /// Replaces the service `name` with its restored (staged) copy, which clients cannot call yet.
-    /// `members` must delete the old rows. Returns the name that the copy had while staged.
+    /// Replaces the service `name` with the staged copy that a restore has loaded. Clients cannot
+    /// call that copy yet. The nodes in `members` must delete the old service's rows. Returns the
+    /// name that the copy had while staged.
     pub(crate) fn promote(
         &mut self,
         name: &str,

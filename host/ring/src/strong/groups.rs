@@ -145,7 +145,8 @@ impl Groups {
         }
     }
 
-    /// Returns these groups with `resized` cleared, or `None` if it is already clear.
+    /// Returns a copy of the groups without the cleanup state of the last resize (`resized`), or
+    /// `None` if that state is not set.
     pub(crate) fn after_resize(&self) -> Option<Groups> {
         let ranges = self.resized.as_ref().map(|_| self.ranges.clone())?;
         Some(Groups {

@@ -26,11 +26,11 @@ pub struct Context {
     pub wanted: Vec<MemberId>,
     /// The nodes in `group.members` or `wanted` that appear to be down.
     pub down: Vec<MemberId>,
-    /// Raft appears to have a leader, so proposals can be committed.
+    /// Whether Raft appears to have a leader, so that proposals can be committed.
     pub can_reconfigure: bool,
     /// This node should leave the in-sync set, because it is shutting down or its disk is failing.
     pub is_resigning: bool,
-    /// The range should stop serving commands, because the ring is about to be resized.
+    /// Whether the range should stop serving commands, because the ring is about to be resized.
     pub is_sealing: bool,
     /// The number of ticks without a response after which a member counts as too slow.
     pub patience: u16,
@@ -362,8 +362,9 @@ impl<R> Machine<R> {
                 _ => (None, false),
             };
         if primary.is_handing_over && context.can_reconfigure {
-            // The primary has proposed a successor. If that proposal is committed, a command that
-            // starts after it would never get its reply. So accept no more commands in this term.
+            // The primary has proposed a successor. If the proposal is committed, any command that
+            // starts after it would never get a reply. The primary therefore accepts no more
+            // commands in this term.
             let next_term = || group.with_members(group.members.clone());
             self.proposal.get_or_insert_with(next_term);
             self.is_draining = true;

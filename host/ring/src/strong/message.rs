@@ -97,7 +97,7 @@ pub enum Body {
     },
     /// Replaces the follower's rows that may differ from the primary's (rule 8).
     Overwrite {
-        /// The log entries written since the last page.
+        /// The log entries that the primary has written since it sent the previous page.
         batches: Vec<Batch>,
         /// The next page.
         page: Page,

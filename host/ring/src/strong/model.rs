@@ -111,7 +111,7 @@ struct State {
     writes: u8,
     reads: u8,
     faults: u8,
-    /// The nodes whose disks were restored or emptied, one bit each.
+    /// A bit set of the nodes whose disks were restored or emptied.
     forgetful: u8,
     /// A bit set of the nodes that have detected that their disk was restored.
     aware: u8,
@@ -140,7 +140,8 @@ enum Fault {
     TimeOut(usize),
     DelayAnswer(usize),
     DelayProposal,
-    /// One tick passes. Every follower that has not responded to the node then counts as too slow.
+    /// One tick passes on the node. Every follower that has not responded to that node then counts
+    /// as too slow.
     Tick,
     /// Toggles whether the node suspects another node of being down.
     Suspect(MemberId),
@@ -481,8 +482,8 @@ impl Model for Bounds {
     fn init_states(&self) -> Vec<State> {
         REMOVED.set(self.removed);
         match self.removed {
-            // Random walks from the usual initial states rarely reach a state where this rule
-            // matters, so start closer to one.
+            // Random walks from the usual initial states rarely reach a state in which the removed
+            // rule matters. Start closer to such a state.
             Some(Rule::AwaitNewcomer) => vec![State::admitting()],
             _ => vec![State::serving(3, false), State::serving(2, true)],
         }
@@ -516,7 +517,7 @@ impl Model for Bounds {
                 faults.extend([Fault::Empty, Fault::Restore { is_noticed: false }]);
             }
             // Any number of disk rollbacks is safe, provided that each is detected and at least one
-            // in-sync member has not lost rows.
+            // in-sync member keeps all its rows.
             let forgetful = state.forgetful | 1 << id;
             let members = &state.group.members;
             if state.forgetful == state.aware && members.iter().any(|id| forgetful & 1 << id == 0) {

@@ -1,4 +1,5 @@
-//! The state of a primary in one term: its followers, its own disk, and whether it serves.
+//! The state of a primary in one term: its followers, the progress of its own disk writes, and
+//! whether it may serve commands.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@ use super::{Context, MemberId, Reconfiguration, Report};
 
 /// The change that a primary wants for the next term.
 pub(super) enum Intent {
-    /// No change.
+    /// Propose no change.
     Stay,
     /// Propose this reconfiguration immediately.
     Change(Reconfiguration),
@@ -136,8 +136,8 @@ pub(super) fn of_primary(
     let resigns = context.is_resigning && group.is_enough(members.len() - 1);
     let mut candidates = context.wanted.iter().chain(&members).filter(is_fit);
     match candidates.find(|id| !resigns || **id != context.me) {
-        // Unless this primary is resigning, wait for a while before handing over. The preferred
-        // primary may have just returned, and some members may still see it as down.
+        // Unless this primary is resigning, wait before handing the range over to the preferred
+        // primary. That node may have just come back up, and some members may still see it as down.
         Some(&next) if next != context.me && (resigns || primary.age >= context.patience) => {
             let mut members = led_by(next, &members);
             members.retain(|id| !resigns || *id != context.me);

@@ -131,7 +131,8 @@ pub struct Walk<'a> {
     pub service: &'a Arc<Service>,
     /// An id for the scan. If it is set, each tag is read atomically.
     pub reader: Option<u64>,
-    /// Lists the nodes that hold hints. Required for a causal service.
+    /// The survey of the members, which shows the nodes that hold hints. Required for a causal
+    /// service.
     pub survey: Option<&'a Survey>,
 }
 

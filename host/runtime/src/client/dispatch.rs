@@ -51,7 +51,8 @@ enum Waits {
     Others(GuestCommand, Place),
     /// The request is a node command that needs data from vnodes.
     Vnodes(NodeCommand),
-    /// The request runs on several vnodes, or may block until its tag changes.
+    /// A guest command that runs on several vnodes, or that may block until a row with its tag
+    /// changes.
     Replies(GuestCommand),
     /// `WAIT`: waits for replicas to have the connection's writes.
     Replicas,
@@ -88,7 +89,7 @@ impl Task {
             if is_info(codec::Words::new(ranges, buffer))
                 && self.connection.state.borrow().session.authenticated
             {
-                // Boxed to keep the future of every connection's task small.
+                // Box this future, so that it does not enlarge the task of every connection.
                 Box::pin(self.prepare_info(codec::Words::new(ranges, buffer))).await;
                 time = Time::now(&self.runtime);
             }
@@ -226,8 +227,8 @@ impl Task {
         let reply = match waits {
             Waits::Others(target, place) => {
                 let command_table = self.executor.borrow().routes().command_table();
-                // No command is in flight, so this one cannot overtake any and the result is
-                // ignored. The call only records this command, so that later commands cannot
+                // The result of `overtakes` is ignored, because no earlier command is in flight.
+                // The call is still needed to record this command, so that later commands cannot
                 // overtake it.
                 self.overtakes(&command_table, target, &place, &words);
                 let time = Time::now(&self.runtime);
@@ -265,7 +266,8 @@ impl Task {
                 return self.call(command, None, silent).await;
             }
             Waits::Replicas => {
-                // Boxed to keep the future of every connection's task small.
+                // Box this future, because it would otherwise enlarge the future of every
+                // connection's task.
                 let counted = Box::pin(self.wait_for_replicas(&words));
                 Reply::Whole(self.meanwhile(counted).await)
             }
@@ -319,7 +321,7 @@ impl Task {
         }
     }
 
-    /// Adapts an error reply to the client's library.
+    /// Rewrites a `CLUSTERDOWN` error reply as `TRYAGAIN` if the client is a Redis Cluster client.
     pub(super) fn reword(&self, reply: &mut Vec<u8>) {
         let session = &self.connection.state.borrow().session;
         if let Some(reworded) = connection::reword(&self.runtime, session, reply) {
@@ -389,8 +391,8 @@ impl Task {
 
     /// Whether a command must wait, because it could overtake an earlier command on the same key.
     ///
-    /// If the command need not wait, it is recorded when later commands could overtake it. That is
-    /// possible if it starts with a quorum read, or if its partition is moving to another owner.
+    /// A command that need not wait is recorded if later commands could overtake it. They could if
+    /// it starts with a quorum read, or if its partition is moving to another owner.
     fn overtakes(
         &self,
         command_table: &CommandTable,

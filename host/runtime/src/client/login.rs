@@ -85,7 +85,7 @@ impl Task {
         next
     }
 
-    /// Tags the arguments with this connection's user.
+    /// Attaches this connection's user name to a command's arguments.
     #[inline]
     pub(super) fn with_caller(&self, words: CommandArgs) -> CommandArgs {
         words.sent_by(self.connection.state.borrow().login.name())

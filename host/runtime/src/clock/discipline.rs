@@ -17,7 +17,7 @@ const STEP_DELAY_MAX_MS: u64 = 300_000;
 /// the first NTP reply.
 const PROBATION_MS: u64 = 60_000;
 
-/// The clocks of another member.
+/// A reading of another member's clocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) system: i64,
@@ -33,7 +33,8 @@ pub(super) enum Basis {
     Unchecked,
     /// No majority agreed on a time before the timeout, so the node kept its own time.
     Assumed,
-    /// No majority agrees on a time now, and the node has adopted a peer's verified time.
+    /// No majority of the clocks currently agrees on a time, so the node has adopted a peer's
+    /// verified time.
     Adopted,
     /// A majority of system clocks agreed on this time.
     Confirmed,
@@ -56,9 +57,9 @@ impl Basis {
 pub(super) struct Discipline {
     time: i64,
     basis: Basis,
-    /// The uptime at which the time last jumped.
+    /// The node's uptime when its clock last jumped.
     since_ms: u64,
-    /// The confirmed time before the last jump.
+    /// The confirmed time from before the last clock jump.
     previous: Option<i64>,
     /// A pending clock jump: the new time that a majority agrees on, and the uptime at which that
     /// agreement was first seen.
@@ -142,8 +143,9 @@ impl Discipline {
         }
     }
 
-    /// Chooses a time when no majority of clocks agrees. The node keeps a verified time. Otherwise
-    /// it adopts a peer's time, or assumes after a timeout that its own is right.
+    /// Chooses the node's time when no majority of clocks agrees. If the node's time is already
+    /// verified, it is kept. Otherwise the node adopts a peer's time. If no peer reports one, the
+    /// node assumes after a timeout that its own time is right.
     fn assume(&mut self, uptime_ms: u64, peers: &[Sample]) {
         if self.basis.is_verified() {
             return;
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn jump_of_all_clocks_is_applied_after_a_delay_but_undone_immediately() {
+    fn jump_of_all_system_clocks_is_adopted_after_a_delay_and_a_jump_back_immediately() {
         for (count, step) in [(1, YEAR), (1, -YEAR), (3, YEAR), (3, -YEAR)] {
             let (right, wrong) = (vec![0; count], vec![step; count]);
             let mut cluster = Cluster::start(&right);

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn same_key_command_waits_if_it_is_exclusive_or_its_quorum_or_route_differs() {
+    fn command_waits_for_earlier_ones_on_its_key_if_exclusive_or_if_quorum_or_route_differs() {
         let using = |is_exclusive, read_quorum| KeyUse {
             is_exclusive,
             read_quorum,

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn first_error_is_sent_as_timeout_if_the_rest_of_its_pipeline_takes_too_long() {
+    fn first_error_of_a_pipeline_becomes_timeout_if_the_other_commands_take_too_long() {
         let (mut pipeline, now) = (Pipeline::default(), Instant::now());
         assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
         let verdict = pipeline.judge(REFUSED, false, || now + HOLD_MAX);

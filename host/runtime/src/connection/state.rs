@@ -232,7 +232,8 @@ impl State {
         self.dead = true;
         self.out = Outbox::default();
         self.early = Vec::new();
-        // A broken socket is always writable, so waiting for writability would spin.
+        // Stop waiting for the socket to become writable. A broken socket is always writable, so
+        // the wait would be a busy loop.
         self.blocked_since = None;
     }
 

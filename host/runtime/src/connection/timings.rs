@@ -153,7 +153,8 @@ mod tests {
     fn only_pipelined_commands_answered_after_the_threshold_are_reported_as_slow() {
         let (mut timings, start) = (Timings::default(), Instant::now());
         let read = Bytes::from_static(b"get a b c");
-        // The sequence numbers wrap around. The gap at 0 simulates a built-in command.
+        // The sequence numbers wrap around. Number 0 is skipped, as if a built-in command had used
+        // it.
         for (seq, key) in [(u32::MAX - 1, 4..5), (u32::MAX, 6..7), (1, 8..9)] {
             timings.sent(seq, &CommandArgs::new(read.clone(), &[0..3, key]), start);
         }

@@ -15,7 +15,8 @@ use crate::replication::quorum::Replicator;
 use crate::scheduler::inbox::{Inbox, Message, ReplyBatch, Waiter};
 use crate::strong::followers::Followers;
 
-/// The parts of an executor that wait for replies. Each keeps its own state private.
+/// The components of an executor that wait for replies, such as its client connections and data
+/// links.
 pub(super) struct Delivery {
     pub(super) connections: Connections,
     pub(super) inbound: InboundLinks,

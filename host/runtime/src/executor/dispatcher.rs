@@ -37,8 +37,7 @@ use crate::strong::leaderless::Leaderless;
 /// The maximum number of vnodes, clients or commands that counts as light load.
 const LIGHT_LOAD_MAX: usize = 4;
 
-/// Holds an executor's requests and replies at every stage, except while a vnode is running a
-/// request.
+/// Holds an executor's requests and replies whenever no vnode is running them.
 pub(crate) struct Dispatcher {
     runtime: Arc<Runtime>,
     routes: Routes,
@@ -49,7 +48,8 @@ pub(crate) struct Dispatcher {
     leaderless: Leaderless,
     postponed: Postponed,
     queue: RunQueue,
-    // Replies in three stages: just produced, waiting for the disk, and being delivered.
+    // The next three fields hold replies. In field order, the replies were just produced, are
+    // waiting for the disk, and are being delivered.
     replies: Replies,
     parked: Parked,
     delivery: Delivery,
@@ -210,7 +210,7 @@ impl Dispatcher {
         while !self.replies.is_empty() {
             let mut replies = std::mem::take(&mut self.replies);
             self.settle(&mut replies);
-            // Replicating the writes may have failed, which produces further replies.
+            // Reuse the buffer, unless a failure to replicate the writes has queued new replies.
             if self.replies.is_empty() {
                 self.replies = replies;
             }

@@ -36,14 +36,15 @@ const RESUME_POLL: Duration = Duration::from_millis(50);
 /// How long this node waits for its data links to open before it reports ready without them.
 const LINKS_WITHIN: Duration = Duration::from_secs(10);
 
-/// The progress of this node's own handover.
+/// The progress of this node's handover, in which other replicas coordinate its ranges during a
+/// graceful restart.
 pub struct Handover {
     has_resumed: AtomicBool,
     has_stopped: AtomicBool,
     /// Whether the data links to and from the peers have opened; see [`check_links`].
     is_linked: AtomicBool,
-    /// The peer that prevents this node from resuming coordination although this node has caught
-    /// up, and the time at which the wait began.
+    /// The peer that keeps this caught-up node from resuming coordination of its ranges, and the
+    /// time at which the wait began.
     blocked: Mutex<Option<(NodeName, Instant)>>,
 }
 
@@ -190,7 +191,8 @@ async fn await_own_links(runtime: &Runtime) {
     }
 }
 
-/// Whether every peer that is up sends commands to this node again, and has no hints for this node.
+/// Whether every peer that is up has resumed routing commands to this node, and has no hints left
+/// for it.
 async fn peers_let_resume(runtime: &Runtime) -> bool {
     let view = runtime.view();
     let lets_resume = async |peer| {
@@ -223,7 +225,8 @@ async fn set_duty(runtime: &Runtime, duty: Duty) {
 }
 
 /// Hands this node's ranges to the substitute replicas. `drained` must complete once this node's
-/// clients have their replies. A short timeout limits the wait for slow commands and peers.
+/// clients have received their replies. A short timeout limits the wait for slow commands and
+/// peers.
 pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let view = runtime.view();
     let pause = async |peer| {

@@ -1,4 +1,4 @@
-//! Replies that wait until a commit is durable (invariant 8).
+//! Replies that wait until a commit is durable (invariant 8 in `ARCHITECTURE.md`).
 
 use vnode::failure::Failure;
 use vnode::request::{Reply, ReplyTo};
@@ -6,10 +6,11 @@ use vnode_store::{Acknowledge, Commit, Verdict};
 
 use crate::router::reply::encode;
 
-/// The capacity that the buffer keeps, so that one huge reply does not hold its memory forever.
+/// The maximum capacity that the reply buffer keeps for reuse, so that one huge reply does not hold
+/// memory forever.
 const RETAINED_BYTES_MAX: usize = 256 * 1024;
 
-/// What a reply waits for.
+/// The durability condition that must hold before a reply is sent.
 #[derive(Clone, Copy)]
 pub(super) struct Condition {
     pub(super) after: Commit,
@@ -60,8 +61,8 @@ impl Parked {
         self.entries.is_empty()
     }
 
-    /// Returns the unmet durability condition of a vnode's reply; `None` if the reply can be sent
-    /// now, unchanged.
+    /// Returns the durability condition that a vnode's reply must still wait for; `None` if the
+    /// reply can be sent now, unchanged.
     #[inline]
     pub(super) fn obstacle(&self, reply: &Reply) -> Option<Condition> {
         let condition = Condition {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A thread that has not run for this long has stalled.
+/// A thread counts as stalled if it has not run for this long.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
 /// For this long after a stall, input that the thread reads may have arrived during the stall.
 const CATCHES_UP_FOR: Duration = Duration::from_secs(1);

@@ -49,8 +49,8 @@ fn client_moved_between_executors_loses_no_requests() {
     let mut expected = String::new();
     for round in 0..50 {
         let burst: String = (0..20).map(|_| "*2\r\n$4\r\nINCR\r\n$1\r\nk\r\n").collect();
-        // The last request of a burst is sent in two parts, and the connection moves to another
-        // executor between them.
+        // Send the last request of the burst in two parts, and move the connection to another
+        // executor between the parts.
         let (first, rest) = burst.split_at(burst.len() - 7);
         client
             .write_all(first.as_bytes())
@@ -107,7 +107,8 @@ fn send_and_move(
         executor.dispatcher.delivery_mut().inbound.count()
     }) == 0
     {
-        // The move is cancelled if the commands take too long, so request it again.
+        // The link's move to the other executor is cancelled if its commands take too long, so
+        // request the move again.
         node.inspect(from, move_on);
     }
 }

@@ -20,8 +20,8 @@ use crate::blocking::run_blocking;
 /// How long a key count request waits for the scans that it has started. During this time the scans
 /// run at full speed.
 const SCAN_WAIT: Duration = Duration::from_millis(300);
-/// After `SCAN_WAIT`, a scan pauses after each step for this multiple of the step's duration. This
-/// limits scans to 20% of a core.
+/// Once `SCAN_WAIT` has passed, a scan sleeps after each step for the step's duration times this
+/// factor. This limits scans to 20% of a core.
 const PAUSE_FACTOR: u32 = 4;
 /// The pause after a round in which every vnode was busy.
 const RETRY_AFTER: Duration = Duration::from_millis(1);
@@ -58,7 +58,7 @@ pub async fn answer(runtime: &Runtime, queries: &[Query]) -> Answer {
     read_all(runtime, queries).0
 }
 
-/// The current counts, and the ranges that need a scan.
+/// Returns the current key counts, and the ranges that must be scanned to complete their counts.
 fn read_all(runtime: &Runtime, queries: &[Query]) -> (Answer, Vec<Place>) {
     let (mut answer, mut missing) = (Answer::new(), Vec::new());
     for query in queries {
@@ -154,7 +154,8 @@ fn step(runtime: &Runtime, place: Place) -> Option<Duration> {
     if let Some(counter) = &counter {
         counters.known.lock().insert(place, Arc::downgrade(counter));
     }
-    // A scan that has failed is tried again with the next request.
+    // Stop scanning a range that is fully counted or whose scan has failed. The next key count
+    // request retries a failed scan.
     if counter.is_none_or(|counter| counter.read().uncounted_ranges == 0) {
         counters
             .wanted

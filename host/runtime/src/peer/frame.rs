@@ -355,7 +355,8 @@ fn frame(out: &mut Vec<u8>, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
     out.extend([0; 4]);
     out.push(kind);
     write(out);
-    // The length always fits, because requests and replies are far smaller than 4 GiB.
+    // The frame's length always fits in a `u32`, because requests and replies are far smaller than
+    // 4 GiB.
     let length = u32::try_from(out.len() - start - 4).unwrap_or(u32::MAX);
     if let Some(place) = out.get_mut(start..start + 4) {
         place.copy_from_slice(&length.to_le_bytes());

@@ -183,7 +183,7 @@ impl InboundLinks {
         link
     }
 
-    /// Updates each peer's position for a new view.
+    /// Updates each peer's index in the node list to match a new view.
     pub(crate) fn adopt(&self, view: &View) {
         for (_, link) in &self.live {
             link.locate_peer(view);
@@ -363,7 +363,8 @@ impl Receiver {
         ))
     }
 
-    /// Detaches a link that was [forgotten](InboundLinks::forget), to move it to another executor.
+    /// Detaches a link from this executor so that it can move to another one. The link must already
+    /// have been [removed from the table](InboundLinks::forget).
     pub(crate) fn detach(self, names: Vec<ServiceNames>) -> Option<Arriving> {
         let link = Rc::into_inner(self.link)?;
         let stream = self.reader.unite(link.writer, net::unite).ok()?;

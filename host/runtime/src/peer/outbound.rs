@@ -65,7 +65,7 @@ struct Pending {
 pub(crate) enum Resumed {
     /// The link was not broken.
     Unchanged,
-    /// The link was broken, so commands were routed around the node.
+    /// The link was broken, so commands were sent to other nodes instead.
     AfterFailure,
     /// The peer restarted gracefully. Some commands were routed around it, and others were delayed
     /// while it was stopping.
@@ -89,7 +89,7 @@ pub(crate) struct Outbound {
     stopping_until: Cell<Option<Instant>>,
     blocked: Cell<bool>,
     dirty: Cell<bool>,
-    /// Whether the link has ceased to be needed.
+    /// Whether the link is no longer needed.
     over: Cell<bool>,
     /// When data last arrived from the node.
     last_received: Cell<Instant>,

@@ -26,7 +26,8 @@ const QUERY_WITHIN: Duration = Duration::from_secs(1);
 /// Timeout for an RPC that may wait for a disk.
 const RPC_WITHIN: Duration = Duration::from_secs(3);
 
-/// A request. Variant order is wire format; a node answers an unknown variant with an error.
+/// An RPC request. The variant order is part of the wire format. A node answers an unknown variant
+/// with an error.
 #[derive(Serialize, Deserialize)]
 pub enum Rpc {
     /// Requests one page of a coverage command's results.

@@ -80,10 +80,10 @@ impl CommandTable {
             let is_unadopted = map.services().get(service).is_none();
             match owners.get(name) {
                 Some(owner) => *owner == service,
-                // The guest has declared a low-priority claim to this unprefixed command name. The
-                // service gets the name only if no other guest claims it and the service already
-                // owns other unprefixed names. A second service that runs the same guest therefore
-                // does not get it.
+                // The guest's claim to this unprefixed command name has low priority. The service
+                // gets the name only if no other guest claims it and the service already owns other
+                // unprefixed names. A second service that runs the same guest therefore does not
+                // get the name.
                 None if yielded.contains(&(service, name)) => {
                     !claimed.contains(name) && (is_unadopted || owning.contains(service))
                 }
@@ -154,7 +154,7 @@ impl CommandTable {
         positions.map(|position| words.get(position))
     }
 
-    /// Whether a command may wait for its tag to change.
+    /// Whether a command may block until a row with its tag changes.
     #[inline]
     pub fn may_wait(&self, target: GuestCommand) -> bool {
         let offer = self.offers.get(target.service);

@@ -58,8 +58,8 @@ pub async fn exchange(runtime: Arc<Runtime>) {
             .len()
             .div_ceil(CONCURRENT_RANGES)
             .max(1);
-        // Keep to the schedule even if the last group of comparisons was slow because a peer did
-        // not respond.
+        // Advance the due time by a fixed step, so that a slow group of comparisons (caused by an
+        // unresponsive peer) does not delay the schedule.
         due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
         tokio::time::sleep_until(due).await;
         if vnode_cluster::fails("anti-entropy") {
@@ -155,9 +155,9 @@ pub struct Pair<'a> {
     pub service: &'a Arc<Service>,
     /// The range that both replicas hold.
     pub range: PartitionId,
-    /// One replica.
+    /// The first of the two replicas to compare.
     pub first: To<'a>,
-    /// The other replica.
+    /// The second replica of the pair.
     pub other: To<'a>,
 }
 
@@ -176,7 +176,7 @@ impl Pair<'_> {
         Ok(())
     }
 
-    /// Prepares a one-way sync of the rows that the first replica has and the other one lacks.
+    /// Prepares a one-way sync that sends `other` the rows that only `first` has.
     pub async fn push(&self) -> Result<Push<'_>, Failure> {
         Ok(Push {
             pair: self,
@@ -225,8 +225,8 @@ impl Pair<'_> {
             match leaves(&answer) {
                 Some(Summed::Leaves(leaves)) => return Ok(Some(leaves)),
                 Some(Summed::Same) => return Ok(None),
-                // The tree is not finished yet. Poll again, since each request builds another part
-                // of it.
+                // The hash tree is still being built. Poll again, since each request builds another
+                // part of it.
                 Some(Summed::NotYet) => turns.after(begun.elapsed()).await,
                 None => return Err(Failure::of_answer(&answer)),
             }
@@ -357,7 +357,7 @@ impl Pair<'_> {
 pub struct Push<'a> {
     pair: &'a Pair<'a>,
     leaves: std::vec::IntoIter<u16>,
-    /// The leaf that is partly sent, and the cursor of its next page.
+    /// The hash tree leaf whose rows are partly sent, and the cursor of its next page.
     place: Option<(u16, Vec<u8>)>,
 }
 

@@ -20,7 +20,7 @@ pub struct Hint {
     pub seat: usize,
     /// The service.
     pub service: Arc<Service>,
-    /// The partition that another node owns.
+    /// The partition that the rows belong to. Another node owns it.
     pub partition: PartitionId,
     /// The number of live rows stored here.
     pub objects: u64,

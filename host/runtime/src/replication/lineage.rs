@@ -36,11 +36,11 @@ pub struct Summary {
     hinted: BTreeSet<String>,
 }
 
-/// What a node does when it receives a peer's lineage, in addition to comparing it. The node does
-/// this before it responds.
+/// The action that a node takes when it receives a peer's lineage. The node always compares the
+/// lineages too, and responds only after the action is done.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Only compares the lineages.
+    /// Compares the lineages, without taking a checkpoint or saving them.
     Compare,
     /// Takes a durable checkpoint.
     Checkpoint,

@@ -132,9 +132,9 @@ impl Replicator {
         }
     }
 
-    /// Handles a command that the local vnode has returned, once all earlier commands of its sender
-    /// and tag are answered. Forwards it if the local store refuses writes, and otherwise
-    /// coordinates it here.
+    /// Handles a command that the local vnode returned unexecuted, after all earlier commands with
+    /// the same sender and tag were answered. Forwards the command if the local store refuses
+    /// writes, and otherwise coordinates it on this node.
     pub(crate) fn on_diverted(port: &mut impl Port, request: Box<Request>, how: Diversion) {
         let forwards = how == Diversion::Forward || port.replicator().read_only;
         match failover::next_node(port, &request).filter(|_| forwards) {

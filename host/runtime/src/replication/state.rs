@@ -321,9 +321,9 @@ impl ReplicaState {
         state.readiness.awaited(&state.view).cloned().collect()
     }
 
-    /// Merges the lineage of the peer with member number `number`, and checks whether that lineage
-    /// shows that this node's store has lost data. If the store has missed deletes, only rows
-    /// written before `started_ms` are suspected of belonging to deleted keys.
+    /// Merges the lineage of the peer with member number `number`, and uses it to detect whether
+    /// this node's store has lost data. If the store has missed deletes, only rows written before
+    /// `started_ms` are suspected of belonging to deleted keys.
     pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
         self.change(|state| {
             let Some(me) = member_number(&state.view) else {
@@ -375,7 +375,7 @@ impl ReplicaState {
         });
     }
 
-    /// Signals each change of the record or the view.
+    /// Returns a receiver that is notified whenever the replica record or the view changes.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }

@@ -55,7 +55,7 @@ fn decay(ms: u64) -> f64 {
 /// negative.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Throttle {
-    /// The time, in milliseconds, at which the token bucket is out of debt again.
+    /// The time, in milliseconds, at which the token bucket's balance stops being negative.
     paid_ms: u64,
     /// The rate limit for which `paid_ms` was computed.
     per_second: u64,
@@ -78,7 +78,8 @@ impl Throttle {
         }
     }
 
-    /// How many milliseconds to wait before sending more; 0 if the limit has changed.
+    /// How many milliseconds to wait before sending more data. Returns 0 if `per_second` differs
+    /// from the rate limit that was last used.
     pub fn owes(&self, per_second: u64, now: u64) -> u64 {
         match per_second == self.per_second {
             true => self.paid_ms.saturating_sub(now),
@@ -142,7 +143,8 @@ mod tests {
             sent += 1_000;
         }
         assert!((200_000..=203_000).contains(&sent), "{sent}");
-        // After a page larger than the burst, the sender must wait until the rate is met again.
+        // After sending a page larger than the burst size, the sender must wait until its average
+        // rate is within the limit again.
         let mut throttle = Throttle::default();
         throttle.take(100_000, 20_000, 1_000);
         assert_eq!(throttle.owes(20_000, 1_000), 5_000 - BURST_MS);

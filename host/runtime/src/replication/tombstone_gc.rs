@@ -149,7 +149,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Discards the collected tombstones if the view has changed.
+    /// Switches to the current view. If the view has changed, clears the list of tombstones that
+    /// were found to be removable.
     fn follow_cluster(&mut self) {
         let before = std::mem::replace(&mut self.view, self.runtime.view());
         if !Arc::ptr_eq(&before, &self.view) {
@@ -157,8 +158,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns the tombstones in `keys` that all replicas hold, and whose keys no other vnode
-    /// stores.
+    /// Returns the tombstones in `keys` that are safe to remove: every replica holds the tombstone,
+    /// and no other vnode stores its key.
     async fn agree(&self, range: PartitionId, keys: &Digests) -> Result<Digests, Failure> {
         let service = self.service;
         let candidate_vnodes = candidate_vnodes(&self.view, range, service.n());

@@ -103,8 +103,8 @@ impl WriteSet {
     /// does not lose the progress made.
     pub(crate) async fn replicate(&mut self, runtime: &Runtime, wanted: usize) {
         let mut reached = self.replicas(runtime);
-        // Raise the target by one replica at a time, so that a stalled replica does not keep the
-        // responsive ones from being counted.
+        // Raise the required replica count one step at a time. Otherwise a stalled replica would
+        // keep the responsive replicas from being counted.
         while reached < wanted {
             let view = runtime.view();
             let mut behind = self

@@ -49,7 +49,7 @@ impl<'a> Aggregation<'a> {
         }
     }
 
-    /// Size of the items so far.
+    /// The total size of the items added so far, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -67,7 +67,7 @@ impl<'a> Aggregation<'a> {
         }
     }
 
-    /// Adds each member of an array.
+    /// Adds each element of an array reply to the combined reply.
     pub(crate) fn add_each(&mut self, array: &[u8]) -> Result<(), Failure> {
         match parse(array)? {
             Value::Array(values) => values

@@ -121,7 +121,8 @@ pub(crate) async fn execute_for(
     (reply, steps.unwrap_or_default())
 }
 
-/// Counts the failure that ends a stream, and returns the error to send to the client.
+/// Counts the failure that ends a coverage command's stream of pages, and returns the error to send
+/// to the client.
 pub(crate) fn stream_failed(
     runtime: &Arc<Runtime>,
     target: GuestCommand,
@@ -284,8 +285,8 @@ impl Running<'_> {
         Ok(joined.into_reply())
     }
 
-    /// Reads the remaining keys without keeping their values, so that a reply beyond the limit is
-    /// refused before memory is spent on it.
+    /// Reads the remaining keys to measure the reply, but discards their values. A reply that
+    /// exceeds the size limit is thus refused without being buffered.
     async fn check_size(
         &self,
         words: &CommandArgs,
@@ -411,7 +412,7 @@ pub(crate) struct Call {
 /// The client that sent a command.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Client {
-    /// The executor that runs the command's task; `None` if it runs elsewhere.
+    /// The executor that runs the command's task; `None` if the task does not run on an executor.
     pub(crate) executor: Option<usize>,
     /// Whether the client is a Redis Cluster client. Such a client sends a coverage read to every
     /// node, and expects each node to cover only its own slots.

@@ -554,7 +554,8 @@ async fn scan_page(
             break;
         }
     }
-    // The first hash of a range can always be encoded, as a short or a long cursor.
+    // Encoding cannot fail, because the first hash of a range fits both the short and the long
+    // cursor format.
     let next = scan_cursor::encode(next, short).unwrap_or(next);
     let mut out = Vec::new();
     write::array(&mut out, 2);

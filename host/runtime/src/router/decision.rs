@@ -44,7 +44,8 @@ pub(crate) enum Source {
     /// This node chooses the request's destination. The request's partitions must belong to the
     /// view's ring.
     Here,
-    /// A peer sent the request here when its map was at this epoch.
+    /// A peer sent the request to this node. Holds the epoch of the peer's cluster map at that
+    /// time.
     Peer(u64),
 }
 
@@ -62,13 +63,13 @@ pub(crate) enum Decision {
 /// The local vnode that runs a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Local {
-    /// The given local replica of a causal range.
+    /// The request runs on this local replica of a causal range.
     Replica(Holder),
-    /// The vnode that the sending node chose.
+    /// The local vnode that the sending node addressed the request to.
     Addressed,
     /// The primary of a strong range.
     Primary,
-    /// No vnode. The request is a term confirmation, which the node answers itself.
+    /// The node answers the request itself, without a vnode. This applies to term confirmations.
     Node,
 }
 
@@ -84,7 +85,7 @@ pub(crate) enum Peer {
 /// What a request waits for.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Until {
-    /// The cluster map reaches this epoch.
+    /// Wait until the cluster map reaches this epoch.
     Epoch(u64),
     /// The request's strong range has a reachable primary.
     Primary,
@@ -95,8 +96,8 @@ pub(crate) enum Until {
 pub(crate) enum Refusal {
     NobodyUp,
     NoSuchPartition,
-    /// The request was meant to run once on each replica, and was sent before its service became
-    /// strong. All its copies would run on the same primary.
+    /// The service was converted to strong mode after this request was sent. The request was meant
+    /// to run once on each replica, but all its copies would run on the same primary.
     BecameStrong,
 }
 

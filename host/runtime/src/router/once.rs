@@ -35,7 +35,7 @@ impl Token {
         }
     }
 
-    /// Rejects a token where at-most-once execution cannot be guaranteed.
+    /// Rejects an idempotency token if at-most-once execution of the command cannot be guaranteed.
     pub(super) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure> {
         if service.mode() == vnode_ring::service::Mode::Causal {
             return Err(Failure::Usage(format!(

@@ -17,7 +17,7 @@ use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 pub use crate::peer::rpc::payloads::PageRpc;
 use crate::peer::rpc::{Rpc, from_bytes, to_bytes};
 
-/// A vnode of another node.
+/// A remote vnode from which the pages of a coverage command are read.
 pub(crate) struct RemoteCoverage {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) node: NodeName,

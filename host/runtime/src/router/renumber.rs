@@ -24,11 +24,11 @@ pub(crate) enum Renumbered {
     /// The request was split into these parts, and is answered once all of them are answered. The
     /// parts have no reply address yet.
     Divided(Box<Request>, Vec<Box<Request>>),
-    /// The request cannot be translated, so its sender must retry.
+    /// The request cannot be mapped to the current ring, so its sender must retry.
     Refused(Box<Request>),
 }
 
-/// Translates a request to the ring of `routes`.
+/// Translates a request's range and partition numbers to the ring of `routes`.
 pub(crate) fn renumber(
     runtime: &Runtime,
     routes: &Routes,
@@ -60,7 +60,7 @@ fn split(view: &View) -> Option<Split> {
     resize.split().filter(|_| resize.to == view.ring().size())
 }
 
-/// The range of a command's keys.
+/// Returns the ring range that a command's keys hash to.
 fn range_of(runtime: &Runtime, routes: &Routes, request: &Request) -> Option<PartitionId> {
     let target = GuestCommand {
         service: request.service.into(),
@@ -103,8 +103,8 @@ fn divide(runtime: &Runtime, routes: &Routes, request: Box<Request>) -> Renumber
                 .collect();
             Renumbered::Divided(request, parts)
         }
-        // Refuse any other request that would need splitting, because only the answers to the parts
-        // of a merge can be combined.
+        // Refuse to split any request other than a merge, because only the answers to a split merge
+        // can be combined.
         _ => Renumbered::Refused(request),
     }
 }

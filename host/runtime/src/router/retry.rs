@@ -45,14 +45,16 @@ fn had_no_effect(kind: CommandKind, error: &[u8]) -> bool {
     let refused_up_front = error.ends_with(b"; nothing was written\r\n");
     match kind {
         CommandKind::Read | CommandKind::Coverage | CommandKind::Any => true,
-        // A write runs on one vnode after its read quorum is met. Once it is applied, it can only
-        // fail by not reaching its write quorum.
+        // A write command runs on one vnode, after its read quorum is met. The only error possible
+        // after it was applied is a missed write quorum, so any other error means that it had no
+        // effect.
         CommandKind::Write => {
             refused_up_front
                 || error.starts_with(b"-NOREPLICAS wanted r=")
                 || !error.starts_with(b"-NOREPLICAS ")
         }
-        // Several vnodes run these commands, and one may refuse while the others write.
+        // An `Each` command runs on several vnodes, so one vnode may refuse it while the others
+        // write.
         CommandKind::Each => refused_up_front,
         CommandKind::CoverageWrite => {
             error.starts_with(b"-CLUSTERDOWN coverage incomplete: no replica is up")

@@ -16,7 +16,7 @@ use crate::Runtime;
 use crate::registry::command_table::CommandTable;
 use crate::router::options::RequestOptions;
 
-/// Where a command goes.
+/// Which vnodes run a command.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Route {
     /// The command runs on one vnode.

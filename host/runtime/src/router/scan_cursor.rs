@@ -6,7 +6,7 @@
 
 use vnode_replica::cursor::PAGE_ALIGNMENT;
 
-/// Cursors below this value have the short form.
+/// Cursors below this value are in the short form, which holds only the top 48 bits of the hash.
 const LONG_MIN: u64 = u64::MAX / PAGE_ALIGNMENT + 1;
 
 /// Converts a cursor to the hash at which its page starts.
@@ -18,8 +18,8 @@ pub(super) fn decode(cursor: u64) -> u64 {
     }
 }
 
-/// The cursor for `hash`, or `None` if the page cannot end there. `short` says whether all members
-/// understand the short form. Hash 0 stands for the end of the ring.
+/// Encodes `hash` as a scan cursor. Returns `None` if no cursor can represent it. `short` is true
+/// if all members support short cursors. Hash 0 stands for the end of the ring.
 pub(super) fn encode(hash: u64, short: bool) -> Option<u64> {
     if hash == 0 || short && hash.is_multiple_of(PAGE_ALIGNMENT) {
         Some(hash / PAGE_ALIGNMENT)

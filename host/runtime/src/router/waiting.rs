@@ -16,8 +16,8 @@ use vnode::origin::{Origin, timeout_of_wait};
 use super::{reply, retry};
 use crate::Runtime;
 
-/// The command is rerun at this interval even without a change notification, because notifications
-/// can be lost.
+/// The interval at which a blocked command is rerun even without a change notification, because
+/// notifications can be lost.
 const RECHECK_EVERY: Duration = Duration::from_secs(5);
 const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
 /// The pause before retrying an error that a failover may have caused.
@@ -59,8 +59,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
                 () = &mut recheck => Some(false),
                 () = sleep(CHECK_CLIENT_EVERY) => None,
             };
-            // Check before each run that the client is still connected. The run could otherwise
-            // consume data that no client receives.
+            // Before each rerun, check that the client is still connected. Otherwise the command
+            // could consume data that no client would receive.
             if has_left() {
                 return reply::encode(&Failure::Usage("the connection is being closed".into()));
             }

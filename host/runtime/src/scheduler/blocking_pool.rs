@@ -11,7 +11,7 @@ pub use crate::executor::pool::{BlockingPool, PoolJob};
 pub struct PageRequest {
     /// The command.
     pub command: TypedCommand,
-    /// Where the page starts.
+    /// The cursor at which the page starts.
     pub cursor: Option<Vec<u8>>,
     /// The channel that receives the page.
     pub reply: oneshot::Sender<Result<Given, Failure>>,

@@ -69,13 +69,13 @@ pub struct VnodeCell {
 pub(crate) struct Rejected {
     /// Commands that did not fit in the mailbox.
     pub(crate) too_many: Requests,
-    /// Commands that belong on another node.
+    /// Commands that must be routed to another node.
     pub(crate) elsewhere: Requests,
 }
 
 /// The work for which a vnode was taken from its cell.
 pub(crate) enum CellJob {
-    /// Run these commands on the executor now.
+    /// Run `commands` on the executor now.
     Run {
         commands: Requests,
         /// How many leading commands are already known to need no row from disk.
@@ -321,8 +321,8 @@ impl VnodeCell {
             let commands = self
                 .mailbox
                 .take_out_of_turn(|request| exempt(request.work));
-            // Do not check whether these requests need rows from disk. Requeueing them during a
-            // pause would make the executor spin.
+            // Skip the check for rows that must be loaded from disk. That check could requeue these
+            // requests, which would make the executor spin while the vnode is paused.
             let checked = usize::MAX;
             return CellJob::Run { commands, checked };
         }
@@ -357,8 +357,8 @@ impl VnodeCell {
         self.mailbox.note_load();
     }
 
-    /// The result of [`Vnode::peek_digest`]. Returns `None` if the vnode is not in the cell, or
-    /// does not serve as the owner.
+    /// Calls [`Vnode::peek_digest`]. Returns `None` if the vnode is not in the cell, or does not
+    /// serve as the owner.
     pub(crate) fn peek_digest(&mut self, request: &Request) -> Option<u64> {
         let serves = self.ownership.serves()
             && self.reservations.is_empty()

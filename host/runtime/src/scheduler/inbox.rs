@@ -21,7 +21,7 @@ use crate::scheduler::load::Load;
 pub enum Message {
     /// Serve this new client.
     Connect(Detached),
-    /// Take over this client from another executor.
+    /// Serve this client, which is moving here from another executor.
     Move(Box<Moving>),
     /// Serve this inbound peer link. Its handshake is already complete.
     Peer(Box<Arriving>),
@@ -201,7 +201,7 @@ pub(crate) enum Waiter {
     Peer(u64, u64),
     /// A forwarded command, by the id of the outgoing link and the command id.
     SentOn(u64, u64),
-    /// A quorum request, by its id and the position of the replica that answers.
+    /// A quorum request, identified by its id and by the position of the replica that answers.
     Flight(u64, u8),
 }
 

@@ -109,7 +109,7 @@ impl Meter {
         }
         let (spent, idle) = (thread_busy_time(), idle_cores());
         let busy = thousandths(spent.saturating_sub(self.spent), passed);
-        // Where the system does not report idle time, assume that other cores are free.
+        // If the system does not report idle time, assume that other cores are free.
         let machine_has_time = self
             .idle
             .zip(idle)
@@ -155,9 +155,10 @@ pub(crate) struct Rebalance {
 }
 
 impl Rebalance {
-    /// Decides whether to move clients, links or both, given the number of consecutive saturated
-    /// samples. An executor with clients and several links moves links first, so that its clients
-    /// stay together.
+    /// Decides whether an executor moves clients, links or both to another executor.
+    /// `saturated_samples` is the number of consecutive load samples in which it was saturated. An
+    /// executor with clients and several links moves links first, so that its clients stay
+    /// together.
     pub(crate) fn of(saturated_samples: u32, clients: usize, links: usize) -> Rebalance {
         let both = clients > 0 && links > 1;
         let (needs_help, long) = (
@@ -279,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn saturated_executor_moves_links_before_clients_but_waits_longer_if_it_has_only_links() {
+    fn saturated_executor_moves_links_first_only_if_it_has_clients_and_several_links() {
         let gives = |saturated_samples, clients, links| {
             let rebalance = Rebalance::of(saturated_samples, clients, links);
             (rebalance.clients, rebalance.links)

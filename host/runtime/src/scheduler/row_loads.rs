@@ -14,7 +14,7 @@ use crate::scheduler::inbox::Message;
 
 /// Maximum concurrent loads per executor.
 pub const LOADS_MAX: usize = 16;
-/// How long a load takes in the simulator.
+/// How long loading rows from disk takes in the simulator.
 const SIMULATED_LOAD: Duration = Duration::from_millis(1);
 
 /// Loads rows from disk, and then wakes the executor to run the requests in `cell` that waited for

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn error_or_empty_answer_to_a_confirmation_round_confirms_no_term() {
+    fn term_is_not_confirmed_by_an_error_or_an_empty_response() {
         for answer in [&b"-\x01\x01\r\n"[..], b"", DONE] {
             assert!(verdicts(answer).take(3).all(|is_confirmed| !is_confirmed));
         }

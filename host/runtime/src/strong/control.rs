@@ -21,7 +21,8 @@ use crate::{Runtime, join_all};
 const TICK: Duration = Duration::from_millis(100);
 /// How long a node stays out of the in-sync sets after its disk was too slow.
 const SIT_OUT_FOR: Duration = Duration::from_secs(5);
-/// How long a node with a full store tries to catch up, and how long it then pauses.
+/// How long a node with a full store tries to catch up, and how long it pauses before the next
+/// attempt.
 const CATCH_UP_FOR: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_secs(15);
 /// Maximum reconfigurations in one cluster map event.
@@ -103,7 +104,8 @@ fn tick_vnodes(runtime: &Runtime) {
                 .scheduler
                 .cells()
                 .lock(runtime.scheduler.cell(service.index.into(), range));
-            // Tick a running vnode too, since the status recorded in its cell may be outdated.
+            // Also send a tick to a vnode that is running, because the status recorded in its cell
+            // may be outdated.
             if cell.is_some_and(|cell| {
                 cell.is_taken() || cell.strong_status().is_some_and(|one| one.is_busy)
             }) {
@@ -170,7 +172,7 @@ struct DiskWatch {
     /// A commit that is not durable yet, and the number of ticks it has been pending.
     awaited: Option<(Commit, u16)>,
     unhealthy_until: Option<Instant>,
-    /// Since when the node has both had a full store and been missing from an in-sync set.
+    /// The time since which the node has had a full store and has been missing from an in-sync set.
     excluded_since: Option<Instant>,
 }
 

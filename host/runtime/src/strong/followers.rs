@@ -45,7 +45,7 @@ pub(crate) struct Followers {
     unsent: Vec<Exchange>,
     /// The term confirmations of each round that has been sent but not yet answered.
     rounds: Slab<Vec<Exchange>>,
-    /// Responses from followers or the disk that their local vnodes have not seen yet.
+    /// Responses from followers or the disk that have not been delivered to the local vnodes yet.
     answers: Answers,
 }
 
@@ -154,7 +154,7 @@ impl Followers {
         !self.answers.is_empty()
     }
 
-    /// Moves the answers to the empty queue `into`, with those of each range next to each other.
+    /// Moves the answers to the empty queue `into`, grouped by range.
     pub(crate) fn take_answers(&mut self, into: &mut Answers) {
         std::mem::swap(&mut self.answers, into);
         into.make_contiguous().sort_by_key(|(range, _)| *range);

@@ -15,8 +15,8 @@ use vnode_ring::strong::MemberId;
 use crate::Runtime;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// A range can continue without its full nodes if at least this many of its other nodes are up and
-/// have space.
+/// A range can stop using nodes whose store is full if at least this many of its other nodes are up
+/// and have free space.
 const ENOUGH: usize = 2;
 
 /// Keeps the list of members with a full store up to date, for as long as the node runs. Strong
@@ -42,8 +42,9 @@ fn full_members(runtime: &Runtime, view: &View) -> Vec<MemberId> {
     members.map(|member| member.card.number).collect()
 }
 
-/// Reorders a range's assigned nodes; the first node is the preferred primary. Nodes with a full
-/// store go last if the range can continue without them, and first otherwise.
+/// Reorders a range's assigned nodes, of which the first is the preferred primary. Nodes with a
+/// full store go last if the range can continue without them. Otherwise they go first, so that the
+/// primary can refuse new data before a write fails.
 pub(super) fn prefer(wanted: &mut [MemberId], full: &[MemberId], down: &[MemberId]) {
     let has_room = |id: &&MemberId| !full.contains(id) && !down.contains(id);
     let can_do_without = wanted.iter().filter(has_room).count() >= ENOUGH;

@@ -30,7 +30,8 @@ impl Leaderless {
             .contains_key(&(request.service, request.range))
     }
 
-    /// Adds a command, or gives it back if `max` commands of its range wait already.
+    /// Queues a command. Returns it as the error if `max` commands of its range are already
+    /// waiting.
     pub(crate) fn add(&mut self, request: Box<Request>, max: usize) -> Result<(), Box<Request>> {
         let queue = self
             .commands

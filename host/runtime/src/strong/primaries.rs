@@ -41,7 +41,7 @@ impl Primaries {
         }
     }
 
-    /// A member's position; `None` if the member is down.
+    /// A member's index among the view's members; `None` if the member is down.
     pub(crate) fn position_of(&self, member: MemberId) -> Option<u16> {
         self.members.get(&member).copied()
     }

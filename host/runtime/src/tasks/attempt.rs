@@ -129,7 +129,9 @@ async fn attempt(
             on_response,
         } => {
             if !service.settings().endpoints.allows(&request.url) {
-                return Err(Failed::Rejected("the endpoint is no longer allowed".into()));
+                return Err(Failed::Rejected(
+                    "the URL is no longer on the service's HTTP allowlist".into(),
+                ));
             }
             let key = format!("{:016x}{:016x}", stream_of(runtime, service, id), id.nonce);
             let response = http::send(request.clone(), key, runtime.clock.now_ms()).await;
@@ -185,7 +187,8 @@ fn receiver<'a>(runtime: &'a Runtime, name: &str) -> Result<&'a Service, Failed>
     service.ok_or_else(|| Failure::NotActive(format!("this node has not loaded {name} yet")).into())
 }
 
-/// Runs a task's command. Rejects it unless it is a write command whose key's tag hashes to `hash`.
+/// Runs a task's command. The command is rejected unless it is a write and the tag of its key
+/// hashes to `hash`.
 async fn invoke(
     runtime: &Runtime,
     service: &Service,

@@ -35,7 +35,7 @@ const SINCE_BOOT: ClockId = ClockId::Monotonic;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Reading {
     pub(crate) round_trip: Duration,
-    /// Positive if the member's clock is ahead.
+    /// The member's clock skew: positive if its clock is ahead of this node's.
     pub(crate) skew_ms: i64,
     /// The true skew is within this distance of `skew_ms`.
     error_ms: u64,
@@ -188,8 +188,8 @@ async fn read(
     let answer = Extension::Clocks.call(runtime, node, ANSWER_WITHIN).await;
     let report = match answer.ok()? {
         Some(report) => report,
-        // The member runs an older release, which reports only its system clock and has not checked
-        // that clock against the cluster.
+        // The member runs an older release, which reports only its system clock and no time that
+        // was checked against the cluster.
         None => ClockReport {
             system_ms: query_node(runtime, node, Observe::Clock).await?,
             time_ms: None,

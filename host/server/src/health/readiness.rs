@@ -75,8 +75,8 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
     ))
 }
 
-/// The health problem to report if this node has caught up after a restart, but a peer still routes
-/// commands to other replicas instead.
+/// The health problem to report if this node has caught up after a restart, but a peer still does
+/// not route commands to it.
 pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
     let peer = runtime.handover.blocked_by(HANDOVER_PATIENCE)?;
     Some(Problem::new(
@@ -85,6 +85,8 @@ pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
             "{peer} does not route commands to this node yet, so this node forwards its \
             commands to other nodes"
         ),
-        format!("check that {peer} can reach this node's peer address; see `host status` there"),
+        format!(
+            "check that {peer} can reach this node's peer address; run `host status` on that node"
+        ),
     ))
 }

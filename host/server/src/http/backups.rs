@@ -45,7 +45,7 @@ const DONE: Json<StepDone> = Json(StepDone { done: true });
     tag = "backups",
     responses(
         (status = 200, description = "The services and their definitions", body = Catalog),
-        (status = 409, description = "Not every member is upgraded"),
+        (status = 409, description = "Not all members have been upgraded"),
     ),
 )]
 pub(super) async fn backup_catalog(State(node): Node) -> Result<Json<Catalog>, Problem> {
@@ -321,5 +321,5 @@ fn unavailable(why: impl ToString) -> Problem {
 
 fn invalid(why: impl Into<String>) -> Problem {
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, why)
-        .hint("`host backup`, `host export` and `host import` use these routes")
+        .hint("this route is meant to be called by `host backup`, `host export` and `host import`")
 }

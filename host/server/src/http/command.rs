@@ -87,7 +87,7 @@ pub(super) async fn run_command(
     run(&node, (&service, &command), request, None).await
 }
 
-/// A request's connection, and the executors that it may move to.
+/// The placement of a request's connection, and the executors to which that connection may move.
 type Threads<'a> = (&'a Placement, &'a Executors);
 
 /// Runs a command that has passed `access::check`. If `threads` is `None`, the connection is not
@@ -332,7 +332,8 @@ fn refused(code: String, message: String) -> Problem {
         "BUSY" | "TRYAGAIN" | "LOADING" => (StatusCode::SERVICE_UNAVAILABLE, "retry with backoff"),
         "NOREPLICAS" | "CLUSTERDOWN" => (
             StatusCode::SERVICE_UNAVAILABLE,
-            "too few replicas are available, and nothing was written; GET /v1/status says why",
+            "too few replicas are available, and nothing was written; GET /v1/status shows the \
+             cause",
         ),
         "TIMEOUT" => (
             StatusCode::GATEWAY_TIMEOUT,

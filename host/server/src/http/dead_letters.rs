@@ -129,5 +129,5 @@ fn unknown(id: &str) -> Problem {
 
 fn unavailable(failure: Failure) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, failure.to_string())
-        .hint("try again; `host status` shows what is down")
+        .hint("try again; `host status` shows which nodes are down")
 }

@@ -44,7 +44,7 @@ const CATCH_UP_POLL: Duration = Duration::from_millis(100);
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
         (status = 200, description = "Every live node serves the service", body = api::Service),
-        (status = 409, description = "The name is taken, or not every member is upgraded"),
+        (status = 409, description = "The service name is already in use, or not all members have been upgraded"),
         (status = 422, description = "The component or a setting is invalid"),
     ),
 )]
@@ -72,7 +72,7 @@ pub(super) async fn deploy_service(
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
         (status = 200, description = "Every live node serves the service", body = api::Service),
-        (status = 409, description = "The name is taken, or not every member is upgraded"),
+        (status = 409, description = "The service name is already in use, or not all members have been upgraded"),
         (status = 422, description = "The component or a setting is invalid"),
     ),
 )]
@@ -356,12 +356,13 @@ pub(super) fn refused(error: DeployError) -> Problem {
     let detail = error.to_string();
     match error {
         DeployError::Unfit(why) => unfit(why).hint(
-            "nothing was changed; check the configuration, and the component with \
-             `host check FILE`",
+            "nothing was changed; check the configuration, and check the component with `host \
+             check FILE`",
         ),
         DeployError::Propose(error) => propose_problem(error),
         DeployError::OldMembers => Problem::new(StatusCode::CONFLICT, detail).hint(
-            "finish the upgrade of the hosts; until then each node serves its --vnode guests",
+            "finish upgrading all nodes; until then each node serves only the guests given with \
+             its --vnode flags",
         ),
         DeployError::Store(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
             .hint("check the disk of this node"),

@@ -43,7 +43,7 @@ pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
     tag = "services",
     params(("service" = String, Path, description = "Name of the service")),
     responses(
-        (status = 200, description = "The effects are paused; no live node starts another attempt", body = Effects),
+        (status = 200, description = "The effects are paused; no live node starts a new delivery attempt", body = Effects),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "Some member has not been upgraded"),
     ),

@@ -47,7 +47,11 @@ pub(super) async fn read_logs(
 
 fn parse_cursor(text: &str) -> Result<Cursor, Problem> {
     Cursor::parse(text).ok_or_else(|| {
-        Problem::new(StatusCode::BAD_REQUEST, "after: not a valid log position").hint(
+        Problem::new(
+            StatusCode::BAD_REQUEST,
+            "the `after` parameter is not a valid log position",
+        )
+        .hint(
             "set `after` to the `next` value of an earlier response, or omit it to get the \
                 newest entries",
         )

@@ -29,7 +29,8 @@ type Serving = BoxFuture<'static, ()>;
 /// The executors that serve HTTP connections.
 pub(super) struct Executors {
     inboxes: Vec<Arc<Inbox>>,
-    /// Each connection holds one reference to its executor, so the reference counts are the loads.
+    /// The executors. Each connection holds one reference to its executor, so an executor's
+    /// reference count measures its load.
     all: Vec<Arc<Executor>>,
 }
 
@@ -150,7 +151,8 @@ impl Placement {
         returned.await.ok().flatten()
     }
 
-    /// Runs a connection on this thread until it ends, or returns it when it has to move.
+    /// Serves a connection on this thread. Returns `None` when the connection ends, or returns the
+    /// connection if it must move to another thread.
     async fn run_here(&self, mut serving: Serving) -> Option<Serving> {
         {
             let mut state = self.0.lock();

@@ -127,8 +127,8 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
         .filter(|(_, rollout)| rollout.stage != Stage::Done)
         .map(|(service, rollout)| {
             format!(
-                "a rollout of {service} to {} is under way ({}): partitions that move now are left \
-                 out of its health checks",
+                "a rollout of {service} to {} is under way ({}): its health checks will exclude \
+                 the partitions that this plan moves",
                 rollout.to.version, rollout.stage
             )
         });

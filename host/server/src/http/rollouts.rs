@@ -80,8 +80,8 @@ pub(super) async fn start_rollout(
         guest.descriptor(),
         guest.stores_from(),
     );
-    // Look for pending tasks that call a command which the new version removes. Removing a command
-    // always requires `force`, so skip the search if no change requires it.
+    // Look for pending tasks that call a command which the new version removes. Skip the search if
+    // `needs_force` is empty, because a removed command would be listed there.
     if !changes.needs_force.is_empty() && (query.plan || !query.force) {
         let stranded = census::stranded_by(node.runtime(), &service, guest.descriptor()).await;
         let why = |tasks| format!("{tasks}; these tasks would become dead letters");
@@ -110,7 +110,7 @@ pub(super) async fn start_rollout(
         let why = changes.needs_force.join("; ");
         return Err(Problem::new(
             StatusCode::CONFLICT,
-            format!("the rollout needs force: {why}"),
+            format!("the rollout is refused unless it is forced: {why}"),
         )
         .hint("`host guest plan FILE` shows all changes; --force accepts them"));
     }
@@ -176,7 +176,8 @@ pub(super) fn served(view: &View, service: &Service) -> Result<Arc<GuestVersion>
     };
     service.guest_version(&release.digest).ok_or_else(|| {
         let detail = format!("version {} is not on this node yet", release.version);
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail).hint("retry, or ask another node")
+        Problem::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+            .hint("retry, or send the request to another node")
     })
 }
 
@@ -328,7 +329,7 @@ pub(super) async fn control_rollout(
     responses(
         (status = 200, description = "The keys", body = api::Writes),
         (status = 404, description = "The service has had no rollout"),
-        (status = 409, description = "An unguarded or finalized rollout has no record of writes"),
+        (status = 409, description = "The rollout is unguarded or finalized, so there is no record of its writes"),
     ),
 )]
 pub(super) async fn list_writes(

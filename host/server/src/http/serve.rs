@@ -91,7 +91,8 @@ async fn accept(
 struct Overflow(VecDeque<(Instant, JoinHandle<()>)>);
 
 impl Overflow {
-    /// Adds a connection. If that exceeds `OVERFLOW_MAX`, closes the oldest before returning.
+    /// Adds a connection. If there are then more than `OVERFLOW_MAX` connections, closes the oldest
+    /// one before returning.
     async fn add(&mut self, task: JoinHandle<()>) {
         self.0.retain(|(_, task)| !task.is_finished());
         self.0.push_back((Instant::now(), task));

@@ -105,7 +105,7 @@ pub(super) async fn start_shadow(
     Ok((StatusCode::ACCEPTED, Json(current_report(&node, &service)?)))
 }
 
-/// Get the report of the current or last shadow
+/// Get the report of the current or last shadow run
 #[utoipa::path(
     get,
     path = "/v1/services/{service}/shadow",
@@ -124,7 +124,7 @@ pub(super) async fn shadow_report(
     Ok(Json(current_report(&node, &service)?))
 }
 
-/// Stop the shadow
+/// Stop the shadow run
 #[utoipa::path(
     delete,
     path = "/v1/services/{service}/shadow",

@@ -1,4 +1,4 @@
-//! Listing, limiting and pausing transfers, and starting repairs.
+//! HTTP routes that list, limit and pause transfers, and start repairs.
 
 use axum::Json;
 use axum::extract::State;

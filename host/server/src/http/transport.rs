@@ -73,7 +73,7 @@ impl<H: Handler> Connection<H> {
                 socket.set_nodelay(true)?;
                 let socket = Socket::new(socket, placement);
                 let handshake = TlsAcceptor::from(tls.certificate.config()).accept(socket);
-                // Boxed, because a rustls connection is large.
+                // Box the handshake and the stream, because a rustls connection is large.
                 let stream = Box::new(timeout(tls.handshake_timeout, Box::pin(handshake)).await??);
                 return self.serve_http(stream, Some(OverTls), shutdown).await;
             }

@@ -217,7 +217,7 @@ async fn hash(password: &Secret) -> Result<SecretHash, Problem> {
 async fn apply(node: &Shared, name: &str, event: UserEvent) -> Result<Json<UserChanged>, Problem> {
     vnode_ring::access::check_name(name)?;
     if node.cluster.feature_level() < FeatureLevel::V2 {
-        let detail = "users can be managed once every member has been upgraded and is up";
+        let detail = "users cannot be managed until every member has been upgraded and is up";
         return Err(Problem::new(StatusCode::CONFLICT, detail)
             .hint("`host cluster status` shows the feature level"));
     }

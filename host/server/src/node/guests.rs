@@ -46,7 +46,7 @@ pub enum GuestError {
         names()
     )]
     NotBuiltIn {
-        /// The name.
+        /// The requested guest name.
         name: String,
     },
     /// The file cannot be read.
@@ -78,7 +78,7 @@ pub enum GuestError {
         name: String,
         /// The source of the first guest.
         first: String,
-        /// The source of the second guest.
+        /// The source of the second guest with the duplicate name.
         second: String,
     },
     /// The machine cannot run compiled guests.

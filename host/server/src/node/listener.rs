@@ -74,7 +74,7 @@ pub(super) async fn negotiate(socket: TcpStream, tls: &ListenerTls) -> io::Resul
         timeout(tls.handshake_timeout, sniff(socket)).await??
     };
     if is_tls {
-        // Boxed, because a rustls connection is large.
+        // Box the handshake future, because it contains a large rustls connection.
         return timeout(
             tls.handshake_timeout,
             Box::pin(tls.certificate.accept(socket)),

@@ -110,8 +110,8 @@ pub(super) fn at_start(
 /// at most for `INSTALL_WITHIN`.
 pub(super) async fn await_installed(node: &Shared) {
     let (runtime, deadline) = (node.runtime(), Instant::now() + INSTALL_WITHIN);
-    // Also wait for the view to reach this epoch, because the view lags behind a cluster map that
-    // was just fetched from a peer.
+    // Also wait for the view to reach the cluster map's epoch. The view lags behind a map that was
+    // just fetched from a peer.
     let epoch = node.cluster.map().map_or(0, |map| map.epoch());
     let is_installed = || {
         let view = runtime.view();

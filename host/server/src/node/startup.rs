@@ -1,4 +1,4 @@
-//! The steps of a node's start that depend on other nodes. SIGTERM interrupts each of them.
+//! The startup steps that depend on other nodes. SIGTERM can interrupt each step.
 
 use std::io::ErrorKind;
 use std::net::TcpListener;

@@ -21,7 +21,7 @@ pub(super) fn request_short_time_slice() {
         attributes.sched_runtime = TIME_SLICE_NS;
         if !set(&attributes) {
             let error = std::io::Error::last_os_error();
-            tracing::debug!(%error, "cannot shorten a data thread's time slice");
+            tracing::debug!(%error, "cannot shorten an executor thread's time slice");
         }
     }
 }

@@ -55,7 +55,7 @@ impl Remote {
         request: &RestoreRequest,
         paused: &BTreeSet<String>,
     ) -> Result<(), ClusterError> {
-        // The names need no escaping, because they come from a validated manifest.
+        // The service names need no URL escaping, because they come from a validated manifest.
         let names = request.services.iter().map(|one| one.name.as_str());
         let paused = Vec::from_iter(names.filter(|name| paused.contains(*name))).join(",");
         let path = format!(

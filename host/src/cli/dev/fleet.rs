@@ -188,7 +188,7 @@ impl Fleet {
             .find(|node| Some(node.name.as_str()) == gone);
         let status = gone.and_then(Process::wait_for_exit);
         self.quiet.store(true, Ordering::Relaxed);
-        // The data is about to be deleted, so the nodes need not drain.
+        // Kill the nodes without draining them, because their data is about to be deleted.
         for node in &mut nodes {
             drop(node.child.kill());
         }

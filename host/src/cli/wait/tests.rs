@@ -33,7 +33,8 @@ fn cluster_wait_blocks_until_all_eligible_members_are_raft_voters() {
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(output, "n1, n2 are not Raft voters yet\nsettled\n");
-    // With seven members and five voters the wait ends, because a cluster has at most five voters.
+    // With seven members and five voters, `cluster wait` returns, because a cluster has at most
+    // five voters.
     let (_, output, _) = FakeNode::with(&[view(5, 7, true), moves(&[])]).run("host cluster wait");
     assert_eq!(output, "settled\n");
     // The wait continues while a member is unreachable, because it would be unsafe to stop another

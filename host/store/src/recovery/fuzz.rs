@@ -43,7 +43,8 @@ pub fn check(input: &[u8]) {
     assert_eq!(read(&bytes[..good], false), Some((commits, last, good)));
 }
 
-/// The commits of a segment, the number of its last one, and the length of its intact part.
+/// Reads a journal segment. Returns its commits, the number of the last commit, and the length of
+/// the segment's intact part.
 fn read(bytes: &[u8], last: bool) -> Option<(Vec<Replayed>, u64, usize)> {
     let mut segment = Segment {
         path: Path::new("segment"),

@@ -41,8 +41,8 @@ impl Row {
         &self.bytes
     }
 
-    /// Returns the key and the object. The defaults for malformed bytes are never used for a row
-    /// that `new` built.
+    /// Returns the row's key and object. The code tolerates malformed bytes, but a row built by
+    /// `new` is never malformed.
     pub(super) fn parts(&self) -> (&[u8], Option<&[u8]>) {
         let Some((head, rest)) = self.bytes.split_first_chunk() else {
             return (&[], None);
@@ -67,9 +67,9 @@ impl Row {
             .then_with(|| self.parts().0.cmp(row.key))
     }
 
-    /// Like [`order`](Self::order), but reads the key only if the sketches are equal. The result is
-    /// `Equal` exactly if the rows are equal. For different rows, it may be the reverse of their
-    /// true order; see [`sketch`].
+    /// Like [`order`](Self::order), but reads the key only if the sketches are equal. Returns
+    /// `Equal` if and only if the rows are equal. Unequal rows may compare in the wrong order; see
+    /// [`sketch`].
     #[inline]
     pub(super) fn likely_order(&self, row: RowKey<'_>, sketch: u64) -> cmp::Ordering {
         (self.hash, self.sketch)

@@ -14,7 +14,7 @@ use lsm_tree::{
 /// How a read handles a block that is only on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Io {
-    /// Waits for the disk.
+    /// The read waits for the disk.
     Blocking,
     /// The read fails with [`io::ErrorKind::WouldBlock`] instead of waiting for the disk.
     NonBlocking,

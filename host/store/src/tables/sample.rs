@@ -18,7 +18,7 @@ use crate::catalog::PartitionKey;
 /// error of about four percentage points.
 const ROWS: u64 = 128;
 
-/// Sampled rows of one version of the tables.
+/// A sample of the rows in the current set of tables, used to estimate how much of it is garbage.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
     /// The version of the set of tables that was sampled. It changes with every flush and

@@ -152,7 +152,8 @@ impl Snapshot {
         Box::new(newest.filter(|entry| !entry.as_ref().is_ok_and(InternalValue::is_tombstone)))
     }
 
-    /// All entries of newer runs that lie in a table's key range, in order.
+    /// Iterates in order over the entries within `table`'s key range, from the sorted runs that are
+    /// newer than `run`.
     pub(super) fn newer_entries(
         self: &Arc<Self>,
         run: usize,
@@ -166,8 +167,7 @@ impl Snapshot {
         self.entries(run, &span, Io::Blocking)
     }
 
-    /// Iterates over all entries in a key range, in order. Only the newest sorted runs are read;
-    /// `runs` is their number.
+    /// Iterates in order over the entries in a key range. Reads only the `runs` newest sorted runs.
     fn entries(
         self: &Arc<Self>,
         runs: usize,
@@ -212,7 +212,7 @@ struct TableScan {
 }
 
 impl TableScan {
-    /// All versions of all keys in the span.
+    /// Iterates over all versions of all keys in the scanned key range.
     fn entries(self) -> impl DoubleEndedIterator<Item = Result<InternalValue>> {
         let (top, scan) = (self.table.regions.tli, Arc::new(self));
         let indexes = match is_partitioned(&scan.table) {

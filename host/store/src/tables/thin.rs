@@ -45,8 +45,8 @@ impl Walk {
         !self.pending.is_empty()
     }
 
-    /// Allows a new sweep even though the tables have not changed, because the copy of a skipped
-    /// table may fit on the disk now.
+    /// Allows a new sweep for garbage even though the tables have not changed. The disk may now
+    /// have room to rewrite a table that the last sweep skipped.
     pub(crate) fn repeat(&mut self) {
         self.walked = None;
     }
@@ -155,7 +155,7 @@ fn copy_table(
     path: &Path,
     room: u64,
 ) -> lsm_tree::Result<Attempt> {
-    // A merge may have removed the table since the sweep began.
+    // Skip the table if a merge has removed it since the sweep began.
     let Some((run, table)) = snapshot.tables().find(|(_, table)| table.id() == id) else {
         return Ok(Attempt::NotWorthwhile);
     };

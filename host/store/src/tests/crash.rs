@@ -209,7 +209,8 @@ fn disk_store_with_periodic_syncs_keeps_all_synced_writes_after_sigkill() {
     kill_many_times(&[10]);
 }
 
-/// Rows written during a flush can reach the tables before their journal records are synced.
+/// Covers the case in which rows written during a flush reach the tables before their journal
+/// records are synced.
 #[test]
 fn writes_acknowledged_after_a_crash_recovery_survive_a_second_crash() {
     kill_many_times(&[3_600_000, 0]);

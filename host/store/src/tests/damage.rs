@@ -1,5 +1,5 @@
-//! Flipped bits and truncated files give an error or the correct bytes, never wrong bytes or a
-//! crash.
+//! Tests that reading a file with flipped bits, or a truncated file, gives an error or the correct
+//! bytes. It must never give wrong bytes or crash.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -232,8 +232,9 @@ fn torn_journal_tail_loses_only_whole_write_batches_at_the_end() {
     }
 }
 
-/// A client stores a forged record that claims everything is durable. If the journal is torn after
-/// it, recovery must not accept it as a record.
+/// A client stores a value that looks like a journal record and claims that all commits are
+/// durable. If the journal is torn after that value, recovery must not accept the value as a
+/// record.
 #[test]
 fn recovery_ignores_a_forged_journal_record_inside_a_value() {
     let directory = tempfile::tempdir().unwrap();

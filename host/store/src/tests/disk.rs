@@ -108,7 +108,7 @@ fn small_writes_after_many_flushes_do_not_each_trigger_a_flush() {
     };
     let flushes = number(&segments()) - number(&before);
     assert!(flushes <= 2, "{flushes} flushes of 20 rows");
-    // Also checks that the size counter has not underflowed.
+    // The upper bound also catches an underflow of the size counter.
     assert!(engine.disk_bytes() < 1 << 30, "{}", engine.disk_bytes());
 }
 

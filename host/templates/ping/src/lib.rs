@@ -1,5 +1,5 @@
-//! Replies with the partition and node that ran the command. It stores nothing, so it needs no
-//! merge policy.
+//! A guest that replies with the partition and node that ran the command. It stores nothing, so it
+//! needs no merge policy.
 
 use guest_sdk::prelude::*;
 
@@ -16,7 +16,7 @@ impl Vnode for Ping {
     const NAME: &'static str = "{{name}}";
     const COMMANDS: &'static [CommandSpec] = &[
         // Without a key, a random partition replies. A given key always reaches the same partition.
-        any("PING").arity(-1).key(1).syntax("[key]").summary("Get the partition and node"),
+        any("PING").arity(-1).key(1).syntax("[key]").summary("Get the partition and node that ran this command"),
         any("CALLS").arity(-1).key(1).syntax("[key]").summary("Count this vnode's calls"),
     ];
 

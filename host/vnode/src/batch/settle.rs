@@ -138,8 +138,8 @@ impl Call {
                 let is_unstored = matches!(failure, Failure::Store { .. }) && request.replicates();
                 self.refused.push_back((nth, failure));
                 if is_unstored && part.replaces {
-                    // Stop here. The local store refused this write, so another replica runs it,
-                    // and a later write to the same key must wait for it.
+                    // Stage no more commands. The local store refused this write, so another
+                    // replica will run it, and later writes to the same key must wait for that.
                     return Ok(nth + 1);
                 }
             }
@@ -198,8 +198,8 @@ fn stage_effects(
             state.unstage(before);
             return match refusal {
                 _ if refusal.is_overrun() => Err(GuestError::Deadline),
-                // Reported as a store failure, like a failed commit, so that the command is retried
-                // on another replica.
+                // Report a store failure, as for a failed commit, so that the command is retried on
+                // another replica.
                 Refusal::Store(error) => Ok(Some(Failure::of_store(&error, partition))),
                 refusal => Ok(Some(refusal.into())),
             };

@@ -32,7 +32,7 @@ pub struct UndoLog {
     unrecorded: u64,
 }
 
-/// The data needed to undo the latest consecutive recorded writes to a key.
+/// The data needed to undo the most recent unbroken sequence of recorded writes to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo {
     /// The encoded object before the first write.
@@ -52,8 +52,8 @@ pub struct Undo {
 struct Write {
     group: u64,
     key: Vec<u8>,
-    /// The object that the write replaced. `replaced` is the digest of this object, and `after` is
-    /// the digest of the new object.
+    /// The object that the write replaced. The `replaced` field holds its digest, and the `after`
+    /// field holds the digest of the new object.
     before: Option<Vec<u8>>,
     replaced: u64,
     after: u64,
@@ -145,7 +145,7 @@ impl UndoLog {
         true
     }
 
-    /// Marks every recorded write to a group as irreversible.
+    /// Marks every recorded write to the rows of `group` as irreversible.
     fn finalize(&mut self, group: u64) {
         for key in self.restorable.remove(&group).unwrap_or_default() {
             self.keys.entry(key).and_modify(|undo| undo.is_final = true);

@@ -171,8 +171,8 @@ impl Origin {
         marked(ORIGIN, &encode(&self), args)
     }
 
-    /// Like [`words`](Self::words), and appends a message's `cause` to the origin. Needs feature
-    /// level 3.
+    /// Like [`words`](Self::words), but also appends a message's `cause` to the origin. Needs
+    /// feature level 3.
     #[doc(hidden)]
     pub fn caused_words<'a>(
         self,
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn work_predicates_agree_with_the_op_decoded_from_the_request() {
+    fn work_kind_predicates_match_the_operation_decoded_from_the_request() {
         for work in (0..=u8::MAX)
             .filter_map(Work::from_wire)
             .chain([Work::Notify])
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn markers_round_trip_and_have_their_released_bytes() {
+    fn request_and_reply_markers_round_trip_and_match_the_released_wire_format() {
         let words = Transaction::default().words(&CommandArgs::copy([&b"GET"[..], b"k"]));
         assert!(words.iter().eq([&[0xfe, 0, 0][..], b"k"]));
         let body = invocation(words.get(0), false).body;

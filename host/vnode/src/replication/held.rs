@@ -86,7 +86,7 @@ impl Held {
         self.deadline.is_some_and(|deadline| deadline < now)
     }
 
-    /// Sends the replies, once they are confirmed.
+    /// Sends the held replies. Call it once they are confirmed.
     pub(super) fn send(self, layout: &Layout, site: Site<'_>, replies: &mut Replies) {
         let mut start = 0;
         for HeldReply {
@@ -123,7 +123,8 @@ impl Held {
         }
     }
 
-    /// Fails the replies. Requests that wrote nothing get `harmless`, and the others `unknown`.
+    /// Replaces each waiting reply with an error: `harmless` if its request wrote nothing, and
+    /// otherwise `unknown`.
     pub(super) fn fail(self, harmless: &Failure, unknown: &Failure, replies: &mut Replies) {
         for HeldReply { to, wrote, .. } in self.replies {
             replies.fail(to, if wrote { unknown } else { harmless });

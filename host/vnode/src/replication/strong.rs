@@ -251,8 +251,8 @@ fn answer_when_durable(
     replies.answer(to, commit, true, &[DONE, &strong::encode(answer)].concat());
 }
 
-/// Replaces the held replies, which were never confirmed, with errors. A request that wrote nothing
-/// gets the error `harmless`, and any other gets `Failure::Unconfirmed`.
+/// Fails the held replies, which were never confirmed. A request that wrote nothing gets the error
+/// passed as `harmless`. A request that wrote gets `Failure::Unconfirmed`.
 fn fail(
     held: VecDeque<(u64, Held)>,
     partition: PartitionId,

@@ -29,7 +29,8 @@ pub struct Replies {
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
-    /// Commands that have not run, and that the later commands of their sender and tag wait for.
+    /// Commands that the vnode returned without running them. Later commands with the same sender
+    /// and tag wait for them.
     #[doc(hidden)]
     pub diverted: Vec<(Box<Request>, Diversion)>,
     /// Encoded requests that a strong range's primary sends to its followers.
@@ -50,7 +51,8 @@ pub struct Replies {
 pub enum Diversion {
     /// Sends the command to the next replica.
     Forward,
-    /// Admits the command again, because another replica may have run an earlier write meanwhile.
+    /// Runs the command through admission again, because another replica may meanwhile have run an
+    /// earlier write.
     Readmit,
 }
 
@@ -240,7 +242,7 @@ impl Postponed {
         self.0.push((request, earlier));
     }
 
-    /// Whether no command waits.
+    /// Whether no command is postponed.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -271,7 +273,7 @@ pub struct Reply {
     pub to: ReplyTo,
     /// The reply may be sent only once this commit is durable.
     pub after: Option<Commit>,
-    /// The reply waits for the disk regardless of the `sync` setting.
+    /// Whether the reply waits for a disk sync regardless of the `sync` setting.
     pub on_disk: bool,
     /// Whether the commit in `after` belongs to another command, whose writes this command may have
     /// read. In that case the reply is sent even if the commit fails to become durable.

@@ -15,7 +15,7 @@ use crate::guest_version::GuestVersion;
 use crate::request::Request;
 use crate::service::Service;
 
-/// Which vnode this is, and which guest versions it runs.
+/// A vnode's identity and the guest versions that it runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Site<'a> {
     pub(crate) service: &'a Service,
@@ -39,7 +39,7 @@ impl<'a> Site<'a> {
     }
 }
 
-/// Why a call has no result.
+/// Why a guest call has no result.
 pub(crate) enum Stopped {
     /// No instance is available to run the call.
     Down(Failure),

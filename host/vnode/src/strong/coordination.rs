@@ -40,7 +40,7 @@ pub struct Conditions {
     pub down: Vec<MemberId>,
     /// The cluster seems to have a Raft leader.
     pub can_reconfigure: bool,
-    /// The node should leave all in-sync sets.
+    /// Whether this node should leave all in-sync sets, because it is stopping or unhealthy.
     pub is_resigning: bool,
     /// All ranges should stop serving for a resize.
     pub is_sealing: bool,
@@ -74,8 +74,8 @@ impl Layout {
         self.group(range).is_some_and(Group::awaits_rows)
     }
 
-    /// The input for a range's state machine. `None` if the range belongs to another ring, or its
-    /// rows are still being collected.
+    /// Builds the context for a range's state machine. Returns `None` if the range belongs to
+    /// another ring, or its rows are still being collected.
     pub(crate) fn context(&self, range: PartitionId) -> Option<Context> {
         let group = self.group(range).filter(|group| !group.awaits_rows())?;
         Some(Context {
@@ -146,8 +146,8 @@ impl Coordination {
         self.is_restored.load(Ordering::Relaxed)
     }
 
-    /// Whether this node confirms `term` of `range` for a read. The current layout is enough to
-    /// decide, because no vnode has seen a later term than the layout has.
+    /// Whether this node confirms, for a read, that `term` is the current term of `range`. Only the
+    /// layout is checked, because no vnode can have seen a later term than the layout's.
     pub(crate) fn confirms(&self, range: PartitionId, term: u64) -> bool {
         self.layout.read().as_ref().is_some_and(|layout| {
             let group = layout.group(range);

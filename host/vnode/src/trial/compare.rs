@@ -34,8 +34,8 @@ pub(super) fn compare(old: Option<Outcome>, new: Option<Outcome>) -> Verdict {
     }
 }
 
-/// Like [`compare`], for answers of the batch interface. If they write different keys or lifetimes,
-/// they are first normalized against the vnode's `rows`.
+/// Like [`compare`], but for results from the batch interface. If the two results write different
+/// keys or set different lifetimes, both are first normalized against the vnode's `rows`.
 pub(super) fn compare_answers(
     old: Option<Outcome>,
     new: Option<Outcome>,

@@ -33,8 +33,8 @@ pub(super) fn execute(
     let role = roles().fold(Role::Compared, Role::max);
     let is_strong = runner.service().is_strong();
     if !runner.has_candidate() {
-        // The versions are no longer compared, but a rollback is still possible, so writes that
-        // were never compared are recorded for undo.
+        // The two versions are not compared at this stage, but a rollback is still possible. If the
+        // command's writes were never compared, record them so that they can be undone.
         let instance = runner.instance()?;
         let prepared = job.prepare(instance, budget)?;
         return Ok(match role {
@@ -42,7 +42,8 @@ pub(super) fn execute(
             _ => undo::commit((guard, is_strong), instance, prepared),
         });
     }
-    // If the old version does not start, there is nothing to compare with.
+    // Run the new version alone if the old version fails to start, since there is no result to
+    // compare with.
     let alone = runner.instance().is_err() || role == Role::New;
     // A transaction may mix commands that are declared to differ with commands that must be
     // compared. Run such a transaction on the old version, so that no unverified result of the new
@@ -69,8 +70,8 @@ pub(super) fn execute(
         Err(error) => {
             guard.failed(job.number, &error);
             if !alone {
-                // The failure is reported here only if the old version takes over. Otherwise
-                // the error is returned, and the caller reports it.
+                // Report the failure here only if the old version will run the command instead.
+                // Otherwise the error is returned, and the caller reports it.
                 runner.report_failure(runner.version(), &error);
             }
             let done = match alone {
@@ -179,9 +180,9 @@ fn compare_attempts(
     Ok(())
 }
 
-/// Calls `run` on the new version's instance, after `trade` has swapped in the serving instance's
-/// state. If the call times out despite a full time budget, it is retried once, because a brief
-/// stall of the machine must not cause a rollback.
+/// Calls `run` on the new version's instance. `trade` swaps the serving instance's state into that
+/// instance for the duration of the call. If the call times out despite a full time budget, it is
+/// retried once, because a brief stall of the machine must not cause a rollback.
 fn try_candidate<T>(
     (runner, guard): (&mut GuestRunner, &Guard),
     budget: Duration,

@@ -239,7 +239,7 @@ impl Drop for Shadow {
     }
 }
 
-/// Replays the commands of a batch call on a shadow's instance, to which the vnode's rows are lent.
+/// Replays the commands of a batch call on the shadow's instance, which borrows the vnode's rows.
 struct Replay<'a> {
     instance: &'a mut Instance,
     running: &'a mut VnodeState,

@@ -91,8 +91,8 @@ impl Vnode {
             is_inline,
             guest: self.runner.readiness(),
             is_compared: self.trial.is_active(),
-            // `is_strong` can be false here, because `admit` rejects causal requests to a strong
-            // replica.
+            // Passing `false` is safe even for a strong replica, because `admit` rejects causal
+            // requests to such a replica.
             is_strong: false,
             scans_need_disk: self.runner.replica().is_some_and(Replica::has_cold_rows),
             typed_needs_disk: self.cold.typed_needs_disk(),
@@ -275,7 +275,8 @@ impl Vnode {
             }
             Next::Start => Ran::Left(std::iter::once(request).chain(mailbox.drain(..)).collect()),
             Next::RefuseDown => {
-                // Later requests that need no guest stay in the mailbox.
+                // Refuse this request and the queued requests that are handled the same way. Later
+                // requests that need no guest stay in the mailbox.
                 let failure = runner.down_failure();
                 let others =
                     std::iter::from_fn(|| mailbox.pop_front_if(|next| alike(runner, next)));
@@ -356,7 +357,7 @@ impl Vnode {
         }
     }
 
-    /// Serves a request that is not ordered with the commands.
+    /// Serves a request that does not have to run in order with the vnode's commands.
     fn serve(
         &mut self,
         mut request: Box<Request>,
@@ -584,7 +585,7 @@ impl Vnode {
     }
 }
 
-/// Why a batch call has no answers to apply.
+/// Why a call through the batch interface produced no usable answers.
 pub(crate) enum Failed {
     /// The serving instance has failed.
     Serving(GuestError),

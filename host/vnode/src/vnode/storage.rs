@@ -1,9 +1,9 @@
-//! Work on a vnode's rows outside its mailbox: resizes, cleanup, expiry and rollback. No guest code
-//! runs.
+//! Operations on a vnode's rows that bypass its mailbox: resizes, cleanup, expiry and rollback. No
+//! guest code runs.
 //!
-//! A resize copies rows to the vnodes that own them in the resized ring. The target of a strong
-//! range receives the rows first, and the range's replication position last. From then on it takes
-//! part in strong replication, and ignores further pages.
+//! A resize copies rows to the vnodes that own them in the resized ring. For a strong range, the
+//! target vnode receives the rows first and the range's replication position last. Once it has the
+//! position, it takes part in strong replication and ignores further pages.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -85,7 +85,8 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A vnode with `n` causal replicas, whose range has all keys.
+    /// Creates a vnode in `mode`, for a service that has `n` replicas and keeps all keys in one
+    /// range.
     fn new(mode: Mode, n: u32) -> Fixture {
         let spec = ServiceSpec {
             name: "wallet".into(),
@@ -214,7 +215,7 @@ impl Fixture {
         assert!(self.vnode.try_start());
     }
 
-    /// Answers the pending requests to the disk and the follower.
+    /// Simulates the responses of the disk and the follower to all pending requests.
     fn acknowledge(&mut self) {
         let mut events = Vec::new();
         for (to, message) in self.replies.to_followers.drain(..) {
@@ -240,7 +241,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turn_commits_once_and_a_refused_command_undoes_only_its_own_writes() {
+async fn commands_share_one_commit_and_a_refused_command_undoes_only_its_own_writes() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
     // `SAVE a 9` writes the savings row before it finds that the balance is too low, so that write
     // must be undone.
@@ -281,7 +282,7 @@ async fn commands_run_again_one_by_one_if_their_shared_commit_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turn_ends_after_a_command_with_an_effect_or_at_its_size_limit() {
+async fn group_commit_ends_after_a_command_with_an_effect_or_at_its_size_limit() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
     assert_eq!(
         fixture.run(&["DEPOSIT a 5", "TRANSFER a 1 b", "DEPOSIT a 1"]),
@@ -292,7 +293,7 @@ async fn turn_ends_after_a_command_with_an_effect_or_at_its_size_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn causal_turn_is_replicated_in_one_request_that_holds_the_replies_of_its_writes() {
+async fn causal_writes_of_one_turn_share_one_replication_request_that_carries_their_replies() {
     let mut fixture = Fixture::new(Mode::Causal, 3);
     fixture.run(&["DEPOSIT a 1", "BALANCE a", "DEPOSIT a 1"]);
     assert_eq!(fixture.replies.written.len(), 1);

@@ -21,7 +21,8 @@ pub(super) struct Origin {
     pub(super) service: String,
     pub(super) partition: String,
     pub(super) version: String,
-    /// The buffer that `host logs` reads. Its entries are labelled with the partition in `number`.
+    /// The buffer that `host logs` reads. Each entry is labelled with the partition number in the
+    /// `number` field.
     pub(super) log: Option<Arc<GuestLog>>,
     pub(super) number: Option<u16>,
 }
@@ -89,7 +90,7 @@ impl GuestOutput {
         self.printer = origin;
     }
 
-    /// Takes the captured stderr as one line, so that it is not logged.
+    /// Removes the captured stderr and returns it as one line. The returned text is not logged.
     pub(crate) fn take_stderr(&mut self) -> Option<String> {
         let text = crate::one_line(&String::from_utf8_lossy(&take(&mut self.stderr)));
         // Strips Rust's `RUST_BACKTRACE` hint, which is useless to a guest without an environment.

@@ -351,7 +351,9 @@ impl VnodeState {
         let first = first.filter(|_| spec.kind == CommandKind::Write);
         first
             .filter(|_| hashes.all(|other| other == first))
-            .ok_or_else(|| refuse("the command must be of kind write, with keys sharing a {tag}"))
+            .ok_or_else(|| {
+                refuse("the command must be of kind write, and its keys must share one {tag}")
+            })
     }
 
     fn enqueue(&mut self, queue: u64, action: Action, bytes: usize) -> Result<(), Refusal> {

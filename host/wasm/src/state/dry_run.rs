@@ -17,8 +17,8 @@ use crate::{Guest, Refusal};
 pub type Written = Vec<(Vec<u8>, Vec<Vec<u8>>)>;
 
 impl VnodeState {
-    /// Creates a state in which the writes of `guest` are discarded. It has no rows until they are
-    /// lent to it with [`trade_rows`](Self::trade_rows).
+    /// Creates a vnode state in which the writes of `guest` are discarded. The state has no rows of
+    /// its own; use [`trade_rows`](Self::trade_rows) to lend it some.
     pub fn dry_run(&self, guest: Arc<Guest>) -> Result<VnodeState, StoreError> {
         let mut state = self.without_rows(guest)?;
         state.replica.set_dry_run();
@@ -44,8 +44,8 @@ impl VnodeState {
         self.replica.swap_rows(&mut other.replica);
     }
 
-    /// Swaps whole replicas with `other`. The writes of a dry-run guest are then really stored,
-    /// until another call of this method swaps the replicas back.
+    /// Swaps this state's replica with that of `other`. A dry-run guest's writes are then stored
+    /// instead of discarded, until a second call swaps the replicas back.
     pub fn trade_replicas(&mut self, other: &mut VnodeState) {
         std::mem::swap(&mut self.replica, &mut other.replica);
     }
@@ -64,7 +64,7 @@ impl VnodeState {
         owner.observe(row, life)
     }
 
-    /// The keys that the last command of the typed interface has written and not committed.
+    /// The keys that the last typed-interface command has written but not committed.
     pub fn pending_keys(&self) -> Vec<Vec<u8>> {
         let rows = self.writes.rows().keys();
         rows.map(|at| cursor::row(at).key.to_vec()).collect()

@@ -11,7 +11,7 @@ use super::VnodeState;
 use crate::Refusal;
 use crate::values::Stored;
 
-/// How long a written value lasts.
+/// When a written value expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
     /// The value lasts until it is replaced or deleted.

@@ -8,7 +8,8 @@ use vnode_store::RowKey;
 
 use super::VnodeState;
 
-/// Once the commands of a turn have written this many bytes, the turn accepts no more commands.
+/// The size limit for the writes of commands that share one commit. Once it is reached, no further
+/// command joins that commit.
 const TURN_BYTES_MAX: usize = 256 * 1024;
 /// A placeholder key, used to check whether the store has space for a new row.
 const NO_ROW: RowKey<'_> = RowKey { hash: 0, key: b"" };
@@ -53,7 +54,8 @@ impl VnodeState {
         }
     }
 
-    /// Sets a savepoint for the next command of a turn, and gives that command its own limits.
+    /// Sets a savepoint before the next of several commands that share one commit. That command's
+    /// writes are counted separately against the limits.
     #[doc(hidden)]
     pub fn begin_in_turn(&mut self) {
         self.uncommitted.earlier_bytes += std::mem::take(&mut self.written_bytes);

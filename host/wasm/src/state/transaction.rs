@@ -38,7 +38,7 @@ impl VnodeState {
     }
 
     /// Replaces every version of `key` that this vnode has; `None` deletes the key. Returns whether
-    /// it had a value.
+    /// the key had a value.
     pub(crate) fn put(
         &mut self,
         key: &[u8],

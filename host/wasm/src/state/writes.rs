@@ -19,7 +19,7 @@ pub(crate) struct Write {
 /// The uncommitted writes, with an undo log for those since the savepoint.
 #[derive(Default)]
 pub(super) struct Writes {
-    /// Keyed by [scan cursor](vnode_replica::cursor), so that the writes sort in scan order.
+    /// The writes, keyed by [scan cursor](vnode_replica::cursor) so that they sort in scan order.
     rows: BTreeMap<Vec<u8>, Write>,
     /// The cursor of the last lookup. Reusing it spares each lookup an allocation.
     cursor: Vec<u8>,

@@ -41,7 +41,8 @@ fn poll<T: WasiState>(poll: &mut LinkerInstance<'_, T>) -> Result<()> {
     })
 }
 
-/// The positions of the pollables that are ready. Traps if the guest would have to wait.
+/// Returns the positions of the WASI pollables that are ready. Traps if the guest would have to
+/// wait.
 fn ready<T: WasiState>(mut store: StoreContextMut<'_, T>, all: &[Handle]) -> Result<Vec<u32>> {
     let ready = (0..).zip(all).filter(|(_, one)| !Kind::Timer.is(one));
     let ready: Vec<u32> = ready.map(|(position, _)| position).collect();

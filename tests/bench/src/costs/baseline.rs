@@ -11,7 +11,7 @@ const COLUMNS: [&str; 4] = [
     "system calls",
     "peer messages",
 ];
-/// How far a count may rise, as a share of its baseline.
+/// The allowed increase of a count, as a fraction of its baseline.
 const TOLERANCE: f64 = 0.03;
 /// The precision of the baseline's numbers. A smaller increase is treated as a rounding error.
 const PRECISION: f64 = 0.01;
@@ -59,7 +59,7 @@ impl Baseline {
         self.0.iter().find(|row| row.0 == name).map(|row| row.1)
     }
 
-    /// Sets a row to the medians of its samples.
+    /// Sets the baseline of the report row `name` to the medians of `samples`.
     pub(super) fn record(&mut self, name: &str, samples: &[Counts]) {
         match self.0.iter_mut().find(|row| row.0 == name) {
             Some(row) => row.1 = medians(samples),
@@ -87,8 +87,9 @@ impl Baseline {
         )
     }
 
-    /// Describes each count that exceeds the tolerance in all samples. One high sample is no
-    /// evidence, because background work on a counted thread can only add to a count.
+    /// Describes each count that exceeds its baseline by more than the tolerance in every sample. A
+    /// single high sample is ignored, because background work on a measured thread can inflate a
+    /// count.
     pub(super) fn risen(&self, name: &str, samples: &[Counts]) -> Vec<String> {
         let Some(before) = self.get(name) else {
             return vec![format!("{name}: no baseline")];

@@ -7,7 +7,7 @@ const WORK: [&str; 3] = [
     "vnode_runtime::executor::Executor::receive",
     "tokio::runtime::task::raw::poll",
 ];
-/// Only executors call this function.
+/// The name of a function that only executor threads call.
 const PASS: &str = "vnode_runtime::executor::Executor::pass";
 const ALLOCATORS: [&str; 3] = [
     "mi_malloc_aligned",
@@ -63,7 +63,7 @@ impl Profile {
         self.0.iter().filter(is_wanted).map(cost).sum()
     }
 
-    /// The instructions, allocations, system calls and socket writes of all executors' work.
+    /// Totals the instructions, allocations, system calls and socket writes of all executors.
     pub(super) fn total(profiles: &[Profile]) -> [f64; 4] {
         let count = |calls: &Calls| calls.count;
         let mut total = [0.0; 4];

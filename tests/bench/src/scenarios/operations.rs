@@ -17,7 +17,7 @@ pub(super) fn rollouts(bench: &Bench) {
         tempfile::tempdir().expect("a temporary folder"),
         Cell::new(0),
     );
-    // kv with one more custom section: the same code under a new digest.
+    // Appends a custom section to the `kv` guest, which gives the same code a new digest.
     let variant = || {
         let name = format!("v{:03}", count.replace(count.get() + 1));
         let (path, kv) = (
@@ -111,7 +111,7 @@ pub(super) fn rollouts(bench: &Bench) {
             ("upper bound on p99 of pauses, ms", pause_bound(&nodes)),
         ];
         [
-            puts("puts per second at rest", rest),
+            puts("puts per second without rollouts", rest),
             puts("puts per second during rollouts", meanwhile),
             pauses,
         ]

@@ -211,7 +211,7 @@ fn balance(key: &[u8]) -> Result<i64> {
 
 fn change(key: &[u8], change: impl Fn(i64) -> Result<i64>) -> Result<Reply> {
     let balance = change(balance(key)?)?;
-    // The `silent` variant changes the format without changing the schema number.
+    // The guest's `silent` variant changes the stored format without changing the schema number.
     let mark = if cfg!(feature = "silent") { "#" } else { MARK };
     store::put(key, format!("{mark}{balance}").as_bytes())?;
     Ok(Reply::int(balance))

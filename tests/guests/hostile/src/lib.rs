@@ -182,7 +182,7 @@ fn recurse(depth: i64) -> i64 {
     }
 }
 
-/// Unlike `recurse`, this keeps nothing in linear memory, so the native stack runs out first.
+/// Recurses until the native stack overflows. Unlike `recurse`, it keeps nothing in linear memory.
 fn descend(depth: i64) -> i64 {
     if depth == i64::MAX {
         0

@@ -65,7 +65,7 @@ guest_sdk::commands! {
             values(Range::prefix(prefix))
         }
 
-        /// Has the same name as a command of the kv guest
+        /// A command with the same name as one of the kv guest's commands
         #[read]
         fn ttl(&mut self, _shelf: Key) -> Result<&'static str> {
             Ok("shelf")

@@ -24,7 +24,7 @@ pub(super) const KEYS: [&[u8]; 10] = [
 const JUNK: &str = "x||0|-1|1.5|01|+1|nan|inf|(|NX|COUNT|LIMIT|WITHSCORES|9223372036854775807|\
                     -9223372036854775807|9223372036854775808";
 
-/// The number of distinct members of large collections.
+/// The number of distinct values from which the members of large collections are drawn.
 const MANY: usize = 4000;
 
 pub(super) struct Generator {

@@ -113,13 +113,14 @@ pub(super) const UNQUEUED: &[&str] = &[
     "!SSCAN $set 0 [MATCH $pattern] [COUNT 100|1000] [TYPE|MATCH]",
     "!ZSCAN $zset 0 [MATCH $pattern] [COUNT 100|1000]",
     "!SPOP $set [$count|-1]",
-    // These commands are not sent in transactions, where Redis answers them with a different nil
-    // type than it does after a timeout.
+    // The test does not send these commands in transactions, because Redis then replies with a
+    // different nil type than after a timeout.
     "!BLMOVE $list $list LEFT|RIGHT LEFT|RIGHT|x $timeout",
     "!BRPOPLPUSH $list $list $timeout",
 ];
 
-/// Commands that add or remove many members: the name, the key and the repeated arguments.
+/// Templates for commands that add or remove many members. Each has the command name, the key and
+/// the arguments to repeat.
 pub(super) const BULK: &[(&str, &str, &str)] = &[
     ("HSET", "$hash", "$many $value"),
     ("LPUSH", "$list", "$many"),

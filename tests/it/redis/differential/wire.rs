@@ -74,8 +74,8 @@ impl Connection {
                 let items = if kind == b'%' { 2 * length() } else { length() };
                 Value::Aggregate(kind, (0..items).map(|_| self.read()).collect())
             }
-            // The host trims error messages, which makes a difference when a message ends with an
-            // empty argument.
+            // Trim trailing whitespace from errors, as the host does. Otherwise an error that ends
+            // with an empty argument would differ between Redis and the host.
             (b'-', _) => Value::Scalar(kind, rest.trim_ascii_end().to_vec()),
             _ => Value::Scalar(kind, rest.to_vec()),
         }

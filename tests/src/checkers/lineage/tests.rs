@@ -43,7 +43,7 @@ fn causal_checker_reports_a_concurrent_write_lost_to_last_write_wins() {
 }
 
 #[test]
-fn version_is_reported_lost_if_it_and_its_successor_are_both_missing() {
+fn lineage_checker_reports_a_lost_write_if_neither_it_nor_a_successor_survives() {
     let history = history([
         done(1, put(1, &[]), 0..2),
         unknown(2, put(2, &[1]), 3..5),
@@ -54,8 +54,8 @@ fn version_is_reported_lost_if_it_and_its_successor_are_both_missing() {
     assert_eq!(verdict.judgement(), Judgement::Holds);
 }
 
-/// riak_kv 679: a replica that lost its data restarts its counter, so an old version hides the new
-/// write.
+/// Models riak_kv issue 679: a replica that lost its data restarts its write counter, so an old
+/// version appears to supersede a new write.
 #[test]
 fn new_write_hidden_by_an_old_version_is_reported_lost() {
     let history = history([
@@ -165,7 +165,8 @@ impl Replica {
     }
 }
 
-/// Runs these moves, and returns the history and the siblings after a final merge.
+/// Simulates these moves on two replicas. Returns the history, and the siblings that remain after a
+/// final merge.
 fn played(moves: &[Move]) -> (History, BTreeSet<u64>) {
     let mut replicas = [Replica::default(), Replica::default()];
     let mut operations = Vec::new();

@@ -42,7 +42,7 @@ pub(super) struct Call {
     pub(super) needed: bool,
 }
 
-/// The result of a search.
+/// The result of searching for a linearization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SearchResult {
     Explained,
@@ -142,8 +142,9 @@ fn prepared(
         let value = values.get(&call.held)?;
         match call.needed {
             false if value.reads == 0 => None,
-            // The deadline cannot precede the write's invocation. If a read of this value completed
-            // even earlier, the search fails when it reaches that read's completion.
+            // The write must take effect before the first read of its value completes, but not
+            // before the write was invoked. If that read completed before the invocation, the
+            // search fails when it reaches the read's completion.
             false if value.sources == 1 => Some(Call {
                 completed: value.first_read.min(call.completed).max(call.invoked),
                 needed: true,

@@ -19,7 +19,7 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// How a command uses the result, which determines the options that it accepts.
+/// How a command uses the combined set. This determines which options the command accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Output {
     Members,
@@ -125,11 +125,11 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    /// The resulting members, in no particular order.
+    /// Performs the set operation, and returns the resulting members in no particular order.
     fn run(mut self) -> Result<Vec<Scored>> {
         if self.operation != Difference {
-            // Redis also combines the smallest sets first, and the order affects the rounding of
-            // sums.
+            // Combine the smallest sets first, as Redis does, because the order affects the
+            // rounding of sums.
             self.sources.sort_by_key(|source| source.collection.len());
         }
         if self.operation == Union {

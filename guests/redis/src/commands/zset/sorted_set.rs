@@ -104,7 +104,7 @@ impl<'a> SortedSet<'a> {
         self.0.members().put(member, &encode_score(score).to_be_bytes()).map(drop)
     }
 
-    /// Returns whether the member existed.
+    /// Removes `member`, and returns whether it existed.
     pub(super) fn remove(&mut self, member: &[u8]) -> Result<bool> {
         let Some(score) = self.score(member)? else {
             return Ok(false);
@@ -130,7 +130,7 @@ fn rank_key(score: f64, member: &[u8]) -> Vec<u8> {
 
 /// Encodes a score as an integer, so that the integers sort in the same order as the scores.
 fn encode_score(score: f64) -> u64 {
-    // Adding zero turns -0 into 0.
+    // Add 0.0 to turn -0.0 into 0.0, so that both have the same encoding.
     let bits = (score + 0.0).to_bits();
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }

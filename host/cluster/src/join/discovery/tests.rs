@@ -5,14 +5,14 @@ use vnode_ring::ClusterId;
 
 use super::*;
 
-/// A starting node that uses `number` as its address.
+/// Creates the discovery state of a starting node whose address is `number`.
 fn node(number: usize, seeds: &[usize], has_ring: bool) -> Discovery {
     let name = NodeName::new(&format!("node{number}")).unwrap();
     let seeds = seeds.iter().map(usize::to_string).collect();
     Discovery::new(name, None, number.to_string(), seeds, has_ring)
 }
 
-/// A round of probes that advances one probe at a time.
+/// A round of discovery probes, which the test sends one at a time.
 struct Round {
     request: Vec<u8>,
     pending: Vec<String>,
@@ -115,7 +115,7 @@ fn node_with_a_fixed_ring_size_is_chosen_to_create_the_cluster() {
 }
 
 #[test]
-fn connection_from_a_former_cluster_restarts_the_wait_before_creating_a_cluster() {
+fn connection_from_a_former_cluster_delays_the_creation_of_a_new_cluster() {
     let (node, start) = (node(0, &[0], false), Instant::now());
     let founds_after = |periods| {
         let decision = node.decide(Survey::default(), start + QUIET_PERIOD * periods);

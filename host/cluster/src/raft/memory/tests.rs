@@ -53,7 +53,7 @@ fn restore_is_detected_when_a_peer_has_seen_a_higher_progress_counter() {
 }
 
 #[test]
-fn restored_voter_rejects_votes_and_logs_that_are_behind_those_of_its_peers() {
+fn restored_voter_rejects_a_vote_or_log_older_than_what_its_peers_reported() {
     let (own, mut node) = (state(3, 1, 5), member(2, true));
     node.hear(&name(3), member(3, false).report(state(3, 1, 6)), &own);
     node.settle(&own);
@@ -80,7 +80,7 @@ fn restored_node_waits_for_reports_from_the_voters_listed_in_the_longest_raft_lo
 }
 
 #[test]
-fn copied_or_damaged_record_file_indicates_a_restore_but_a_moved_one_does_not() {
+fn copied_or_damaged_marks_file_is_detected_as_a_restore_but_a_moved_file_is_not() {
     let [original, copy, moved] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let marks = |directory: &tempfile::TempDir| directory.path().join("marks");
     assert!(!file::read(original.path(), 2).log_is_restored);

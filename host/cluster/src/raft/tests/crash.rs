@@ -152,12 +152,12 @@ fn log_with_a_corrupt_byte_either_fails_to_open_or_loses_no_data() {
 #[derive(Debug, Clone)]
 enum Step {
     Append(u64),
-    /// Removes `n + 1` entries from the end of the log, where `n` is the field.
+    /// `Truncate(n)` removes `n + 1` entries from the end of the log.
     Truncate(usize),
     /// Removes `n + 1` entries from the front of the log, where `n` is the field.
     Purge(usize),
     Vote,
-    /// Marks the log as committed up to this many entries before the last entry.
+    /// Sets the commit index to this many entries before the last entry.
     Commit(usize),
     Reopen,
     /// A crash during an append, which leaves these bytes at the end of the file.

@@ -29,7 +29,8 @@ async fn written(directory: &Path) {
     log.save_committed(Some(id(9))).await.unwrap();
 }
 
-/// The map after openraft has reapplied the entries that follow the snapshot.
+/// Opens the Raft storage in `directory`, and returns the cluster map after openraft has reapplied
+/// the entries that follow the snapshot.
 async fn started(directory: &Path) -> Result<Arc<ClusterMap>, OpenError> {
     let (mut log, mut machine) = machine::open(directory)?;
     let maps = machine.maps();
@@ -125,8 +126,8 @@ async fn single_raft_voter_writes_snapshots_and_restarts_from_them() {
     assert_eq!(snapshots(directory.path()).len(), 1);
 }
 
-/// Openraft purges the log before the leader's snapshot is on disk. The node may stop after the
-/// purge, before the snapshot is written.
+/// Openraft purges the log before the leader's snapshot is on disk. This test simulates a node that
+/// stops between the purge and the snapshot write.
 #[tokio::test]
 async fn node_stopped_during_a_raft_snapshot_install_keeps_its_previous_state() {
     let directory = tempdir().unwrap();
@@ -137,7 +138,7 @@ async fn node_stopped_during_a_raft_snapshot_install_keeps_its_previous_state() 
     assert_eq!(started(directory.path()).await.unwrap().epoch(), 10);
 }
 
-/// The node may stop after storing a snapshot and before writing anything else.
+/// Simulates a node that stops after storing a snapshot, before it writes anything else.
 #[tokio::test]
 async fn reopened_raft_log_continues_after_the_last_installed_snapshot() {
     let (from, to) = (tempdir().unwrap(), tempdir().unwrap());

@@ -9,7 +9,7 @@ use super::*;
 use crate::raft::runtime::Runtime;
 use crate::{Cluster, Founding};
 
-/// Runs `fault` inside openraft's core task.
+/// Runs `fault` inside openraft's core task, and checks that the node recovers.
 async fn recovers_from(fault: fn()) {
     let directory = tempfile::tempdir().unwrap();
     let founding = Founding {

@@ -255,7 +255,7 @@ proptest! {
 }
 
 #[test]
-fn paused_effects_flag_survives_a_restore_can_be_set_by_one_and_is_cleared_by_purge() {
+fn paused_effects_flag_is_kept_or_set_by_a_restore_and_cleared_by_a_purge() {
     let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);

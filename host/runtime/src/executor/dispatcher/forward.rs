@@ -20,8 +20,8 @@ use crate::router::renumber::{self, Renumbered};
 impl Dispatcher {
     /// Routes a request from a local client, or from this node itself, to its vnode.
     pub(crate) fn submit(&mut self, request: Box<Request>) {
-        // A request from a task may safely overtake others, because a task waits for each reply
-        // before it sends another command on the same key.
+        // A request from an async task may safely run before earlier requests, because the task
+        // waits for each reply before it sends another command on the same key.
         let may_overtake = matches!(request.reply_to, ReplyTo::Task(_));
         self.submit_with(request, may_overtake);
     }
@@ -37,7 +37,8 @@ impl Dispatcher {
         self.route(request, Source::Here, (may_overtake, None));
     }
 
-    /// Serves a command that another node sent here when its map was at `epoch`.
+    /// Serves a command that another node has forwarded. `epoch` is the epoch of the sender's
+    /// cluster map.
     pub(crate) fn serve(&mut self, request: Box<Request>, epoch: u64, witness: Option<u64>) {
         if self.runtime.replica_state.is_quarantined() {
             return self.refuse_quarantined(request);
@@ -103,8 +104,9 @@ impl Dispatcher {
         }
     }
 
-    /// Addresses a causal request, and records which owners it skips in its preference list. A
-    /// graceful restart of such an owner waits for the commands that skipped it.
+    /// Sets the target replica of a causal request, and records the owners that come before that
+    /// replica in the preference list. A graceful restart of a skipped owner waits for the commands
+    /// that skipped it.
     #[inline]
     fn address_to_replica(&mut self, request: &mut Request, holder: Holder) {
         let (view, replicator) = (self.routes.view(), &mut self.delivery.replicator);
@@ -133,7 +135,8 @@ impl Dispatcher {
         }
     }
 
-    /// Sends an addressed request to the node at this position of the view, which may be this one.
+    /// Sends a request whose replica is already chosen to `node`, an index into the view's nodes.
+    /// The target may be the local node.
     pub(super) fn send_to(&mut self, node: u16, request: Box<Request>, options: &SendOptions) {
         match self.routes.view().my_position() == Some(node) {
             true => self.send_here(request),
@@ -167,7 +170,7 @@ impl Dispatcher {
         }
     }
 
-    /// Puts a request on the link to a node.
+    /// Queues a request on the link to `node`.
     fn transmit(
         &mut self,
         node: u16,
@@ -197,8 +200,8 @@ impl Dispatcher {
         self.fail(request.reply_to, failure);
     }
 
-    /// Rejects a command that this node must not run: answers `stale` if it came over a link of
-    /// this executor, and routes it again otherwise.
+    /// Rejects a command that this node must not run. If the command arrived over one of this
+    /// executor's links, the sender gets a `stale` reply. Otherwise the command is routed again.
     fn reject(&mut self, request: Box<Request>) {
         match decision::link_of(&request, self.routes.executor()) {
             Some((link, id)) => self
@@ -294,8 +297,8 @@ impl Dispatcher {
         self.fail_undelivered(request, &failure);
     }
 
-    /// Whether the request's partition numbers belong to this executor's current ring. If the range
-    /// number does not, adopts the newest view and checks again.
+    /// Whether the request's partition numbers belong to this executor's current ring. If the
+    /// request's range is not on that ring, the executor first switches to the newest view.
     pub(super) fn is_numbered(&mut self, request: &Request) -> bool {
         if !self.routes.view().ring().size().contains(request.range) {
             self.adopt_newest();
@@ -348,8 +351,9 @@ impl Dispatcher {
         }
     }
 
-    /// Routes the commands that wait for a primary again. A range's commands keep waiting while
-    /// earlier commands are still pending at its former primary, which may return them.
+    /// Retries routing for the commands that are waiting for a primary. A range's commands keep
+    /// waiting while earlier commands are pending at its former primary, because that node may send
+    /// the earlier commands back.
     pub(super) fn retry_primaries(&mut self) {
         let waiting = self.leaderless.take_all();
         if waiting.is_empty() {

@@ -1,4 +1,5 @@
-//! The RPCs that are newer than [`Rpc`](super::Rpc), which is released and cannot gain variants.
+//! RPCs that were added after [`Rpc`](super::Rpc) was released. That enum's wire format cannot gain
+//! variants.
 
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ pub enum Extension {
 }
 
 impl Extension {
-    /// Decodes a request; `None` if it is not an extension.
+    /// Decodes an RPC request. Returns `None` if the request is not an `Extension`.
     pub fn decode(request: &[u8]) -> Option<Extension> {
         from_bytes(request.strip_prefix(&[TAG])?).ok()
     }

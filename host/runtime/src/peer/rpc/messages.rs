@@ -9,7 +9,7 @@ use crate::transfer::Kind;
 /// A sender's request to acquire, renew or release a transfer permit at the receiver.
 #[derive(Serialize, Deserialize)]
 pub struct Receive {
-    /// The sender.
+    /// The node that sends the rows.
     pub from: NodeName,
     /// The reason for the transfer.
     pub kind: Kind,
@@ -26,7 +26,7 @@ pub struct Receive {
 pub struct ComponentRpc {
     /// The digest of the component.
     pub digest: String,
-    /// The offset of the first byte.
+    /// The offset in the component of the first requested byte.
     pub from: u64,
 }
 

@@ -54,6 +54,6 @@ pub struct LogLine {
     pub level: String,
     /// Whether the line reports a trap of the guest.
     pub is_trap: bool,
-    /// The text.
+    /// The text of the log line.
     pub message: String,
 }

@@ -27,8 +27,8 @@ pub enum Notice {
 /// The handover stage that a node announces to its peers. Variant order is wire format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
-    /// The sender has restarted. The peer responds with true once it has links to the sender and
-    /// the sender's substitutes have answered all of the peer's commands.
+    /// The sender has restarted. The peer responds with true once it has links to the sender, and
+    /// the nodes that stood in for the sender have answered all of the peer's commands.
     Returned,
     /// The sender is about to stop, so the peer must delay new commands that it would route to the
     /// sender. The peer responds with true once all commands that it has already sent are answered.

@@ -25,8 +25,8 @@ use super::{Port, SendOptions, failover, in_flight, wait_for_one};
 /// The set of pulled digests is cleared when it reaches this size.
 const PULLED_MAX: usize = 16 * 1024;
 
-/// The tag digests, reported by remote replicas, for which a local vnode has already merged the
-/// rows. Each digest is specific to that vnode's actor.
+/// The tag digests from remote replicas whose rows a local vnode has already pulled and merged.
+/// Each digest is specific to that vnode's actor.
 #[derive(Default)]
 pub(super) struct Pulled(BTreeSet<u64>);
 
@@ -70,7 +70,7 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Starts the next step. If no step is left, queues the commands.
+    /// Starts the next merge or pull of the catch-up. If none is left, queues the waiting commands.
     pub(super) fn advance(mut self, port: &mut impl Port) {
         while let Some(step) = self.steps.pop() {
             match step {
@@ -147,8 +147,8 @@ pub(super) fn on_page(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     catch_up.advance(port);
 }
 
-/// Continues the catch-up after a local merge. If the merge failed, no command runs here, because
-/// the local data is stale.
+/// Continues a quorum read after the local vnode has merged the rows that it lacked. If the merge
+/// failed, the waiting commands do not run on this replica, because its data is stale.
 pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     let Some(Purpose::Merge(catch_up)) = in_flight(port).take_purpose(id) else {
         return;

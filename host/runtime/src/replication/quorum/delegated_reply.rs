@@ -20,9 +20,9 @@ use super::request::{Purpose, QuorumRequest};
 use super::{Port, REPLICAS, SendOptions};
 use crate::peer::frame;
 
-/// Delegates the client replies of a write to their receiving nodes where possible. Returns the
-/// send options for each replica, or an empty list if the defaults apply. The local replica is at
-/// position `local` of `holders`.
+/// Decides which of a write's client replies are delegated to their receiving nodes, which can then
+/// reply without waiting for this node. Returns the send options for each replica, or an empty list
+/// if the defaults apply. The local replica is at position `local` of `holders`.
 pub(super) fn plan(
     port: &impl Port,
     request: &mut QuorumRequest,

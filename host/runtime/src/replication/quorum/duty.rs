@@ -13,7 +13,7 @@ use vnode_ring::{Holder, NodeName};
 
 use super::{Port, Replicator, failover};
 
-/// What an executor does with the commands that its node should coordinate.
+/// How an executor handles the commands for which this node is the coordinating replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Duty {
     /// The executor runs the commands.
@@ -22,8 +22,8 @@ pub(crate) enum Duty {
     /// Like `Deferring`, but peers may have no link to this node yet. Commands whose quorum would
     /// need such a link are delayed.
     Returning,
-    /// The executor forwards the commands to the replica that coordinated them while this node was
-    /// down.
+    /// The executor forwards commands to the replica that coordinated their range while this node
+    /// was down.
     Deferring,
     /// The executor delays new commands until the forwarded commands are answered.
     Resuming,

@@ -42,8 +42,9 @@ pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &
     forward(port, request, holder);
 }
 
-/// Like [`hand_on`], for the [next node](next_node). The command first passes through its local
-/// vnode, so that it cannot overtake the commands that are still there.
+/// Like [`hand_on`], but forwards the command to the [next node](next_node). The command first
+/// passes through its local vnode, so that it cannot overtake the commands that are still queued
+/// there.
 pub(super) fn hand_on_in_order(port: &mut impl Port, mut request: Box<Request>) {
     port.replicator_mut().handed_on.add(&mut request);
     forward_in_order(&mut request);
@@ -65,8 +66,8 @@ pub(super) fn next_node(port: &impl Port, request: &Request) -> Option<Holder> {
 }
 
 /// Whether the node of `later` also has a replica that precedes the request's replica in the
-/// preference list. If so, `later` may be an alias of that earlier replica, and forwarding to it
-/// would loop.
+/// preference list. If so, `later` may be an alias of the earlier replica, and forwarding the
+/// request to `later` would cause a loop.
 pub(super) fn has_passed(port: &impl Port, request: &Request, later: &Holder) -> bool {
     let holders = port
         .view()

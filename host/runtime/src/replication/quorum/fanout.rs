@@ -20,7 +20,7 @@ use super::{Port, REPLICAS, Replicator, SendOptions, in_flight, incomplete};
 /// How long a read waits before it also queries the replicas that it left out. This exceeds the 20
 /// ms for which a guest call may block a replica.
 pub(super) const HEDGE_AFTER: Duration = Duration::from_millis(25);
-/// One in this many reads queries all replicas, as does the first read after an idle `PAUSE`.
+/// One read in this many queries all replicas. So does the first read after no reads for `PAUSE`.
 pub(super) const SAMPLE_EVERY: u32 = 64;
 const PAUSE: Duration = Duration::from_millis(100);
 /// After a read repair, every read queries all replicas for this long, since a replica that is
@@ -32,8 +32,8 @@ const THOROUGH_FOR: Duration = Duration::from_secs(5);
 pub(super) struct Fanout {
     last_read: Option<Instant>,
     since_sample: u32,
-    /// Whether the next fetch must go to all replicas. Set when a command has been chosen to query
-    /// all replicas but its fetch has not been sent yet.
+    /// Whether the next fetch must go to all replicas. Set when a command is selected for a read of
+    /// all replicas, and cleared when that fetch is sent.
     owes_sample: bool,
     thorough_until: Option<Instant>,
     /// The nodes that responded only after a quorum was met. The value is a sequence number that is

@@ -20,8 +20,8 @@ pub(super) fn is_incomplete(port: &impl Port, request: &Request) -> bool {
         && port.replica_count(request.service) > 1
 }
 
-/// The next owner in the preference list that is not known to be incomplete. Earlier owners never
-/// qualify, so that a command cannot loop.
+/// The next owner in the preference list whose replica is not known to be incomplete. Earlier
+/// owners are never chosen, so that a command cannot be forwarded in a loop.
 pub(super) fn next_primary(port: &impl Port, request: &Request) -> Option<Holder> {
     let view = port.view();
     let holders = view.holders(request.range, request.consistency.n.into());

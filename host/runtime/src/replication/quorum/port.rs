@@ -48,7 +48,8 @@ pub(crate) trait Port {
     /// Whether the link to the node of replica `holder` has failed and is not restored yet.
     fn is_link_broken(&self, holder: &Holder) -> bool;
 
-    /// Whether the holder's node is shutting down gracefully, and will soon be seen as down.
+    /// Whether the node that hosts `holder` is shutting down gracefully, and will soon be seen as
+    /// down.
     fn is_stopping(&self, holder: &Holder) -> bool;
 
     /// The remote endpoint of an inbound link, if that link comes from the holder's node.

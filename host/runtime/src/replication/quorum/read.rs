@@ -60,7 +60,8 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
         return;
     };
     if !port.fits_ring(first) {
-        // The ring was resized, so the keys may have other replicas now.
+        // Retry the commands, because the ring was resized and their keys may have different
+        // replicas.
         for Looked { request, .. } in commands {
             port.retry(request);
         }
@@ -86,8 +87,8 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
     };
     let (id, local) = Replicator::send_to_replicas(port, &fetch, Purpose::Read(read));
     if let Some(to) = local {
-        // The other replicas are compared with the local one, so the local answer needs only a
-        // header.
+        // The local replica's response needs only a header, because the other responses are
+        // compared with the local digests.
         let is_incomplete = incomplete::is_incomplete(port, &fetch);
         port.reply(to, &fetch_header(version.as_deref(), is_incomplete));
     }

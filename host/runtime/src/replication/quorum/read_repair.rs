@@ -170,7 +170,7 @@ pub(super) fn send_repairs(port: &mut impl Port, id: RequestId, answer: &[u8]) {
 }
 
 impl Repair {
-    /// The local `objects` that differ from a target's `digests`.
+    /// Returns the local `objects` that do not match the target replica's `digests`.
     fn rows_that_differ(&self, objects: &[Fetched<'_>], digests: &[Option<u64>]) -> Batch {
         let mut rows = UniqueRows::default();
         let keys = self.keys.iter().zip(digests);

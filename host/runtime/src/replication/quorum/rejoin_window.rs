@@ -22,7 +22,8 @@ pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 pub(super) struct RejoinWindow(BTreeMap<NodeName, Instant>);
 
 impl RejoinWindow {
-    /// The state at startup. If this node is returning to a cluster, it counts as just rejoined.
+    /// Creates the rejoin window at startup. If this node is returning to a cluster, it counts as
+    /// just rejoined.
     pub(super) fn at_start(view: &View) -> RejoinWindow {
         let mut window = RejoinWindow::default();
         if is_returning(view) {
@@ -31,7 +32,7 @@ impl RejoinWindow {
         window
     }
 
-    /// Adds the members that are down in `old` and up in `new`.
+    /// Opens a rejoin window for each member that is down in `old` and up in `new`.
     pub(super) fn open_for_rejoined(&mut self, old: &View, new: &View) {
         let rejoined = new.nodes().iter().filter(|node| {
             let was_down = old.nodes().contains(node) && !old.is_up(node);
@@ -47,7 +48,7 @@ impl RejoinWindow {
             .retain(|_, since| now.saturating_duration_since(*since) < REJOIN_WINDOW);
     }
 
-    /// Whether a recently returned member holds a replica of the range.
+    /// Whether a member that recently came back up holds a replica of the range.
     pub(super) fn covers(&self, view: &View, range: PartitionId, n: u16) -> bool {
         !self.0.is_empty()
             && view.holders(range, n).iter().any(|holder| {

@@ -40,7 +40,7 @@ pub(super) enum Purpose {
     Read(Read),
     /// The local vnode merges the objects that one replica returned for a read.
     Merge(CatchUp),
-    /// One replica sends a page of a tag's rows for a read.
+    /// A quorum read fetches one page of a tag's rows from one replica.
     Pull(Box<Pull>, CatchUp),
     /// Every replica runs a command.
     Each(Each),
@@ -48,7 +48,7 @@ pub(super) enum Purpose {
     Trace(Traced),
     /// The local vnode reads the objects that read repair will send.
     Repair(Repair),
-    /// Several vnodes each merge a part of one request, after a resize.
+    /// After a resize, a merge request is split among several vnodes, and each merges its part.
     Parts {
         to: ReplyTo,
         /// The number of parts without an answer.
@@ -115,8 +115,8 @@ struct Replica {
     /// If this replica is an alias: the position of its backing replica, whose response counts for
     /// both.
     keeper: Option<usize>,
-    /// Whether the replica has been left out so far, because the other replicas may suffice for the
-    /// quorum.
+    /// Whether the request has not been sent to this replica yet, because the other replicas may
+    /// suffice for the quorum.
     is_reserve: bool,
 }
 
@@ -142,7 +142,8 @@ pub(super) struct QuorumRequest {
     pub(super) started: Instant,
     deadline: Instant,
     pub(super) collector: Collector,
-    /// The request has succeeded or failed, and only collects the remaining answers.
+    /// Whether the request has already succeeded or failed. If so, it only collects the remaining
+    /// responses.
     pub(super) decided: bool,
     pub(super) first_error: Option<AnswerBytes>,
     pub(super) purpose: Purpose,
@@ -390,7 +391,7 @@ impl QuorumRequest {
         Some((read, self.replicas.iter().map(|one| one.holder).collect()))
     }
 
-    /// What each replica did, for a trace.
+    /// Builds one trace step for each replica.
     pub(super) fn steps(&self) -> Vec<Step> {
         let step = |replica: &Replica| {
             let (took, outcome) = match &replica.answered {

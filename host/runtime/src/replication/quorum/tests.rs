@@ -53,14 +53,15 @@ struct TestPort {
     local: usize,
     commands: [CommandSpec; 2],
 
-    /// The arrival time of all commands, so that a slow test does not look like an idle period.
+    /// The arrival time given to every command. It is fixed, so that a slow test run is not
+    /// mistaken for an idle period.
     now: Instant,
     read_quorum: u8,
     has_gap: bool,
     /// The local vnode's digest of the key, if it is available.
     digest: Option<u64>,
-    /// The alias state of this node's other replicas of `range`, if they are aliases of the replica
-    /// at `local`.
+    /// The state of this node's other replicas of `range`, if they are aliases backed by the
+    /// replica at `local`.
     aliases: Option<AliasState>,
     read_only: bool,
     durability: Verdict,
@@ -86,13 +87,14 @@ impl TestPort {
         TestPort::at(0)
     }
 
-    /// Creates a port for the node of the replica at position `local`. The node has been up for a
-    /// long time.
+    /// Creates a `TestPort` for the node that has the replica at position `local`. The node has
+    /// been up for a long time.
     fn at(local: usize) -> TestPort {
         TestPort::of(3, local)
     }
 
-    /// Like `at`, in a cluster of up to three nodes that each have a replica of the range.
+    /// Like `at`, but creates a cluster of `nodes` nodes (at most three). Every node has a replica
+    /// of the test's range.
     fn of(nodes: u64, local: usize) -> TestPort {
         let map = Arc::new(cluster(nodes));
         let up: BTreeSet<NodeName> = map.members().keys().cloned().collect();
@@ -190,7 +192,7 @@ impl TestPort {
         replies.map(text).collect()
     }
 
-    /// Removes the only reply, which must be a `NOREPLICAS` error.
+    /// Asserts that the only reply so far is a `NOREPLICAS` error, and removes and returns it.
     fn take_shortfall(&mut self) -> String {
         let [error]: [String; 1] = self
             .take_replies()
@@ -334,7 +336,7 @@ impl Port for TestPort {
     }
 }
 
-/// A command with one key. A write does not read its key.
+/// Builds the spec of a command with one key. A write command is declared blind.
 fn spec(name: &str, kind: CommandKind) -> CommandSpec {
     CommandSpec {
         name: name.into(),

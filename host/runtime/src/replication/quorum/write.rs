@@ -38,8 +38,8 @@ impl Replicator {
         Self::on_witnessed(port, request, None);
     }
 
-    /// Like [`Self::on_command`], but may also take the forwarding node's digest of the command's
-    /// key. The digest is passed only if that node's replica and the local replica together form a
+    /// Like [`Self::on_command`], with `witness`: the forwarding node's digest of the command's
+    /// key. The digest is given only if that node's replica and the local replica together form a
     /// read quorum.
     pub(crate) fn on_witnessed(port: &mut impl Port, request: Box<Request>, witness: Option<u64>) {
         match request.work {
@@ -90,8 +90,8 @@ impl Replicator {
     pub(crate) fn on_write_committed(port: &mut impl Port, mut written: Written) {
         let (commit, on_disk) = (written.commit, written.consistency.dw > 0);
         let vnode = (written.service, written.partition, written.range);
-        // Check for aliases only after the commit, so that an alias that has started to store rows
-        // again misses no write.
+        // Check for aliases only after the commit. Otherwise an alias that has just started to
+        // store its own rows could miss this write.
         if written.trace.is_none()
             && aliases::is_sole(port, vnode, &written.consistency)
             && port.durability(commit, on_disk) == Verdict::Now
@@ -274,8 +274,8 @@ impl Replicator {
         Self::decide(port, id);
     }
 
-    /// Replies as soon as the outcome is certain, and finishes the request once all replicas
-    /// answer.
+    /// Replies to a quorum request as soon as its outcome is certain, and finishes the request once
+    /// all replicas have responded.
     pub(super) fn decide(port: &mut impl Port, id: RequestId) {
         let Some(request) = port.replicator().requests.get(id) else {
             return;

@@ -1,5 +1,5 @@
-//! Applies the alias decisions of [`keepers`](super::keepers) to the node's replica record, and to
-//! each service's list of incomplete replicas.
+//! Applies the decisions of [`keepers`](super::keepers) about which replicas are aliases. Updates
+//! the node's replica record and each service's list of incomplete replicas.
 
 use vnode::service::Service;
 use vnode_replica::{AliasState, ReplicaId};
@@ -44,7 +44,8 @@ impl ReplicaState {
         self.change(|state| state.record.has_joined &= state.era != era);
     }
 
-    /// Whether some alias still has to receive its own rows before a handoff or resize can proceed.
+    /// Whether any alias (a replica that stores no rows) must still be filled with rows before a
+    /// handoff or resize can proceed.
     pub fn has_filling_aliases(&self) -> bool {
         let state = self.lock();
         let mut services = state.services.iter();

@@ -20,8 +20,8 @@ pub(super) struct Replicas<'a> {
 }
 
 impl Replicas<'_> {
-    /// The aliases: replicas that have a backing replica and are not complete themselves. `saved`
-    /// lists the versions of the record that may currently be on disk.
+    /// Returns the aliases: replicas that have a backing replica and are not complete themselves.
+    /// `saved` lists the versions of the completeness record that may currently be on disk.
     pub(super) fn aliases(self, saved: &[&Completeness]) -> BTreeMap<ReplicaId, Alias> {
         let lacking = self
             .kept()

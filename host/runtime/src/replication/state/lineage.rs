@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of process starts in a store's history. If a peer was down while this node
-/// started more often than that, one unnecessary refill follows.
+/// The maximum number of process starts recorded in a store's history. If this node restarts more
+/// often than that while a peer is down, the result is one unnecessary refill.
 const RUNS_MAX: usize = 256;
 
 /// A point in the history of one store.
@@ -42,7 +42,7 @@ pub(crate) enum Loss {
 /// One store's checkpoint history, and the latest checkpoint that it has received from each peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The last checkpoint of each run, the current run last.
+    /// The last checkpoint of each run, in order. The current run comes last.
     history: VecDeque<Checkpoint>,
     /// The latest known checkpoint of each other member, by its member number.
     peers: BTreeMap<u64, Checkpoint>,
@@ -90,8 +90,8 @@ impl Lineage {
     pub(crate) fn merge(&mut self, me: u64, peer: u64, theirs: &Lineage) -> Option<Loss> {
         let missed_reaping = theirs.reaped_before_ms > self.reaped_before_ms;
         self.reaped_before_ms = self.reaped_before_ms.max(theirs.reaped_before_ms);
-        // Record the peer's latest checkpoint, unless the peer has lost the checkpoint that this
-        // node recorded earlier. That checkpoint is kept until the peer has detected the loss.
+        // Record the peer's latest checkpoint. But if the peer has lost the checkpoint that this
+        // node recorded earlier, keep the earlier checkpoint until the peer has detected the loss.
         if self.peers.get(&peer).is_none_or(|known| theirs.has(*known))
             && let Some(latest) = theirs.history.back()
         {

@@ -9,7 +9,8 @@ use crate::blocking::run_blocking;
 /// The delay before a failed write of the replica record is retried.
 pub const SAVE_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Saves the record of the replicas after each change, for as long as the node runs.
+/// Writes the node's record of complete replicas to disk after each change. Runs until the node
+/// stops.
 pub async fn keep_saved(runtime: Arc<Runtime>) {
     let mut changes = runtime.replica_state.changes();
     loop {
@@ -24,7 +25,7 @@ pub async fn keep_saved(runtime: Arc<Runtime>) {
     }
 }
 
-/// Waits until the record of the replicas is durable.
+/// Saves this node's replica state, and waits until it is on disk.
 pub async fn save(runtime: &Runtime) -> Result<(), String> {
     let state = Arc::clone(&runtime.replica_state);
     let saved = run_blocking(move || state.save().map_err(|error| error.to_string())).await;

@@ -55,7 +55,7 @@ pub struct Survey {
 enum Primary {
     Complete,
     Incomplete,
-    /// The replica may hold rows that cannot be read now.
+    /// The replica may hold rows, but its node is unreachable or is not serving the service.
     Unavailable,
 }
 
@@ -161,7 +161,7 @@ impl Survey {
                 Some(Some(_)) => return Ok(Some((node, partition))),
             };
             obstacle = Some(format!(
-                "{node} is needed to find out which keys were deleted, but {why}"
+                "the replica on {node} is needed to determine which keys were deleted, but {why}"
             ));
         }
         match obstacle {

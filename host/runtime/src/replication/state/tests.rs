@@ -97,7 +97,7 @@ fn after_a_resize_a_partition_is_complete_only_if_all_its_source_replicas_were_c
 }
 
 /// Describes the alias state and backing replica of the second and third replica of range 0 on node
-/// `a`. In `record` and `saved`, an `x` marks a complete replica.
+/// `a`. `record` and `saved` have one character per replica, where `x` means complete.
 fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
     let (view, range) = (view(map, &name("a")), eight().at(0));
     let record_of = |marks: &str| {
@@ -219,7 +219,7 @@ fn survey(peers: [Peer; 2]) -> Survey {
     }
 }
 
-/// How many refill sources the first owner of range 0 has; `None` if it has to wait.
+/// The number of refill sources for the first owner of range 0; `None` if the refill has to wait.
 fn sources(service: &str, peers: [Peer; 2]) -> Option<usize> {
     let (partition, range) = (eight().at(0), eight().at(0));
     Some(
@@ -254,7 +254,7 @@ fn restored_store_waits_for_any_member_that_could_verify_its_rows() {
 }
 
 #[test]
-fn restored_store_waits_if_the_only_complete_replica_is_too_outdated_to_verify_its_rows() {
+fn restored_store_waits_if_the_only_complete_peer_cannot_tell_which_keys_were_deleted() {
     for (peer, advice) in [
         (Peer::OldRelease, "upgrade it"),
         (Peer::Complete, "does not know of the latest tombstone GC"),

@@ -13,7 +13,8 @@ pub(crate) enum Origin {
     Owner(PartitionId),
     /// A fallback ran the write, because no owner was up.
     Fallback(Box<(NodeName, PartitionId)>),
-    /// The write ran before a ring resize, so its vnode is not part of the current ring.
+    /// The vnode that ran the write is not part of the current ring, because the ring has been
+    /// resized since.
     Unknown,
 }
 
@@ -43,7 +44,7 @@ impl RangeWrites {
         }
     }
 
-    /// Records that an owner has all the writes.
+    /// Records that the replica `owner` has all of the connection's writes to this range.
     pub(crate) fn confirm(&mut self, owner: &Holder) {
         if !self.is_confirmed(owner) {
             self.confirmed.push(owner.partition);
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_finds_source_replicas_for_a_write_only_if_a_live_owner_is_sure_to_have_it() {
+    fn wait_command_uses_live_owners_as_sources_only_if_one_of_them_must_have_the_write() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);

@@ -1,4 +1,5 @@
-//! Tables of routing decisions, in a cluster of three nodes that each have a replica of one range.
+//! Table-driven tests of routing decisions. The cluster has three nodes, each with a replica of the
+//! tested range.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -5,10 +5,10 @@
 pub(super) struct Location<V>(Place<V>);
 
 enum Place<V> {
-    /// The cell has no vnode at all.
+    /// The cell has no vnode.
     Empty,
     Home(V),
-    /// An executor or a background task has the vnode.
+    /// An executor or a background task has taken the vnode out of its cell.
     Taken,
     /// The vnode is running a job on the blocking pool.
     OnPool,

@@ -14,14 +14,15 @@ pub(crate) type Requests = VecDeque<Box<Request>>;
 #[derive(Default)]
 pub(super) struct Mailbox {
     requests: Requests,
-    /// How many requests at the front are known to need no row from disk.
+    /// The number of requests at the front of the queue that are known not to need a disk read.
     checked: usize,
     /// How many requests wait for rows to be [loaded from disk](vnode::cold).
     cold: usize,
     /// Whether a load of rows from disk has finished since the last turn began.
     has_loaded: bool,
     pages: VecDeque<Box<PageRequest>>,
-    /// Whether the last job was a coverage page. Pages and requests alternate.
+    /// Whether the last job was a coverage page. The mailbox alternates between coverage pages and
+    /// requests.
     was_page: bool,
 }
 
@@ -72,8 +73,8 @@ impl Mailbox {
         }
     }
 
-    /// Requeues requests that wait for rows from disk. They do not count as pending work until a
-    /// load has finished.
+    /// Requeues requests that are waiting for rows from disk. They do not count as pending work
+    /// until a disk read has finished.
     pub(super) fn requeue_cold(&mut self, requests: &mut Requests) {
         self.cold = requests.len();
         self.requeue(requests);
@@ -98,8 +99,8 @@ impl Mailbox {
         page
     }
 
-    /// Begins a turn of requests. Returns the number of requests at the front of the mailbox that
-    /// are known to need no row from disk.
+    /// Begins the vnode's next run of queued requests. Returns the number of requests at the front
+    /// of the mailbox that are known to need no row from disk.
     pub(super) fn begin_turn(&mut self) -> usize {
         (self.cold, self.has_loaded) = (0, false);
         std::mem::take(&mut self.checked)
@@ -118,9 +119,9 @@ impl Mailbox {
         extract(&mut self.requests, test)
     }
 
-    /// Like [`Mailbox::take_if`], for requests that run ahead of the others. Resets `cold` and
-    /// `checked`, because they count the requests at the front of the queue, which may be among
-    /// those removed.
+    /// Like [`Mailbox::take_if`], but for requests that are run out of order. Resets `cold` and
+    /// `checked`, because they count requests at the front of the queue, and some of those requests
+    /// may be removed.
     pub(super) fn take_out_of_turn(&mut self, test: impl Fn(&Request) -> bool) -> Requests {
         (self.cold, self.checked) = (0, 0);
         self.take_if(test)

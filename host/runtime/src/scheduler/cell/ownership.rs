@@ -1,6 +1,7 @@
 //! Whether this node serves a cell's partition as its owner.
 
-/// The node's relation to a partition. It changes only through [`Ownership::on`].
+/// Whether this node serves a partition as its owner. The state changes only through
+/// [`Ownership::on`].
 #[derive(Clone, Copy, Default)]
 pub(super) struct Ownership {
     tenure: Tenure,

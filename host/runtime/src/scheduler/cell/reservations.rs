@@ -9,7 +9,8 @@ pub(super) enum Reservation {
     Filling = 2,
 }
 
-/// A set of reservations. They begin and end independently, so they may overlap.
+/// The reservations that are held on a cell. Each begins and ends independently, so several may be
+/// held at once.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Reservations(u8);
 

@@ -60,7 +60,7 @@ pub struct VnodeTable {
     /// Whether each service has been purged, by service index.
     retired: Box<[AtomicBool]>,
     rings: [OnceLock<RingCells>; RINGS_MAX],
-    /// For each ring generation, the index of the ring that has its cells.
+    /// Maps each ring generation to the index in `rings` at which its cells are stored.
     by_generation: [AtomicU8; GENERATIONS as usize],
 }
 
@@ -139,7 +139,8 @@ impl VnodeTable {
             .collect()
     }
 
-    /// Retires a ring. A later ring with the same generation gets new cells.
+    /// Retires the cells of the ring with this size. If a later ring has the same generation, it
+    /// gets new cells.
     pub fn retire(&self, size: RingSize) {
         if let Some(known) = self.by_generation.get(usize::from(size.generation())) {
             known.store(NO_RING, Ordering::Release);
@@ -160,7 +161,7 @@ impl VnodeTable {
         })
     }
 
-    /// Whether there are cells for a ring.
+    /// Whether cells exist for the ring of this size.
     pub(crate) fn has(&self, size: RingSize) -> bool {
         let ring = self.ring_of(size.at(0));
         ring.is_some_and(|(_, ring)| ring.size == size)
@@ -216,7 +217,7 @@ impl VnodeTable {
         rings.flat_map(|(ring, count)| (0..count).map(move |at| VnodeTable::number_of(ring, at)))
     }
 
-    /// The index of a cell's service.
+    /// The index of the service that a cell belongs to.
     pub fn service_of(&self, number: usize) -> usize {
         let (ring, at) = VnodeTable::place_of(number);
         let ring = self.rings.get(ring).and_then(OnceLock::get);

@@ -35,7 +35,7 @@ pub(crate) fn request(id: u64) -> Box<Request> {
     })
 }
 
-/// The empty cell of a partition that the node owns.
+/// Creates an empty cell for a partition that the node owns.
 fn cell() -> VnodeCell {
     let mut cell = VnodeCell::default();
     cell.own();
@@ -343,7 +343,7 @@ impl Flags {
 
 proptest! {
     #[test]
-    fn cell_agrees_with_a_model_of_independent_flags(
+    fn cell_state_matches_a_reference_model_after_random_operations(
         steps in prop::collection::vec(step(), 0..40),
     ) {
         let (mut model, mut cell) = (Flags::default(), VnodeCell::default());

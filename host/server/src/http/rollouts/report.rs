@@ -149,7 +149,7 @@ pub(super) fn progress(
     }
 }
 
-/// Converts the keys that a version wrote to the API type.
+/// Converts the list of keys that a guest version wrote into its API representation.
 pub(super) fn writes(writes: Writes) -> api::Writes {
     let mut all = api::Writes {
         gaps: writes.gaps,

@@ -49,7 +49,7 @@ pub(super) async fn accept(
 }
 
 /// Refuses commands with `LOADING` until the node has started. Then passes the connection to an
-/// executor, but only at a request boundary.
+/// executor, between two requests.
 async fn serve(
     socket: TcpStream,
     tls: Option<ListenerTls>,

@@ -9,8 +9,8 @@ use super::{GET, TestPort};
 use crate::replication::quorum::Replicator;
 use crate::replication::quorum::fanout::{HEDGE_AFTER, SAMPLE_EVERY};
 
-/// Creates a port that has completed one read from all replicas, in which replica `fastest`
-/// responded first.
+/// Creates a `TestPort` that has completed one read from all replicas. Replica `fastest` responded
+/// first.
 fn after_sample(fastest: usize) -> TestPort {
     let mut port = TestPort::new();
     get(&mut port, Some(1));

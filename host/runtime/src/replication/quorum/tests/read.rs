@@ -165,7 +165,7 @@ fn second_round() -> TestPort {
     port
 }
 
-/// Answers the repair's local fetch with version 3.
+/// Answers the read repair's fetch from the local vnode with version 3 of the object.
 fn read_local_object(port: &mut TestPort) {
     let fetch = port.queued.pop().unwrap();
     assert_eq!(fetch.work, Work::Fetch);
@@ -243,7 +243,7 @@ fn incomplete_replicas_do_not_prove_that_a_key_is_absent() {
 }
 
 #[test]
-fn incomplete_replicas_serve_a_key_that_they_have() {
+fn read_succeeds_on_incomplete_replicas_if_one_of_them_has_the_key() {
     let mut port = two_incomplete_replicas(Some(1));
     port.answer(1, b"-BUSY\r\n");
     assert_eq!(take_queued(&mut port), [Work::Command]);
