@@ -116,16 +116,10 @@ async fn call_range(
     request: &BackupRequest,
     consistency: Consistency,
 ) -> Result<BackupAnswer, Failure> {
+    let words = CommandArgs::one(encode(request).into());
     let submission = Submission {
-        service: service.index.into(),
-        command: 0,
-        work: Work::Backup,
-        id: runtime.router.next_id(),
-        range,
-        hash: 0,
-        words: CommandArgs::one(encode(request).into()),
         consistency,
-        is_traced: false,
+        ..Submission::internal(runtime, service, range, Work::Backup, words)
     };
     BackupAnswer::of(&submit(runtime, submission, false).await?)
 }

@@ -49,6 +49,7 @@ use crate::executor::Executor;
 use crate::node_info::NodeInfo;
 use crate::peer::net::{self, Detached, OwnedReadHalf, OwnedWriteHalf};
 use crate::pubsub::Subscription;
+use crate::registry::command_table::CommandTable;
 use crate::replication::wait::WriteSet;
 use crate::scheduler::inbox::Inbox;
 
@@ -115,15 +116,13 @@ pub(crate) fn start(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, moving
         transaction: RefCell::default(),
     };
     drop(now);
-    task.connection.state.borrow_mut().writes = moving.writes;
-    task.connection.state.borrow_mut().login = moving.login;
-    task.connection
-        .state
-        .borrow_mut()
-        .follow_users(&task.runtime.access);
+    let mut state = task.connection.state.borrow_mut();
+    (state.writes, state.login) = (moving.writes, moving.login);
+    state.follow_users(&task.runtime.access);
     if !moving.unread.is_empty() {
-        task.connection.state.borrow_mut().partial_since = Some(Instant::now());
+        state.partial_since = Some(Instant::now());
     }
+    drop(state);
     tokio::task::spawn_local(task.run(reader, moving.unread));
 }
 
@@ -457,6 +456,12 @@ impl Task {
                 }
             }
         }
+    }
+
+    /// The commands that clients may call, as this executor knows them.
+    #[inline]
+    fn command_table(&self) -> Rc<CommandTable> {
+        self.executor.borrow().routes().command_table()
     }
 
     /// Waits until all commands in flight on this connection are answered.

@@ -98,7 +98,7 @@ impl Executor {
 
     /// The clients of this executor.
     pub fn connections(&mut self) -> &mut Connections {
-        &mut self.dispatcher.delivery_mut().connections
+        &mut self.dispatcher.delivery.connections
     }
 
     /// Routes a request from a local client, or from this node itself, to its vnode.
@@ -136,7 +136,7 @@ impl Executor {
 
     /// The vnode that runs the commands of a causal range with `n` replicas.
     pub(crate) fn coordinator_of(&self, range: PartitionId, n: u16) -> Option<Holder> {
-        let links = &self.dispatcher.delivery().outbound;
+        let links = &self.dispatcher.delivery.outbound;
         decision::coordinator_of(self.routes().view(), (range, n), |node| {
             links.is_broken(node.into())
         })
@@ -144,7 +144,7 @@ impl Executor {
 
     /// Whether commands can be sent to the node at this position of the view.
     pub(crate) fn is_reachable(&self, node: usize) -> bool {
-        let links = &self.dispatcher.delivery().outbound;
+        let links = &self.dispatcher.delivery.outbound;
         !links.is_broken(node) && !links.is_stopping(node)
     }
 
@@ -155,7 +155,7 @@ impl Executor {
         range: PartitionId,
         consistency: &Consistency,
     ) -> bool {
-        let replicator = &self.dispatcher.delivery().replicator;
+        let replicator = &self.dispatcher.delivery.replicator;
         replicator.reads_first(self.routes().view(), spec, range, consistency)
     }
 
@@ -181,7 +181,7 @@ impl Executor {
                 Message::Request(request) => self.dispatcher.submit(request),
                 Message::Send(node, request) => self.dispatcher.send_to_node(&node, request),
                 Message::Here(request) => self.dispatcher.stage(request),
-                Message::Replies(replies) => self.dispatcher.delivery_mut().receive(&replies),
+                Message::Replies(replies) => self.dispatcher.delivery.receive(&replies),
                 Message::Returned(number, mut replies) => {
                     self.dispatcher.settle(&mut replies);
                     self.dispatcher.schedule(number);
@@ -240,7 +240,7 @@ impl Executor {
             connections,
             inbound,
             ..
-        } = self.dispatcher.delivery_mut();
+        } = &mut self.dispatcher.delivery;
         let inboxes = self.runtime.scheduler.inboxes();
         let Some(own) = inboxes.get(index) else {
             return;
@@ -272,7 +272,7 @@ impl Executor {
         let ends = self.is_ending && self.connections().lingering == 0;
         if ends {
             self.terminate();
-            self.dispatcher.delivery_mut().close_all();
+            self.dispatcher.delivery.close_all();
         }
         ends
     }

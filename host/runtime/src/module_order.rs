@@ -4,8 +4,12 @@
 //! may import anything. A `pub use` only keeps a released path, so it does not count, but no module
 //! may import through it.
 
+#[path = "../../vnode/src/module_order/checker.rs"]
+mod checker;
+
 use std::collections::BTreeSet;
-use std::path::Path;
+
+use self::checker::{backward_imports, imports, sources, without_lines};
 
 /// A module may import only from the modules before it.
 const ORDER: &str = "
@@ -43,70 +47,36 @@ const ALIASES: [&str; 5] = [
     "scheduler::executor",
 ];
 
-/// The paths after `crate::` in the code outside tests, with one level of braces expanded.
-fn imports(source: &str) -> Vec<String> {
-    let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    let lines = code.lines().map(str::trim);
-    let lines = lines.filter(|line| !line.starts_with("//") && !line.starts_with("pub use "));
-    let code = lines.collect::<Vec<_>>().join(" ");
-    let mut paths = Vec::new();
-    for rest in code.split("crate::").skip(1) {
-        let is_path = |c: char| c.is_alphanumeric() || "_:".contains(c);
-        let (path, rest) = rest.split_at(rest.find(|c| !is_path(c)).unwrap_or(rest.len()));
-        let group = rest
-            .strip_prefix('{')
-            .and_then(|group| group.split(';').next());
-        paths.extend(
-            group
-                .unwrap_or("")
-                .split(',')
-                .map(|name| format!("{path}{}", name.trim_matches([' ', '}']))),
-        );
-    }
-    paths
+fn is_test_file(file: &str) -> bool {
+    file.split(['/', '.'])
+        .any(|name| matches!(name, "tests" | "fixture"))
 }
 
-/// Adds the name and text of each file under `folder`, except test code.
-fn read_sources(folder: &Path, prefix: &str, sources: &mut Vec<(String, String)>) {
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        let name = format!("{prefix}{}", path.file_name().unwrap().display());
-        match path.file_stem().unwrap().to_str().unwrap() {
-            "tests" | "fixture" | "module_order" | "lib" => {}
-            _ if path.is_dir() => read_sources(&path, &format!("{name}/"), sources),
-            _ => sources.push((name, std::fs::read_to_string(path).unwrap())),
-        }
-    }
+/// The code to which the order applies: all but the tests and the re-exports.
+fn checked_part(code: &str) -> String {
+    let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    without_lines(code, "pub use ")
 }
 
 #[test]
 fn modules_import_only_from_earlier_modules() {
-    let rank = |module: &str| ORDER.split_whitespace().position(|one| one == module);
-    let (mut sources, mut backward) = (Vec::new(), BTreeSet::new());
-    read_sources(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
-        "",
-        &mut sources,
-    );
-    for (file, source) in &sources {
-        let own = rank(file.split(['/', '.']).next().unwrap());
-        assert!(own.is_some(), "add the module of {file} to ORDER");
-        for path in imports(source) {
+    let mut sources = sources();
+    sources.retain(|(file, _)| !is_test_file(file));
+    for (file, code) in &mut sources {
+        *code = checked_part(code);
+        for path in imports(code) {
             let is_alias = ALIASES.iter().any(|alias| path.starts_with(alias));
             assert!(!is_alias, "{file} imports through the alias {path}");
-            let module = path.split("::").next().unwrap();
-            if rank(module) > own {
-                backward.insert(format!("{file} imports {module}"));
-            }
         }
     }
     let allowed = EXCEPTIONS.map(|(file, module, _)| format!("{file} imports {module}"));
-    assert_eq!(backward, BTreeSet::from(allowed));
+    assert_eq!(backward_imports(ORDER, &sources), BTreeSet::from(allowed));
 }
 
 #[test]
 fn imports_are_found_in_groups_and_expressions_but_not_in_comments_or_re_exports() {
     let source =
         "use crate::{a,\n b::C};\n// crate::d\npub use crate::e;\nfn f() { crate::g::h() }";
-    assert_eq!(imports(source), ["a", "b::C", "g::h"]);
+    let code = checked_part(&without_lines(source, "//"));
+    assert_eq!(imports(&code), ["a", "b::C", "g::h"]);
 }

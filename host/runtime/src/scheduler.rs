@@ -97,6 +97,16 @@ impl Scheduler {
         self.cells.number(service, partition)
     }
 
+    /// Locks a vnode's cell; see [`VnodeTable::lock`].
+    #[inline]
+    pub(crate) fn lock_cell(
+        &self,
+        service: u16,
+        partition: PartitionId,
+    ) -> Option<MutexGuard<'_, VnodeCell>> {
+        self.cells.lock(self.cell(service.into(), partition))
+    }
+
     /// The numbers of a partition's cells, one for each service.
     pub fn cells_of(&self, partition: PartitionId) -> impl Iterator<Item = usize> {
         self.cells
@@ -108,6 +118,11 @@ impl Scheduler {
     /// receives the messages that other threads send to the cell.
     pub fn executor_of(&self, cell: usize) -> usize {
         cell % self.inboxes.len().max(1)
+    }
+
+    /// The inbox of the executor that is responsible for a cell.
+    pub(crate) fn inbox_of(&self, cell: usize) -> Option<&Arc<Inbox>> {
+        self.inboxes.get(self.executor_of(cell))
     }
 
     /// Makes an executor check a cell for work.
@@ -160,7 +175,7 @@ impl Scheduler {
     }
 
     pub(crate) fn send(&self, cell: usize, message: Message) {
-        if let Some(inbox) = self.inboxes.get(self.executor_of(cell)) {
+        if let Some(inbox) = self.inbox_of(cell) {
             inbox.send(message);
         }
     }

@@ -262,16 +262,7 @@ async fn request(
     range: PartitionId,
     words: &[&[u8]],
 ) -> Result<Vec<u8>, Failure> {
-    let submission = Submission {
-        service: service.index.into(),
-        command: 0,
-        work: Work::Tasks,
-        id: runtime.router.next_id(),
-        range,
-        hash: 0,
-        words: CommandArgs::copy(words.iter().copied()),
-        consistency: service.consistency(),
-        is_traced: false,
-    };
+    let words = CommandArgs::copy(words.iter().copied());
+    let submission = Submission::internal(runtime, service, range, Work::Tasks, words);
     submit(runtime, submission, false).await
 }

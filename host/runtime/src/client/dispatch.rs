@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use vnode::args::CommandArgs;
-use vnode::failure::Failure;
 use vnode::request::{ReplyTo, Work};
 use vnode::trace::traced;
 use vnode_access::Credentials;
@@ -27,7 +26,7 @@ use crate::observe::slow_log::SlowTimer;
 use crate::registry::command_table::CommandTable;
 use crate::router::call::{self, Client};
 use crate::router::once::Token;
-use crate::router::options::{RequestOptions, WithOptions};
+use crate::router::options::WithOptions;
 use crate::router::reply::Reply;
 use crate::router::route::{self, Route};
 use crate::router::slots;
@@ -147,7 +146,7 @@ impl Task {
             return Dispatched::Waits(login, words(), !sends_reply());
         }
         let mut reply = Vec::new();
-        let command_table = self.executor.borrow().routes().command_table();
+        let command_table = self.command_table();
         let next = self.run_checked((&command_table, view), (time.now_ms, clients), &mut reply);
         let silent = !sends_reply();
         match next {
@@ -226,7 +225,7 @@ impl Task {
         }
         let reply = match waits {
             Waits::Others(target, place) => {
-                let command_table = self.executor.borrow().routes().command_table();
+                let command_table = self.command_table();
                 // The result of `overtakes` is ignored, because no earlier command is in flight.
                 // The call is still needed to record this command, so that later commands cannot
                 // overtake it.
@@ -257,12 +256,7 @@ impl Task {
                 Err(failure) => failure.into(),
             },
             Waits::Replies(target) => {
-                let command = WithOptions {
-                    target,
-                    words,
-                    wishes: RequestOptions::default(),
-                    traced: false,
-                };
+                let command = WithOptions::plain(target, words);
                 return self.call(command, None, silent).await;
             }
             Waits::Replicas => {
@@ -277,7 +271,7 @@ impl Task {
 
     /// Runs a command through `router::call` and answers it.
     async fn call(&self, command: WithOptions, token: Option<Token>, silent: bool) {
-        let command_table = self.executor.borrow().routes().command_table();
+        let command_table = self.command_table();
         let writes = command_table
             .spec(command.target)
             .is_some_and(CommandSpec::writes);
@@ -442,7 +436,7 @@ impl Task {
     ) {
         let service = self.runtime.service_at(target.service);
         let (Some(service), Some(spec)) = (service, command_table.spec(target)) else {
-            return self.answer(Failure::Usage("no such command".into()).into(), silent);
+            return self.answer(route::no_such_command().into(), silent);
         };
         let bytes = words.bytes();
         if spec.writes() {

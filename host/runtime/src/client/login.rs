@@ -127,7 +127,7 @@ impl Task {
                 if !self.adopt(caller) {
                     return self.connection.state.borrow_mut().drop_replies();
                 }
-                let table = self.executor.borrow().routes().command_table();
+                let table = self.command_table();
                 self.run_builtin(words, &table, &mut reply);
             }
             Err(error @ LoginError::Wrong) => {

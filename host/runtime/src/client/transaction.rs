@@ -14,7 +14,7 @@ use vnode_protocol::resp::write;
 
 use crate::client::{Task, login, node_commands};
 use crate::registry::command_table::CommandTable;
-use crate::router::options::{RequestOptions, WithOptions};
+use crate::router::options::WithOptions;
 use crate::router::reply::{self, Reply};
 use crate::router::transaction::{self, Command, Watch};
 
@@ -150,7 +150,7 @@ impl Task {
     }
 
     fn enqueue(&self, words: Words<'_>, now_ms: u64) -> Result<(), Vec<u8>> {
-        let (table, mut refusal) = (self.executor.borrow().routes().command_table(), Vec::new());
+        let (table, mut refusal) = (self.command_table(), Vec::new());
         let state = self.connection.state.borrow();
         let target = self.info.with_facts(&table, now_ms, &[], |facts| {
             builtin::admit(words, &state.session, facts, &mut refusal)
@@ -214,10 +214,7 @@ impl Task {
 
     /// Runs the queued commands and answers `EXEC`.
     pub(super) async fn exec(&self, silent: bool) {
-        let (queue, table) = (
-            self.end_transaction(),
-            self.executor.borrow().routes().command_table(),
-        );
+        let (queue, table) = (self.end_transaction(), self.command_table());
         let protocol = self.connection.state.borrow().session.protocol();
         let mut out = Vec::new();
         match self.commit(&queue, &table).await {
@@ -276,12 +273,7 @@ impl Task {
         if let Some((target, words)) = write {
             // Record the write for `WAIT`. One command suffices, since all keys of a transaction
             // are in one range.
-            self.note_writes(&WithOptions {
-                target: *target,
-                words: words.clone(),
-                wishes: RequestOptions::default(),
-                traced: false,
-            });
+            self.note_writes(&WithOptions::plain(*target, words.clone()));
         }
         let executed = transaction::execute(&self.runtime, &commands, &queue.watches);
         let replies = self.meanwhile(executed).await;

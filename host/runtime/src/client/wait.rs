@@ -41,7 +41,7 @@ impl Task {
     /// Records every range that a command writes to, for a later `WAIT`.
     pub(crate) fn note_writes(&self, command: &WithOptions) {
         let WithOptions { target, words, .. } = command;
-        let command_table = self.executor.borrow().routes().command_table();
+        let command_table = self.command_table();
         let usual = self.runtime.registry.consistency(&command_table, *target);
         let (Some(service), Some(spec), Ok(consistency)) = (
             self.runtime.service_at(target.service),

@@ -52,12 +52,7 @@ impl Delivery {
     /// Delivers the replies that another executor has produced.
     pub(super) fn receive(&mut self, reply_batch: &ReplyBatch) {
         for (waiter, reply) in reply_batch.replies() {
-            match waiter {
-                Waiter::Client(connection, seq) => self.connections.deliver(connection, seq, reply),
-                Waiter::Peer(link, id) => self.inbound.deliver(link, id, reply),
-                Waiter::SentOn(link, id) => self.deliver_forwarded(link, id, reply),
-                Waiter::Flight(id, replica) => self.replicator.on_answer(id, replica, reply),
-            }
+            self.deliver_here(waiter, reply);
         }
     }
 
@@ -90,20 +85,17 @@ impl Delivery {
                 executor,
                 connection,
                 seq,
-            } => match usize::from(executor) {
-                here if here == self.index => self.connections.deliver(connection, seq, reply),
-                there => self.send(there, Waiter::Client(connection, seq), reply),
-            },
-            ReplyTo::Peer { executor, link, id } => match usize::from(executor) {
-                here if here == self.index => self.inbound.deliver(link, id, reply),
-                there => self.send(there, Waiter::Peer(link, id), reply),
-            },
+            } => self.deliver_on(executor, Waiter::Client(connection, seq), reply),
+            ReplyTo::Peer { executor, link, id } => {
+                self.deliver_on(executor, Waiter::Peer(link, id), reply)
+            }
             ReplyTo::Entruster(entruster) => {
                 let Entruster { to, entrusted } = *entruster;
                 if is_done(reply).is_some() {
-                    entrusted
-                        .into_iter()
-                        .for_each(|one| self.deliver_delegated(one));
+                    // The replies to forwarded commands arrived piggybacked on replicated rows.
+                    for Entrusted { end, id, reply } in entrusted {
+                        self.deliver_on(end.executor, Waiter::SentOn(end.link, id), &reply);
+                    }
                 }
                 self.deliver(to, reply);
             }
@@ -111,10 +103,7 @@ impl Delivery {
                 executor,
                 flight,
                 holder,
-            } => match usize::from(executor) {
-                here if here == self.index => self.replicator.on_answer(flight, holder, reply),
-                there => self.send(there, Waiter::Flight(flight, holder), reply),
-            },
+            } => self.deliver_on(executor, Waiter::Flight(flight, holder), reply),
             ReplyTo::Primary(exchange) => self.followers.on_answer(&exchange, reply),
             ReplyTo::Detour(detour) => self.deliver(detour.to, reply),
             ReplyTo::Subscribers(published) if !is_error(reply) => {
@@ -124,25 +113,29 @@ impl Delivery {
         }
     }
 
-    /// Delivers the reply to a forwarded command to its client. The reply arrived piggybacked on
-    /// replicated rows. Does nothing if the command has already been answered.
-    fn deliver_delegated(&mut self, entrusted: Entrusted) {
-        let Entrusted { end, id, reply } = entrusted;
-        match usize::from(end.executor) {
-            here if here == self.index => self.deliver_forwarded(end.link, id, &reply),
-            there => self.send(there, Waiter::SentOn(end.link, id), &reply),
-        }
-    }
-
-    fn deliver_forwarded(&mut self, link: u64, id: u64, reply: &[u8]) {
-        if let Some(request) = self.outbound.answered(link, id) {
-            self.deliver(request.reply_to, reply);
-        }
-    }
-
-    fn send(&mut self, executor: usize, waiter: Waiter, reply: &[u8]) {
-        if let Some(reply_batch) = self.reply_batches.get_mut(executor) {
+    /// Delivers a reply at once if it is for this executor, and otherwise at the end of the pass.
+    #[inline(always)]
+    fn deliver_on(&mut self, executor: u16, waiter: Waiter, reply: &[u8]) {
+        let executor = usize::from(executor);
+        if executor == self.index {
+            self.deliver_here(waiter, reply);
+        } else if let Some(reply_batch) = self.reply_batches.get_mut(executor) {
             reply_batch.push(waiter, reply);
+        }
+    }
+
+    #[inline(always)]
+    fn deliver_here(&mut self, waiter: Waiter, reply: &[u8]) {
+        match waiter {
+            Waiter::Client(connection, seq) => self.connections.deliver(connection, seq, reply),
+            Waiter::Peer(link, id) => self.inbound.deliver(link, id, reply),
+            Waiter::SentOn(link, id) => {
+                // The forwarded command may have been answered already.
+                if let Some(request) = self.outbound.answered(link, id) {
+                    self.deliver(request.reply_to, reply);
+                }
+            }
+            Waiter::Flight(id, replica) => self.replicator.on_answer(id, replica, reply),
         }
     }
 }

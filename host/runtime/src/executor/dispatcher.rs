@@ -47,12 +47,12 @@ pub(crate) struct Dispatcher {
     deferred: Deferred,
     leaderless: Leaderless,
     postponed: Postponed,
-    queue: RunQueue,
+    pub(super) queue: RunQueue,
     // The next three fields hold replies. In field order, the replies were just produced, are
     // waiting for the disk, and are being delivered.
-    replies: Replies,
+    pub(super) replies: Replies,
     parked: Parked,
-    delivery: Delivery,
+    pub(super) delivery: Delivery,
 }
 
 impl Dispatcher {
@@ -79,27 +79,9 @@ impl Dispatcher {
         &self.routes
     }
 
-    pub(super) fn queue(&mut self) -> &mut RunQueue {
-        &mut self.queue
-    }
-
-    /// The buffer in which vnodes collect their output until it is
-    /// [delivered](Dispatcher::settle_own).
-    pub(super) fn replies(&mut self) -> &mut Replies {
-        &mut self.replies
-    }
-
     #[cfg(test)]
     pub(super) fn parked(&mut self) -> &mut Parked {
         &mut self.parked
-    }
-
-    pub(super) fn delivery(&self) -> &Delivery {
-        &self.delivery
-    }
-
-    pub(super) fn delivery_mut(&mut self) -> &mut Delivery {
-        &mut self.delivery
     }
 
     /// Records how many commands a peer has in flight to this node.

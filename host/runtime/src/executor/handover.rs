@@ -177,7 +177,7 @@ async fn await_own_links(runtime: &Runtime) {
     let is_done = async |peer: &NodeName| {
         let name = peer.clone();
         let open = query_executors(runtime, move |executor| {
-            executor.dispatcher.delivery_mut().outbound.connect(&name)
+            executor.dispatcher.delivery.outbound.connect(&name)
         });
         !open.await.contains(&false) || lineage::is_quarantined(runtime, peer).await == Ok(true)
     };
@@ -208,7 +208,7 @@ async fn peers_let_resume(runtime: &Runtime) -> bool {
 
 async fn await_forwarded(runtime: &Runtime) {
     let has_detours = |executor: &mut Executor| {
-        let replicator = &executor.dispatcher.delivery().replicator;
+        let replicator = &executor.dispatcher.delivery.replicator;
         replicator.has_detours(executor.routes().view().me())
     };
     while query_executors(runtime, has_detours).await.contains(&true) {
@@ -218,7 +218,7 @@ async fn await_forwarded(runtime: &Runtime) {
 
 async fn set_duty(runtime: &Runtime, duty: Duty) {
     let done = query_executors(runtime, move |executor| {
-        executor.dispatcher.delivery_mut().replicator.set_duty(duty);
+        executor.dispatcher.delivery.replicator.set_duty(duty);
         executor.dispatcher.retry_deferred();
     });
     done.await;
@@ -262,7 +262,7 @@ pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
             outbound,
             replicator,
             ..
-        } = executor.dispatcher.delivery_mut();
+        } = &mut executor.dispatcher.delivery;
         match stage {
             // A quarantined node opens no links and coordinates nothing.
             Stage::Returned if executor.runtime.replica_state.is_quarantined() => true,

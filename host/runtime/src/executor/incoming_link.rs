@@ -30,7 +30,7 @@ const EARLY_RETRY: Duration = Duration::from_millis(10);
 pub(crate) fn accept(executor: &Rc<RefCell<Executor>>, inbox: &Arc<Inbox>, arriving: Arriving) {
     let mut now = executor.borrow_mut();
     let view = Arc::clone(now.routes().view());
-    let links = &mut now.dispatcher.delivery_mut().inbound;
+    let links = &mut now.dispatcher.delivery.inbound;
     let Some((receiver, names)) = Receiver::attach(arriving, links, &view) else {
         return;
     };
@@ -56,7 +56,7 @@ async fn run(
 ) {
     let moves_to = serve(&executor, &inbox, &mut receiver, &mut intake).await;
     let dispatcher = &mut executor.borrow_mut().dispatcher;
-    dispatcher.delivery_mut().inbound.forget(receiver.link());
+    dispatcher.delivery.inbound.forget(receiver.link());
     if let Some(inbox) = moves_to.and_then(|index| intake.runtime.scheduler.inboxes().get(index))
         && let Some(arriving) = receiver.detach(intake.names.into_announced())
     {

@@ -26,12 +26,7 @@ pub(crate) fn start_wanted(
     inbox: &Arc<Inbox>,
     greeter: &Arc<DataLinkDialer>,
 ) {
-    let wanted = executor
-        .borrow_mut()
-        .dispatcher
-        .delivery_mut()
-        .outbound
-        .wanted();
+    let wanted = executor.borrow_mut().dispatcher.delivery.outbound.wanted();
     for link in wanted {
         let (inbox, greeter) = (Arc::clone(inbox), Arc::clone(greeter));
         tokio::task::spawn_local(run(Rc::clone(executor), inbox, greeter, link));
@@ -59,7 +54,7 @@ async fn run(
         }
     };
     let dispatcher = &mut executor.borrow_mut().dispatcher;
-    for request in dispatcher.delivery_mut().outbound.on_disconnected(&link) {
+    for request in dispatcher.delivery.outbound.on_disconnected(&link) {
         dispatcher.lost(link.node(), request, happened);
     }
     if link.is_stopping() {
@@ -132,7 +127,7 @@ fn process_answers(
         match answer? {
             Answer::Reply(id, reply) => {
                 if let Some(request) = link.answered(id) {
-                    dispatcher.delivery_mut().deliver(request.reply_to, reply);
+                    dispatcher.delivery.deliver(request.reply_to, reply);
                 }
             }
             Answer::Stale(id, epoch) => {

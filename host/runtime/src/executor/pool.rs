@@ -12,7 +12,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex};
 use tokio::time::Instant;
 use vnode::request::Replies;
 use vnode::service::CommandStats;
@@ -60,7 +60,7 @@ struct ThreadGroup(Arc<Shared>);
 
 impl Drop for ThreadGroup {
     fn drop(&mut self) {
-        self.0.lock().closed = true;
+        self.0.queues.lock().closed = true;
         self.0.more.notify_all();
     }
 }
@@ -71,12 +71,6 @@ struct Shared {
     /// Maximum threads that one service may use at once. One thread is always left for other
     /// services.
     threads_per_service: usize,
-}
-
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock()
-    }
 }
 
 /// The queued jobs, by service index.
@@ -180,7 +174,7 @@ impl ThreadGroup {
             return;
         }
         let service = loan.vnode.service().index;
-        let mut queues = self.0.lock();
+        let mut queues = self.0.queues.lock();
         let queue = queues.services.entry(service).or_default();
         queue.waiting.push_back(loan);
         drop(queues);
@@ -190,7 +184,7 @@ impl ThreadGroup {
 
 fn work(shared: &Shared) {
     let _vital = Vital("slow");
-    let mut queues = shared.lock();
+    let mut queues = shared.queues.lock();
     loop {
         if queues.closed {
             return;
@@ -201,7 +195,7 @@ fn work(shared: &Shared) {
         };
         drop(queues);
         run(loan);
-        queues = shared.lock();
+        queues = shared.queues.lock();
         if let Some(queue) = queues.services.get_mut(&service) {
             queue.running -= 1;
         }

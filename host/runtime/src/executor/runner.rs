@@ -63,7 +63,7 @@ impl Runner {
 
     /// Runs each currently scheduled vnode once.
     pub(super) fn run_due(&mut self, dispatcher: &mut Dispatcher, now: Instant) {
-        for _ in 0..dispatcher.queue().len() {
+        for _ in 0..dispatcher.queue.len() {
             if let Some(member) = self.take_next(dispatcher, now) {
                 self.run_member(dispatcher, member, now);
             }
@@ -75,7 +75,7 @@ impl Runner {
     /// If another thread holds such a vnode, the responses go to its mailbox.
     pub(super) fn apply_answers(&mut self, dispatcher: &mut Dispatcher) {
         let (scheduler, answers) = (&self.runtime.scheduler, &mut self.answers);
-        dispatcher.delivery_mut().followers.take_answers(answers);
+        dispatcher.delivery.followers.take_answers(answers);
         while let Some(&(of @ (service, range), _)) = answers.front() {
             let events = std::iter::from_fn(|| answers.pop_front_if(|(next, _)| *next == of));
             let events = events.map(|(_, event)| event);
@@ -85,7 +85,7 @@ impl Runner {
                 events.for_each(|event| dispatcher.stage(notification(service, range, &event)));
                 continue;
             };
-            vnode.on_events(events, dispatcher.replies());
+            vnode.on_events(events, &mut dispatcher.replies);
             if let Some(cell) = scheduler.cells().lock(number) {
                 put_back(dispatcher, (number, cell), vnode);
             }
@@ -98,7 +98,7 @@ impl Runner {
     /// because another thread holds it.
     fn take_next(&self, dispatcher: &mut Dispatcher, now: Instant) -> Option<BatchMember> {
         let cells = self.runtime.scheduler.cells();
-        let (number, staged) = dispatcher.queue().pop(cells)?;
+        let (number, staged) = dispatcher.queue.pop(cells)?;
         let mut cell = cells.lock(number)?;
         let rejected = cell.enqueue_commands(staged, self.runtime.limits.mailbox_commands_max);
         let late = cell.take_late(now);
@@ -152,9 +152,9 @@ impl Runner {
             self.run_call(dispatcher);
         }
         let stats = &member.vnode.guest_version().stats(self.index);
-        refuse_late_ones(dispatcher.replies(), &mut member, stats, now);
+        refuse_late_ones(&mut dispatcher.replies, &mut member, stats, now);
         let BatchMember { vnode, mailbox, .. } = &mut member;
-        let (call, replies) = (&mut self.call, dispatcher.replies());
+        let (call, replies) = (&mut self.call, &mut dispatcher.replies);
         match vnode.join(call, mailbox, replies, stats, INLINE_BUDGET) {
             Some(ran) => {
                 member.ran = ran;
@@ -180,13 +180,11 @@ impl Runner {
         };
         let stats = &first.vnode.guest_version().stats(self.index);
         let mut members = std::mem::take(&mut self.members);
-        let (call, replies) = (&mut self.call, dispatcher.replies());
+        let (call, replies) = (&mut self.call, &mut dispatcher.replies);
         let settled = run_together(call, &mut members, replies, stats, INLINE_BUDGET);
         for mut member in members.drain(..) {
             if !settled {
-                let BatchMember { vnode, mailbox, .. } = &mut member;
-                let (call, replies) = (&mut self.call, dispatcher.replies());
-                member.ran = vnode.run(call, mailbox, replies, stats, INLINE_BUDGET);
+                self.run_alone(dispatcher, &mut member, stats);
                 dispatcher.settle_own();
             } else {
                 self.finish_turn(dispatcher, &mut member, stats);
@@ -216,18 +214,29 @@ impl Runner {
             && member.mailbox.len() < left
             && now.saturating_duration_since(begun) < TURN_FOR
         {
-            if next.work == RequestWork::Look || dispatcher.replies().bytes() > TURN_BYTES_MAX {
+            if next.work == RequestWork::Look || dispatcher.replies.bytes() > TURN_BYTES_MAX {
                 // Replicate earlier writes first, so that the replicas' digests match this read's.
                 dispatcher.settle_own();
             }
             left = member.mailbox.len();
-            refuse_late_ones(dispatcher.replies(), member, stats, now);
-            let BatchMember { vnode, mailbox, .. } = member;
-            let (call, replies) = (&mut self.call, dispatcher.replies());
-            member.ran = vnode.run(call, mailbox, replies, stats, INLINE_BUDGET);
+            refuse_late_ones(&mut dispatcher.replies, member, stats, now);
+            self.run_alone(dispatcher, member, stats);
             now = Instant::now();
         }
         member.mailbox.append(&mut later);
+    }
+
+    /// Runs a vnode's next commands without sharing a guest call with other vnodes.
+    #[inline]
+    fn run_alone(
+        &mut self,
+        dispatcher: &mut Dispatcher,
+        member: &mut BatchMember,
+        stats: &[CommandStats],
+    ) {
+        let BatchMember { vnode, mailbox, .. } = member;
+        let (call, replies) = (&mut self.call, &mut dispatcher.replies);
+        member.ran = vnode.run(call, mailbox, replies, stats, INLINE_BUDGET);
     }
 
     /// Returns a vnode to its cell, or sends it to the blocking pool with its unfinished commands.
@@ -243,7 +252,7 @@ impl Runner {
         };
         cell.requeue_checked(&mut commands);
         dispatcher
-            .queue()
+            .queue
             .recycle((self.runtime.scheduler.cells(), number), commands);
         let requests = match ran {
             Ran::All => return put_back(dispatcher, (number, cell), vnode),

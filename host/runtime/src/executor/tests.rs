@@ -94,19 +94,11 @@ fn send_and_move(
     let (first, rest) = frames.split_at(frames.len() - 7);
     link.write_all(first).expect("write to the socket");
     let to = 1 - from;
-    let move_on = move |executor: &mut Executor| {
-        executor
-            .dispatcher
-            .delivery_mut()
-            .inbound
-            .move_to(to, |_| true)
-    };
+    let move_on =
+        move |executor: &mut Executor| executor.dispatcher.delivery.inbound.move_to(to, |_| true);
     node.inspect(from, move_on);
     link.write_all(rest).expect("write to the socket");
-    while node.inspect(to, |executor| {
-        executor.dispatcher.delivery_mut().inbound.count()
-    }) == 0
-    {
+    while node.inspect(to, |executor| executor.dispatcher.delivery.inbound.count()) == 0 {
         // The link's move to the other executor is cancelled if its commands take too long, so
         // request the move again.
         node.inspect(from, move_on);
@@ -188,7 +180,7 @@ fn multi_vnode_request_fails_with_noreplicas_if_the_vnodes_miss_its_deadline() {
         let to = ReplyTo::Task(to);
         wait_for_parts(executor.dispatcher(), to, 2, Instant::now());
         executor.dispatcher.refuse_overdue();
-        executor.dispatcher.delivery().replicator.is_idle()
+        executor.dispatcher.delivery.replicator.is_idle()
     });
     assert!(is_idle, "a leftover quorum request would block the drain");
     let answer = answer.try_recv().expect("receive the reply");

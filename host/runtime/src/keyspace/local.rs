@@ -62,8 +62,7 @@ pub async fn answer(runtime: &Runtime, queries: &[Query]) -> Answer {
 fn read_all(runtime: &Runtime, queries: &[Query]) -> (Answer, Vec<Place>) {
     let (mut answer, mut missing) = (Answer::new(), Vec::new());
     for query in queries {
-        let mut services = runtime.services();
-        let service = services.find(|service| service.storage_name() == query.service);
+        let service = runtime.registry.stored_as(&query.service);
         for (partition, range) in &query.replicas {
             let read = service.and_then(|service| read(runtime, service, *partition, *range));
             answer.push(read.map(|(_, count)| count));

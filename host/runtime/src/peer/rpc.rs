@@ -13,10 +13,9 @@ use tokio::time::Instant;
 use vnode::failure::Failure;
 use vnode_ring::{NodeName, PartitionId, Release};
 
-use self::messages::{UndoRpc, Verify};
+use self::messages::{ComponentRpc, Receive, UndoRpc, Verify};
 use crate::Runtime;
 use crate::peer::health::PeerReport;
-use crate::peer::rpc::messages::{ComponentRpc, Receive};
 use crate::peer::rpc::payloads::{Notice, PageRpc, Query, Stage};
 use crate::replication::lineage;
 use crate::replication::state::Manifest;
@@ -115,10 +114,18 @@ pub async fn call_optional_within<T: for<'a> Deserialize<'a>>(
     rpc: &Rpc,
     within: Duration,
 ) -> Result<Option<T>, String> {
-    let answer = runtime
-        .cluster
-        .ask_vnodes(node, to_bytes(rpc), Instant::now() + within)
-        .await;
+    call_encoded(runtime, node, to_bytes(rpc), within).await
+}
+
+/// Like [`call_optional_within`], for a request that is already encoded.
+async fn call_encoded<T: for<'a> Deserialize<'a>>(
+    runtime: &Runtime,
+    node: &NodeName,
+    request: Vec<u8>,
+    within: Duration,
+) -> Result<Option<T>, String> {
+    let deadline = Instant::now() + within;
+    let answer = runtime.cluster.ask_vnodes(node, request, deadline).await;
     let answer = from_bytes::<Result<T, String>>(&answer.map_err(|error| error.to_string())?);
     Ok(answer.map_err(|failure| failure.to_string())?.ok())
 }

@@ -268,16 +268,8 @@ async fn send(
         arrived: Instant::now(),
         reply_to: ReplyTo::Task(reply_to),
     };
-    let cell = runtime
-        .scheduler
-        .cell(usize::from(service.index), partition);
-    let Some(inbox) = runtime
-        .scheduler
-        .inboxes()
-        .get(runtime.scheduler.executor_of(cell))
-    else {
-        return Err(Failure::Draining);
-    };
+    let cell = runtime.scheduler.cell(service.index.into(), partition);
+    let inbox = runtime.scheduler.inbox_of(cell).ok_or(Failure::Draining)?;
     inbox.send(match to {
         To::Holder(_) => Message::Request(Box::new(request)),
         To::Vnode(node, ..) => Message::Send(node.clone(), Box::new(request)),

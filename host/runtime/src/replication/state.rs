@@ -43,10 +43,7 @@ use self::lineage::Loss;
 use self::readiness::Readiness;
 
 pub(crate) use self::lineage::Lineage;
-pub use self::survey::Location;
-pub use self::survey::Report;
-pub use self::survey::ServiceReport;
-pub use self::survey::Survey;
+pub use self::survey::{Location, Report, ServiceReport, Survey};
 
 /// Lists which replicas in a partition are complete. During a handoff, the old owner sends it to
 /// the new owner together with the last rows.

@@ -153,7 +153,7 @@ async fn dispatch(
         runtime.service_at(target.service),
         command_table.spec(target),
     ) else {
-        return Err(Failure::Usage("no such command".into()));
+        return Err(route::no_such_command());
     };
     if !spec.takes(words.len()) {
         return Err(Failure::Usage(format!(

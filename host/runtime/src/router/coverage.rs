@@ -20,18 +20,17 @@ use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
 use vnode_protocol::resp::write;
 use vnode_ring::{Holder, NodeName, PartitionId, Role, View};
-use vnode_store::Acknowledge;
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
 use crate::replication::{anti_entropy, replicas};
 use crate::router::aggregation::Aggregation;
 use crate::router::call::{self, Call};
-use crate::router::remote_coverage::{self, PageRpc, RemoteCoverage};
+use crate::router::remote_coverage::{self, PageRpc};
 use crate::router::reply::Reply;
 use crate::router::slots;
 use crate::router::{route, scan_cursor, trace};
 use crate::scheduler::blocking_pool::PageRequest;
-use crate::scheduler::inbox::{Inbox, Message};
+use crate::scheduler::inbox::Message;
 use crate::{Runtime, join_all};
 
 /// A `SCAN` page continues into the next range while it has fewer items than this.
@@ -178,7 +177,7 @@ pub async fn stream(
         let command_table = runtime.registry.command_table();
         let spec = command_table
             .spec(target)
-            .ok_or_else(|| Failure::Usage("no such command".into()))?;
+            .ok_or_else(route::no_such_command)?;
         plan(runtime, target, Extent::default())?;
         // The cursor to resume from. It is valid on every ring, so it survives a resize.
         let mut reached = Vec::new();
@@ -423,55 +422,6 @@ fn pages(
     received
 }
 
-fn page_source(
-    runtime: &Arc<Runtime>,
-    target: GuestCommand,
-    covered: &Covered,
-    command: TypedCommand,
-    within: Duration,
-) -> PageSource {
-    if !covered.here {
-        let name = runtime
-            .service_at(target.service)
-            .map(|service| service.storage_name());
-        return PageSource::Remote(RemoteCoverage {
-            cluster: Arc::clone(&runtime.cluster),
-            node: covered.node.clone(),
-            service: name.unwrap_or_default().to_owned(),
-            partition: covered.partition,
-            command,
-            within,
-        });
-    }
-    PageSource::Local(local_vnode(
-        runtime,
-        target.service,
-        covered.partition,
-        command,
-    ))
-}
-
-fn local_vnode(
-    runtime: &Arc<Runtime>,
-    service: usize,
-    partition: PartitionId,
-    command: TypedCommand,
-) -> LocalVnode {
-    let cell = runtime.scheduler.cell(service, partition);
-    let service = runtime.service_at(service);
-    LocalVnode {
-        cell,
-        inbox: runtime
-            .scheduler
-            .inboxes()
-            .get(runtime.scheduler.executor_of(cell))
-            .cloned(),
-        incomplete: service.is_some_and(|one| one.gaps.contains(partition, command.scope.range)),
-        command,
-        acknowledge: runtime.acknowledge.clone(),
-    }
-}
-
 /// Answers another node's request for a page.
 pub async fn answer_page(runtime: &Arc<Runtime>, rpc: PageRpc) -> Vec<u8> {
     let within = rpc.within();
@@ -489,8 +439,8 @@ async fn page_for(runtime: &Arc<Runtime>, rpc: PageRpc) -> Result<CoveragePage, 
     let (true, Some(service)) = (owned, service) else {
         return Err(Failure::Moving { partition });
     };
-    let local_vnode = local_vnode(runtime, service.index.into(), partition, rpc.command());
-    local_vnode.page(rpc.cursor).await
+    let (service, command) = (service.index.into(), rpc.command());
+    local_page(runtime, (service, partition), command, rpc.cursor).await
 }
 
 /// Runs one call of a command with a client-side cursor, like Redis `SCAN`.
@@ -611,15 +561,7 @@ impl Reader<'_> {
     async fn page(&mut self, place: Option<&[u8]>) -> Result<CoveragePage, Failure> {
         let begun = Instant::now();
         loop {
-            let command = self.command.clone();
-            let within = match self.until {
-                Some(until) => until.saturating_duration_since(Instant::now()),
-                None => self.runtime.limits.coverage_timeout,
-            };
-            let page_source =
-                page_source(self.runtime, self.target, &self.covered, command, within);
-            let page = page_source.page(place.map(<[u8]>::to_vec)).await;
-            match page {
+            match self.try_page(place.map(<[u8]>::to_vec)).await {
                 Err(failure)
                     if is_retryable(&failure, self.command.scope.writes)
                         && begun.elapsed() < MOVES_WITHIN =>
@@ -641,72 +583,63 @@ impl Reader<'_> {
             }
         }
     }
-}
 
-/// The local or remote vnode from which one command's pages are read.
-enum PageSource {
-    Local(LocalVnode),
-    Remote(RemoteCoverage),
-}
-
-impl PageSource {
-    async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
-        match self {
-            PageSource::Local(local_vnode) => local_vnode.page(cursor).await,
-            PageSource::Remote(remote) => remote.page(cursor).await,
+    /// Reads one page from the vnode that was last chosen for the range.
+    async fn try_page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
+        let (runtime, covered, command) = (self.runtime, &self.covered, self.command.clone());
+        let vnode = (self.target.service, covered.partition);
+        if covered.here {
+            return local_page(runtime, vnode, command, cursor).await;
         }
+        let within = match self.until {
+            Some(until) => until.saturating_duration_since(Instant::now()),
+            None => runtime.limits.coverage_timeout,
+        };
+        remote_coverage::page(runtime, &covered.node, vnode, command, cursor, within).await
     }
 }
 
-/// A vnode of this node.
-struct LocalVnode {
-    cell: usize,
-    inbox: Option<Arc<Inbox>>,
-    /// The vnode may lack rows of the command's range.
-    incomplete: bool,
+/// Reads one page from a vnode of this node.
+async fn local_page(
+    runtime: &Runtime,
+    (service, partition): (usize, PartitionId),
     command: TypedCommand,
-    acknowledge: Acknowledge,
-}
-
-impl LocalVnode {
-    async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
-        if self.incomplete {
-            let range = self.command.scope.range;
-            return Err(Failure::Incomplete(format!(
-                "partition {range} {REFILLING}"
-            )));
-        }
-        let Some(inbox) = &self.inbox else {
-            return Err(Failure::Draining);
-        };
-        let (reply, answer) = oneshot::channel();
-        let request = PageRequest {
-            command: self.command.clone(),
-            cursor,
-            reply,
-        };
-        inbox.send(Message::Page(self.cell, Box::new(request)));
-        let (page, after, replicated) = answer.await.map_err(|_| Failure::Draining)??;
-        if let Some(replicated) = replicated {
-            // The write is already committed on this node, so a failure from here on must not cause
-            // a retry on another node.
-            let ended = "this node stopped before the command's writes were replicated";
-            let done = replicated
-                .await
-                .map_err(|_| Failure::NoReplicas(ended.into()))?;
-            if let Ok(Value::Error { code, message }) = Value::parse(&done, &ReplyLimits::default())
-            {
-                return Err(Failure::Elsewhere { code, message });
-            }
-            return Ok(page);
-        }
-        if let Some(after) = after
-            && !self.acknowledge.clone().wait_for(after).await
-        {
-            return Err(Failure::NotDurable);
-        }
-        Ok(page)
+    cursor: Option<Vec<u8>>,
+) -> Result<CoveragePage, Failure> {
+    let cell = runtime.scheduler.cell(service, partition);
+    let (service, range) = (runtime.service_at(service), command.scope.range);
+    if service.is_some_and(|one| one.gaps.contains(partition, range)) {
+        return Err(Failure::Incomplete(format!(
+            "partition {range} {REFILLING}"
+        )));
     }
+    let inbox = runtime.scheduler.inbox_of(cell).ok_or(Failure::Draining)?;
+    let (reply, answer) = oneshot::channel();
+    let request = PageRequest {
+        command,
+        cursor,
+        reply,
+    };
+    inbox.send(Message::Page(cell, Box::new(request)));
+    let (page, after, replicated) = answer.await.map_err(|_| Failure::Draining)??;
+    if let Some(replicated) = replicated {
+        // The write is already committed on this node, so a failure from here on must not cause a
+        // retry on another node.
+        let ended = "this node stopped before the command's writes were replicated";
+        let done = replicated
+            .await
+            .map_err(|_| Failure::NoReplicas(ended.into()))?;
+        if let Ok(Value::Error { code, message }) = Value::parse(&done, &ReplyLimits::default()) {
+            return Err(Failure::Elsewhere { code, message });
+        }
+        return Ok(page);
+    }
+    if let Some(after) = after
+        && !runtime.acknowledge.clone().wait_for(after).await
+    {
+        return Err(Failure::NotDurable);
+    }
+    Ok(page)
 }
 
 #[cfg(test)]

@@ -126,6 +126,18 @@ pub struct WithOptions {
     pub traced: bool,
 }
 
+impl WithOptions {
+    /// An untraced command without options.
+    pub(crate) fn plain(target: GuestCommand, words: CommandArgs) -> WithOptions {
+        WithOptions {
+            target,
+            words,
+            wishes: RequestOptions::default(),
+            traced: false,
+        }
+    }
+}
+
 /// Parses any nesting of `VNODE.TRACE` and `VNODE.WITH ... --` in front of a guest command.
 ///
 /// # Errors

@@ -3,64 +3,55 @@
 //! The RPCs use the control links, since they are few and long-running. This module defines their
 //! payloads.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use vnode::failure::Failure;
-use vnode_cluster::Cluster;
 use vnode_cluster::peers::PeerError;
 use vnode_cluster::wire::BODY_BYTES_MAX;
 use vnode_ring::{NodeName, PartitionId};
 use vnode_wasm::{CoveragePage, Scope, TypedCommand};
 
+use crate::Runtime;
 pub use crate::peer::rpc::payloads::PageRpc;
 use crate::peer::rpc::{Rpc, from_bytes, to_bytes};
 
-/// A remote vnode from which the pages of a coverage command are read.
-pub(crate) struct RemoteCoverage {
-    pub(crate) cluster: Arc<Cluster>,
-    pub(crate) node: NodeName,
-    pub(crate) service: String,
-    pub(crate) partition: PartitionId,
-    pub(crate) command: TypedCommand,
-    pub(crate) within: Duration,
-}
-
-impl RemoteCoverage {
-    pub(crate) async fn page(&self, cursor: Option<Vec<u8>>) -> Result<CoveragePage, Failure> {
-        let rpc = PageRpc::new(self, cursor);
-        let deadline = tokio::time::Instant::now() + self.within;
-        let request = to_bytes(&Rpc::Page(rpc));
-        match self.cluster.ask_vnodes(&self.node, request, deadline).await {
-            Ok(answer) => decode(&answer),
-            Err(PeerError::Timeout { node } | PeerError::Lost { node, .. }) => {
-                let node = node.to_string();
-                Err(Failure::PeerGone { node })
-            }
-            Err(error) => Err(Failure::Incomplete(error.to_string())),
+/// Reads one page from a vnode of `node`.
+pub(crate) async fn page(
+    runtime: &Runtime,
+    node: &NodeName,
+    (service, partition): (usize, PartitionId),
+    command: TypedCommand,
+    cursor: Option<Vec<u8>>,
+    within: Duration,
+) -> Result<CoveragePage, Failure> {
+    let service = runtime.service_at(service).map(|one| one.storage_name());
+    let rpc = PageRpc {
+        service: service.unwrap_or_default().to_owned(),
+        partition,
+        cursor,
+        name: command.name,
+        args: command.args,
+        request_id: command.request_id,
+        range: command.scope.range,
+        writes: command.scope.writes,
+        now_ms: command.scope.now_ms,
+        seed: command.scope.seed,
+        within_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX),
+    };
+    let deadline = tokio::time::Instant::now() + within;
+    let request = to_bytes(&Rpc::Page(rpc));
+    match runtime.cluster.ask_vnodes(node, request, deadline).await {
+        Ok(answer) => decode(&answer),
+        Err(PeerError::Timeout { node } | PeerError::Lost { node, .. }) => {
+            let node = node.to_string();
+            Err(Failure::PeerGone { node })
         }
+        Err(error) => Err(Failure::Incomplete(error.to_string())),
     }
 }
 
 impl PageRpc {
-    fn new(remote: &RemoteCoverage, cursor: Option<Vec<u8>>) -> PageRpc {
-        let command = &remote.command;
-        PageRpc {
-            service: remote.service.clone(),
-            partition: remote.partition,
-            cursor,
-            name: command.name.clone(),
-            args: command.args.clone(),
-            request_id: command.request_id,
-            range: command.scope.range,
-            writes: command.scope.writes,
-            now_ms: command.scope.now_ms,
-            seed: command.scope.seed,
-            within_ms: u64::try_from(remote.within.as_millis()).unwrap_or(u64::MAX),
-        }
-    }
-
     /// The timeout for the page.
     pub(crate) fn within(&self) -> Duration {
         Duration::from_millis(self.within_ms)

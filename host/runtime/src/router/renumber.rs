@@ -13,7 +13,6 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::{Holder, PartitionId, RingSize, Split, View};
 use vnode_store::{Batch, Changes};
 
-use crate::Runtime;
 use crate::router::route::{self, Route};
 use crate::router::routes::Routes;
 
@@ -29,18 +28,14 @@ pub(crate) enum Renumbered {
 }
 
 /// Translates a request's range and partition numbers to the ring of `routes`.
-pub(crate) fn renumber(
-    runtime: &Runtime,
-    routes: &Routes,
-    mut request: Box<Request>,
-) -> Renumbered {
+pub(crate) fn renumber(routes: &Routes, mut request: Box<Request>) -> Renumbered {
     let size = routes.view().ring().size();
     let range = match request.work {
         Work::Command | Work::Look => {
-            range_of(runtime, routes, &request).filter(|range| size.contains(*range))
+            range_of(routes, &request).filter(|range| size.contains(*range))
         }
         Work::Once | Work::Claim | Work::Watch => Some(size.range_of(request.hash)),
-        Work::Each | Work::Merge | Work::Fetch => return divide(runtime, routes, request),
+        Work::Each | Work::Merge | Work::Fetch => return divide(routes, request),
         _ => None,
     };
     let Some(range) = range else {
@@ -61,12 +56,12 @@ fn split(view: &View) -> Option<Split> {
 }
 
 /// Returns the ring range that a command's keys hash to.
-fn range_of(runtime: &Runtime, routes: &Routes, request: &Request) -> Option<PartitionId> {
+fn range_of(routes: &Routes, request: &Request) -> Option<PartitionId> {
     let target = GuestCommand {
         service: request.service.into(),
         command: request.command.into(),
     };
-    match route::locate(runtime, routes.commands(), target, &request.words) {
+    match route::locate(routes.runtime(), routes.commands(), target, &request.words) {
         Ok(Route::One { partition, .. }) => Some(partition),
         _ => None,
     }
@@ -74,13 +69,13 @@ fn range_of(runtime: &Runtime, routes: &Routes, request: &Request) -> Option<Par
 
 /// Splits a request for a partition of the previous ring among the new vnodes that received its
 /// rows.
-fn divide(runtime: &Runtime, routes: &Routes, request: Box<Request>) -> Renumbered {
+fn divide(routes: &Routes, request: Box<Request>) -> Renumbered {
     let Some(split) = split(routes.view()) else {
         return Renumbered::Refused(request);
     };
     let size = routes.view().ring().size();
     let mut parts = match request.work {
-        Work::Each => range_of(runtime, routes, &request)
+        Work::Each => range_of(routes, &request)
             .map_or(Vec::new(), |range| vec![(range, request.words.clone())]),
         Work::Merge => rows_by_range(&request.words, size),
         _ => keys_by_range(&request.words, size),
@@ -111,16 +106,12 @@ fn divide(runtime: &Runtime, routes: &Routes, request: Box<Request>) -> Renumber
 
 /// The vnodes that must receive a request that was created on the previous ring. Each is a
 /// replica on the current ring, paired with the old partition that its rows came from.
-pub(crate) fn resize_targets(
-    runtime: &Runtime,
-    routes: &Routes,
-    request: &Request,
-) -> Vec<(Holder, PartitionId)> {
+pub(crate) fn resize_targets(routes: &Routes, request: &Request) -> Vec<(Holder, PartitionId)> {
     let size = routes.view().ring().size();
     let range = rows_by_range(&request.words, size);
     let range = match request.work {
         Work::Merge => range.first().map(|(range, _)| *range),
-        Work::Each => range_of(runtime, routes, request),
+        Work::Each => range_of(routes, request),
         _ => None,
     };
     let (Some(range), Some(split)) = (range, split(routes.view())) else {

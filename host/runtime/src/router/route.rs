@@ -105,7 +105,7 @@ fn route_any(
         command_table.guest_version(target.service),
         command_table.spec(target),
     ) else {
-        return Err(Failure::Usage("no such command".into()));
+        return Err(no_such_command());
     };
     if matches!(
         spec.kind,
@@ -158,6 +158,10 @@ pub(crate) fn check_key(guest_version: &GuestVersion, key: &[u8]) -> Result<(), 
         )),
         false => Ok(()),
     }
+}
+
+pub(crate) fn no_such_command() -> Failure {
+    Failure::Usage("no such command".into())
 }
 
 /// The `CROSSSLOT` error, for an atomic operation whose keys have different tags.

@@ -57,6 +57,10 @@ impl Routes {
         }
     }
 
+    pub(crate) fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
     /// The index of the executor.
     pub(crate) fn executor(&self) -> usize {
         self.executor

@@ -6,6 +6,7 @@ use tokio::time::Instant;
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::request::{Consistency, ReplyTo, Request, Work};
+use vnode::service::Service;
 use vnode_ring::{PartitionId, Role};
 
 use crate::scheduler::inbox::Message;
@@ -25,6 +26,27 @@ pub(crate) struct Submission {
 }
 
 impl Submission {
+    /// A request that names no guest command, with a new id and the service's own quorums.
+    pub(crate) fn internal(
+        runtime: &Runtime,
+        service: &Service,
+        range: PartitionId,
+        work: Work,
+        words: CommandArgs,
+    ) -> Submission {
+        Submission {
+            service: service.index.into(),
+            command: 0,
+            work,
+            id: runtime.router.next_id(),
+            range,
+            hash: 0,
+            words,
+            consistency: service.consistency(),
+            is_traced: false,
+        }
+    }
+
     /// Builds the request, with the given arrival time (wall clock and monotonic). The request is
     /// addressed to the first replica of its range until it is routed.
     #[inline]

@@ -69,7 +69,7 @@ pub(super) fn plan(
     commands: &[Command],
     watches: &[Watch],
 ) -> Result<Plan, Failure> {
-    let unknown = || Failure::Usage("no such command".into());
+    let unknown = route::no_such_command;
     // One command represents the whole transaction, and determines how a lost reply is reported.
     // Prefer a write command.
     let rank = |(target, _): &&Command| {
@@ -176,9 +176,7 @@ pub(crate) async fn execute(
     {
         return Ok(None);
     }
-    let Some(lead) = table.spec(plan.lead) else {
-        return Err(Failure::Usage("no such command".into()));
-    };
+    let lead = table.spec(plan.lead).ok_or_else(route::no_such_command)?;
     let submission = Submission {
         service: plan.lead.service,
         command: plan.lead.command,
@@ -271,16 +269,10 @@ async fn stamp(runtime: &Runtime, index: usize, key: &[u8]) -> Vec<u8> {
         return reply::encode(&Failure::Usage("no such service".into()));
     };
     let hash = service.placement.hash_of(key);
+    let (range, words) = (runtime.ring_size().range_of(hash), CommandArgs::copy([key]));
     let submission = Submission {
-        service: index,
-        command: 0,
-        work: Work::Watch,
-        id: runtime.router.next_id(),
-        range: runtime.ring_size().range_of(hash),
         hash,
-        words: CommandArgs::copy([key]),
-        consistency: service.consistency(),
-        is_traced: false,
+        ..Submission::internal(runtime, service, range, Work::Watch, words)
     };
     let stamp = submit(runtime, submission, false).await;
     stamp.unwrap_or_else(|failure| reply::encode(&failure))

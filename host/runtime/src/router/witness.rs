@@ -8,7 +8,6 @@ use vnode::request::{Request, Work};
 use vnode_cluster::FeatureLevel;
 use vnode_ring::{Holder, PartitionId};
 
-use crate::Runtime;
 use crate::router::routes::Routes;
 
 /// With more commands than this in flight to a peer, a write is forwarded without this node's
@@ -49,7 +48,7 @@ impl Witnesses {
     /// `coordinator` together satisfy the command's read quorum.
     pub(crate) fn of(
         &self,
-        (runtime, routes): (&Runtime, &Routes),
+        routes: &Routes,
         request: &Request,
         coordinator: &Holder,
     ) -> Option<u64> {
@@ -63,17 +62,18 @@ impl Witnesses {
         }
         let mut holders = view.holders(request.range, wanted.n.into()).iter();
         let own = holders.find(|holder| holder.is_primary() && view.is_here(holder))?;
-        peek_digest((runtime, routes), request, own.partition)
+        peek_digest(routes, request, own.partition)
     }
 }
 
 /// A local vnode's digest of a command's key, if it is available without waiting.
 pub(crate) fn peek_digest(
-    (runtime, routes): (&Runtime, &Routes),
+    routes: &Routes,
     request: &Request,
     partition: PartitionId,
 ) -> Option<u64> {
     routes.spec_of(request).filter(|spec| spec.looks())?;
-    let cell = runtime.scheduler.cell(request.service.into(), partition);
-    runtime.scheduler.cells().lock(cell)?.peek_digest(request)
+    let scheduler = &routes.runtime().scheduler;
+    let mut cell = scheduler.lock_cell(request.service, partition)?;
+    cell.peek_digest(request)
 }

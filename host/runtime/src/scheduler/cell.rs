@@ -128,7 +128,7 @@ impl VnodeCell {
 
     /// The status of a strong service's vnode when it last returned to the cell.
     pub fn strong_status(&self) -> Option<Status> {
-        self.snapshot.strong()
+        self.snapshot.strong
     }
 
     /// Makes this node the owner of the partition.
@@ -252,19 +252,19 @@ impl VnodeCell {
 
     /// The vnode's statistics when it last returned to the cell.
     pub fn figures(&self) -> &Figures {
-        self.snapshot.figures()
+        &self.snapshot.figures
     }
 
     /// Whether the vnode has rows of ranges that it does not replicate. The result dates from the
     /// last time that the vnode was put back in the cell.
     pub fn has_surplus(&self) -> bool {
-        self.snapshot.has_surplus()
+        self.snapshot.has_surplus
     }
 
     /// A bit set of the preference list positions at which the vnode is an idle alias. It is
     /// updated together with [`has_surplus`](Self::has_surplus).
     pub fn idle_positions(&self) -> u8 {
-        self.snapshot.idle_positions()
+        self.snapshot.idle_positions
     }
 
     /// Whether the vnode's guest version and rollout guard state match `assignment`. The result

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use vnode::request::{Replies, Request};
@@ -76,12 +76,7 @@ pub struct Inbox {
     pub(crate) load: Load,
     /// The number of clients that are connected or moving to this executor.
     pub(crate) connections: AtomicUsize,
-    traffic: Traffic,
-}
-
-/// Bytes received from and sent to the clients of one executor.
-#[derive(Default)]
-struct Traffic {
+    /// Bytes received from and sent to the clients.
     input_bytes: AtomicU64,
     output_bytes: AtomicU64,
 }
@@ -94,26 +89,20 @@ impl Inbox {
 
     /// The bytes received from this executor's clients, and the bytes sent to them.
     pub fn traffic(&self) -> (u64, u64) {
-        let Traffic {
-            input_bytes,
-            output_bytes,
-        } = &self.traffic;
         (
-            input_bytes.load(Ordering::Relaxed),
-            output_bytes.load(Ordering::Relaxed),
+            self.input_bytes.load(Ordering::Relaxed),
+            self.output_bytes.load(Ordering::Relaxed),
         )
     }
 
     /// Counts bytes read from a client.
     pub(crate) fn count_input(&self, bytes: usize) {
-        let input = &self.traffic.input_bytes;
-        input.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.input_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Counts bytes written to a client.
     pub(crate) fn count_output(&self, bytes: usize) {
-        let output = &self.traffic.output_bytes;
-        output.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.output_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Hands a new client to the executor.
@@ -140,13 +129,13 @@ impl Inbox {
 
     /// Whether the executor has left a message unread for longer than `threshold`.
     pub(crate) fn is_stuck(&self, threshold: Duration) -> bool {
-        let since = self.messages().since;
+        let since = self.messages.lock().since;
         since.is_some_and(|since| since.elapsed() > threshold)
     }
 
     /// Queues a message and wakes the executor.
     pub fn send(&self, message: Message) {
-        let mut messages = self.messages();
+        let mut messages = self.messages.lock();
         if messages.list.is_empty() {
             messages.since = Some(Instant::now());
         }
@@ -182,13 +171,9 @@ impl Inbox {
     }
 
     pub(crate) fn take(&self) -> Vec<Message> {
-        let mut messages = self.messages();
+        let mut messages = self.messages.lock();
         messages.since = None;
         std::mem::take(&mut messages.list)
-    }
-
-    fn messages(&self) -> MutexGuard<'_, Messages> {
-        self.messages.lock()
     }
 }
 

@@ -148,10 +148,7 @@ pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String
     }
     let lacking = runtime.services().find(|service| {
         let versions = view.map().versions().get(service.name());
-        let number = runtime
-            .scheduler
-            .cell(usize::from(service.index), partition);
-        let cell = runtime.scheduler.cells().lock(number);
+        let cell = runtime.scheduler.lock_cell(service.index, partition);
         versions.zip(cell).is_some_and(|(versions, cell)| {
             let figures = cell.figures();
             figures.withheld || *versions.assigned(partition).digest != *figures.digest

@@ -89,10 +89,7 @@ async fn tick(runtime: &Runtime, proposed: &tokio::sync::Notify) {
 }
 
 fn status(runtime: &Runtime, service: &Service, range: PartitionId) -> vnode::strong::Status {
-    let cell = runtime
-        .scheduler
-        .cells()
-        .lock(runtime.scheduler.cell(service.index.into(), range));
+    let cell = runtime.scheduler.lock_cell(service.index, range);
     cell.and_then(|cell| cell.strong_status())
         .unwrap_or_default()
 }
@@ -100,10 +97,7 @@ fn status(runtime: &Runtime, service: &Service, range: PartitionId) -> vnode::st
 fn tick_vnodes(runtime: &Runtime) {
     for service in strong_services(runtime).filter(|service| service.coordination.take_ticks()) {
         for range in runtime.ring_size().partitions() {
-            let cell = runtime
-                .scheduler
-                .cells()
-                .lock(runtime.scheduler.cell(service.index.into(), range));
+            let cell = runtime.scheduler.lock_cell(service.index, range);
             // Also send a tick to a vnode that is running, because the status recorded in its cell
             // may be outdated.
             if cell.is_some_and(|cell| {

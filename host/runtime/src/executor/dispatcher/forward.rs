@@ -77,10 +77,7 @@ impl Dispatcher {
             }
             Decision::Peer(Peer::Replica(holder)) => {
                 self.address_to_replica(&mut request, holder);
-                let witness = || {
-                    self.witnesses
-                        .of((&self.runtime, &self.routes), &request, &holder)
-                };
+                let witness = || self.witnesses.of(&self.routes, &request, &holder);
                 let options = SendOptions {
                     witness: may_overtake.then(witness).flatten(),
                     ..SendOptions::default()
@@ -308,7 +305,7 @@ impl Dispatcher {
 
     /// Reroutes or refuses a request whose partition numbers belong to another ring.
     pub(super) fn renumber(&mut self, request: Box<Request>) {
-        match renumber::renumber(&self.runtime, &self.routes, request) {
+        match renumber::renumber(&self.routes, request) {
             Renumbered::Whole(request) => self.submit(request),
             Renumbered::Refused(request) => self.refuse_moving(request),
             Renumbered::Divided(whole, parts) => {

@@ -53,7 +53,7 @@ impl Port for Dispatcher {
     }
 
     fn local_digest(&self, request: &Request) -> Option<u64> {
-        witness::peek_digest((&self.runtime, &self.routes), request, request.partition)
+        witness::peek_digest(&self.routes, request, request.partition)
     }
 
     fn is_link_broken(&self, holder: &Holder) -> bool {
@@ -77,7 +77,7 @@ impl Port for Dispatcher {
     }
 
     fn replicas_after_resize(&self, request: &Request) -> Vec<(Holder, PartitionId)> {
-        renumber::resize_targets(&self.runtime, &self.routes, request)
+        renumber::resize_targets(&self.routes, request)
     }
 
     fn fits_ring(&mut self, request: &Request) -> bool {

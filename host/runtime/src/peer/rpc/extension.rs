@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 use vnode_ring::NodeName;
 
-use super::{from_bytes, to_bytes};
+use super::{call_encoded, from_bytes, to_bytes};
 use crate::Runtime;
 
 /// The first byte of an extension request. No `Rpc` variant uses this value, so older hosts respond
@@ -41,10 +40,7 @@ impl Extension {
         node: &NodeName,
         within: Duration,
     ) -> Result<Option<T>, String> {
-        let (cluster, deadline) = (&runtime.cluster, Instant::now() + within);
-        let answer = cluster.ask_vnodes(node, self.encode(), deadline).await;
-        let answer = from_bytes::<Result<T, String>>(&answer.map_err(|error| error.to_string())?);
-        Ok(answer.map_err(|failure| failure.to_string())?.ok())
+        call_encoded(runtime, node, self.encode(), within).await
     }
 }
 

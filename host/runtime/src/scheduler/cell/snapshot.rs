@@ -7,11 +7,12 @@ use vnode::{Figures, Vnode};
 /// A vnode's status when it last returned to its cell.
 #[derive(Default)]
 pub(super) struct Snapshot {
-    figures: Figures,
-    has_surplus: bool,
-    idle_positions: u8,
+    pub(super) figures: Figures,
+    pub(super) has_surplus: bool,
+    pub(super) idle_positions: u8,
     guard: GuardState,
-    strong: Option<Status>,
+    /// The status of a strong service's vnode; `None` in a causal service.
+    pub(super) strong: Option<Status>,
 }
 
 impl Snapshot {
@@ -21,28 +22,6 @@ impl Snapshot {
         self.idle_positions = vnode.idle_positions();
         self.guard = vnode.guard_state();
         self.strong = vnode.strong_status();
-    }
-
-    /// Resets the statistics after the vnode has been permanently removed from the cell.
-    pub(super) fn clear_figures(&mut self) {
-        self.figures = Figures::default();
-    }
-
-    pub(super) fn figures(&self) -> &Figures {
-        &self.figures
-    }
-
-    pub(super) fn has_surplus(&self) -> bool {
-        self.has_surplus
-    }
-
-    pub(super) fn idle_positions(&self) -> u8 {
-        self.idle_positions
-    }
-
-    /// The status of a strong service's vnode; `None` in a causal service.
-    pub(super) fn strong(&self) -> Option<Status> {
-        self.strong
     }
 
     /// Whether the guest version and the rollout guard match `assignment`.

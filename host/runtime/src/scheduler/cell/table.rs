@@ -242,7 +242,7 @@ impl VnodeTable {
     pub fn remove(&self, number: usize) -> Option<Box<Vnode>> {
         let mut cell = self.lock(number)?;
         let vnode = cell.location.remove()?;
-        cell.snapshot.clear_figures();
+        cell.snapshot.figures = Figures::default();
         Some(vnode)
     }
 
