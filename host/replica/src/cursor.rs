@@ -19,8 +19,9 @@ pub fn encode(hash: u64, key: &[u8]) -> Vec<u8> {
 }
 
 /// Overwrites `cursor` with the position of `row`, reusing the cursor's buffer.
+#[doc(hidden)]
 #[inline]
-pub(crate) fn set(cursor: &mut Vec<u8>, row: RowKey<'_>) {
+pub fn set(cursor: &mut Vec<u8>, row: RowKey<'_>) {
     cursor.clear();
     cursor.extend_from_slice(&row.hash.to_be_bytes());
     cursor.extend_from_slice(row.key);

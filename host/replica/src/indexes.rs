@@ -23,14 +23,14 @@ use crate::watch::Watched;
 pub(crate) struct Indexes {
     ring_size: RingSize,
     partition: PartitionId,
-    trees: Trees,
-    tags: TagDigests,
-    key_counters: KeyCounters,
-    changes: ChangeTracker,
-    stamps: Stamps,
-    backups: Watches,
-    expiry: Expiry,
-    tasks: TaskQueues,
+    pub(crate) trees: Trees,
+    pub(crate) tags: TagDigests,
+    pub(crate) key_counters: KeyCounters,
+    pub(crate) changes: ChangeTracker,
+    pub(crate) stamps: Stamps,
+    pub(crate) backups: Watches,
+    pub(crate) expiry: Expiry,
+    pub(crate) tasks: TaskQueues,
     watched: Watched,
     /// The number of commits that have deleted private rows.
     private_deletions: u64,
@@ -118,45 +118,5 @@ impl Indexes {
 
     pub(crate) fn private_deletions(&self) -> u64 {
         self.private_deletions
-    }
-
-    pub(crate) fn trees(&self) -> &Trees {
-        &self.trees
-    }
-
-    pub(crate) fn tasks(&self) -> &TaskQueues {
-        &self.tasks
-    }
-
-    pub(crate) fn trees_mut(&mut self) -> &mut Trees {
-        &mut self.trees
-    }
-
-    pub(crate) fn tasks_mut(&mut self) -> &mut TaskQueues {
-        &mut self.tasks
-    }
-
-    pub(crate) fn tags_mut(&mut self) -> &mut TagDigests {
-        &mut self.tags
-    }
-
-    pub(crate) fn key_counters_mut(&mut self) -> &mut KeyCounters {
-        &mut self.key_counters
-    }
-
-    pub(crate) fn changes_mut(&mut self) -> &mut ChangeTracker {
-        &mut self.changes
-    }
-
-    pub(crate) fn stamps_mut(&mut self) -> &mut Stamps {
-        &mut self.stamps
-    }
-
-    pub(crate) fn backups_mut(&mut self) -> &mut Watches {
-        &mut self.backups
-    }
-
-    pub(crate) fn expiry_mut(&mut self) -> &mut Expiry {
-        &mut self.expiry
     }
 }

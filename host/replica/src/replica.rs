@@ -145,7 +145,7 @@ impl Replica {
             // A strong replica does not keep its hash tree up to date, so the tree's row count
             // cannot be used.
             false if self.rows.is_strong() || self.is_dry_run() && holdings.n() == 1 => None,
-            false => self.indexes.trees().live_rows(range),
+            false => self.indexes.trees.live_rows(range),
         }
     }
 
@@ -153,7 +153,7 @@ impl Replica {
     pub fn count_keys(&mut self, range: PartitionId) -> Result<Arc<KeyCounter>, StoreError> {
         let (known_keys, range) = (self.live_rows(range), (self.ring_size(), range));
         self.indexes
-            .key_counters_mut()
+            .key_counters
             .count(self.rows.backend_mut(), range, known_keys)
     }
 
@@ -174,7 +174,7 @@ impl Replica {
     /// same hash.
     pub fn stamp(&mut self, row: RowKey<'_>, whole_tag: bool) -> Stamp {
         self.indexes
-            .stamps_mut()
+            .stamps
             .stamp(self.rows.first_dot(), row, whole_tag)
     }
 
@@ -204,7 +204,7 @@ impl Replica {
 
     /// Stages an update of a row, encoding it directly into the batch.
     pub fn stage(&mut self, row: RowKey<'_>, update: Update<'_>) -> Result<(), ReplicaError> {
-        self.indexes.trees().prefetch_leaf(row.hash);
+        self.indexes.trees.prefetch_leaf(row.hash);
         self.rows.stage(row, update)
     }
 

@@ -236,7 +236,7 @@ fn hash_trees_reflect_writes_made_during_and_after_their_initial_scan() {
     replica.commit().unwrap();
     assert_ne!(root(&mut replica), before);
     assert_eq!(root(&mut replica), root(&mut copy(&mut replica)));
-    assert_eq!(replica.indexes().trees().live_rows(range()), Some(599));
+    assert_eq!(replica.indexes().trees.live_rows(range()), Some(599));
 
     while replica.drop_rows(100).unwrap() == Page::More {}
     assert_eq!(root(&mut replica), root(&mut self::replica()));

@@ -1,7 +1,11 @@
 //! Decides what a vnode does with the request at the head of its mailbox. No I/O.
 
+use vnode_protocol::descriptor::CommandKind;
+
 use crate::op::{Op, Serial};
-use crate::runner::Readiness;
+use crate::request::{Request, Work};
+use crate::runner::{GuestRunner, Readiness};
+use crate::trial::Trial;
 
 /// The vnode state that determines how its next request is served.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +30,54 @@ pub(crate) struct Head<'a> {
     /// Whether the request has a read quorum, and no quorum read has covered its whole tag yet.
     pub(crate) lacks_tag_read: bool,
     pub(crate) is_traced: bool,
+}
+
+impl Head<'_> {
+    /// Whether the request is ordered with the commands, but cannot use the batch interface.
+    #[inline]
+    pub(crate) fn is_unbatched(&self) -> bool {
+        self.is_typed || matches!(self.op, Op::Serial(_))
+    }
+}
+
+/// Extracts the properties of a request that determine how it is served.
+#[inline]
+pub(crate) fn head_of<'a>(runner: &GuestRunner, trial: &Trial, request: &'a Request) -> Head<'a> {
+    let (op, command) = (Op::of(request), request.command);
+    let is_typed = match op {
+        Op::Invoke(invocation) | Op::Look(invocation) => {
+            request.alone
+                || !invocation.is_plain()
+                || runner.version().is_typed(command)
+                || trial.needs_typed(runner, command)
+        }
+        _ => false,
+    };
+    let lacks_tag_read = !request.alone && has_read_quorum(runner, request);
+    Head {
+        op,
+        is_typed,
+        lacks_tag_read,
+        is_traced: request.trace.is_some(),
+    }
+}
+
+/// Whether a command needs a quorum read before it runs.
+#[inline]
+pub(crate) fn has_read_quorum(runner: &GuestRunner, request: &Request) -> bool {
+    request.consistency.looks()
+        && matches!(request.work, Work::Command | Work::Look)
+        && runner
+            .version()
+            .command(request.command)
+            .is_some_and(|spec| {
+                spec.looks() && matches!(spec.kind, CommandKind::Read | CommandKind::Write)
+            })
+}
+
+/// Whether a command's quorum read must cover all rows of its tag; see [`crate::tag`].
+pub(crate) fn covers_tag(runner: &GuestRunner, trial: &Trial, request: &Request) -> bool {
+    has_read_quorum(runner, request) && head_of(runner, trial, request).is_typed
 }
 
 /// How a request is served.
@@ -89,7 +141,6 @@ pub(crate) fn next_step(status: &Status, head: &Head<'_>) -> Next {
 mod tests {
     use super::Next::*;
     use super::*;
-    use crate::request::{Request, Work};
 
     #[test]
     fn admission_chooses_the_next_step_from_the_request_kind_and_the_vnode_status() {

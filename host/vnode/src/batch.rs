@@ -167,9 +167,8 @@ impl Call {
     /// `first`.
     #[inline]
     fn has_room(&self, first: usize, next: &Request) -> bool {
-        let of = |request: &Request| (request.range, request.consistency, request.work);
         self.staged.get(first).is_none_or(|first| {
-            of(first) == of(next)
+            first.commit_key() == next.commit_key()
                 && self.staged.len() < BATCH_COMMANDS_MAX
                 && self.frames.bytes().len() + next.words.bytes() <= BATCH_BYTES_MAX
         })

@@ -36,12 +36,6 @@ impl<'a> Finished<'a> {
             ended,
         }
     }
-
-    /// Overrides the outcome under which the command is counted. Use it if the reply does not show
-    /// how the guest call ended, or whether the guest was called.
-    pub(crate) fn counted_as(self, ended: Option<Ended>) -> Finished<'a> {
-        Finished { ended, ..self }
-    }
 }
 
 /// The components that handle a vnode's requests once they leave its mailbox: ordering,
@@ -99,7 +93,8 @@ impl Outbox<'_> {
             .submit((runner, self.order), commit, answers, self.replies);
     }
 
-    /// Like [`conclude`](Self::conclude), for a single request with its own commit.
+    /// Like [`conclude`](Self::conclude), for a single request with its own commit. The caller
+    /// passes `ended`, because the reply does not always show whether or how the guest ran.
     pub(crate) fn conclude_one(
         &mut self,
         runner: &mut GuestRunner,
@@ -112,7 +107,10 @@ impl Outbox<'_> {
             .as_ref()
             .map(|(reply, _)| &**reply)
             .map_err(Failure::clone);
-        let finished = Finished::new(request, result, true).counted_as(ended);
+        let finished = Finished {
+            ended,
+            ..Finished::new(request, result, true)
+        };
         self.conclude(runner, Ok(commit), std::iter::once(finished));
     }
 

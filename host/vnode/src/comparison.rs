@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_ring::rollout::shadow::{Compared, Difference, Side, Tally};
@@ -114,16 +114,16 @@ impl Comparison {
 
     /// A copy of the results so far.
     pub fn seen(&self) -> Seen {
-        self.lock().clone()
+        self.seen.lock().clone()
     }
 
     /// The state of a vnode's shadow, or `None` if the vnode never had one.
     pub fn standing(&self, partition: PartitionId) -> Option<Standing> {
-        self.lock().vnodes.get(&partition).cloned()
+        self.seen.lock().vnodes.get(&partition).cloned()
     }
 
     pub(crate) fn set_standing(&self, partition: PartitionId, standing: Standing) {
-        self.lock().vnodes.insert(partition, standing);
+        self.seen.lock().vnodes.insert(partition, standing);
     }
 
     /// Records the results of commands that both guest versions completed, and updates the peak
@@ -133,7 +133,7 @@ impl Comparison {
         samples: impl IntoIterator<Item = Sample>,
         (running, shadow): (usize, usize),
     ) {
-        let mut seen = self.lock();
+        let mut seen = self.seen.lock();
         seen.running_memory_bytes = seen.running_memory_bytes.max(running);
         seen.shadow_memory_bytes = seen.shadow_memory_bytes.max(shadow);
         for sample in samples {
@@ -147,7 +147,7 @@ impl Comparison {
     /// Records a failure of the shadow. `command` is `None` if the guest call had several different
     /// commands.
     pub(crate) fn fail(&self, command: Option<&str>, failed: Failed) {
-        let mut seen = self.lock();
+        let mut seen = self.seen.lock();
         let tally = match command {
             Some(command) => {
                 let command = seen.commands.entry(command.to_owned()).or_default();
@@ -159,10 +159,6 @@ impl Comparison {
             Failed::Trap => tally.traps += 1,
             Failed::Overrun => tally.overruns += 1,
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock()
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct Job<'a> {
     pub(crate) page: Option<Option<&'a [u8]>>,
     /// For a command with an idempotency token, the row in which its reply is stored. That row is
     /// committed together with the command's writes.
-    pub(crate) memo: Option<Memo>,
+    pub(crate) memo: Option<&'a Memo>,
     /// For a timer, message or blocking command: its origin, its cause, and the hash of its first
     /// key. `None` for an ordinary command.
     pub(crate) origin: Option<(Origin, Option<Cause>, u64)>,
@@ -117,7 +117,7 @@ impl<'a> Job<'a> {
                 .map_err(|error| GuestError::TooBig(format!("cannot store a receipt: {error}")))?,
             None => prepared.is_ok(),
         };
-        if let Some(memo) = self.memo.as_ref().filter(|_| is_final) {
+        if let Some(memo) = self.memo.filter(|_| is_final) {
             let staged =
                 instance
                     .state()

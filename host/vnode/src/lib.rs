@@ -48,7 +48,7 @@ pub mod guard;
 pub mod guest_version;
 mod job;
 #[cfg(test)]
-mod layers;
+mod module_order;
 mod op;
 #[doc(hidden)]
 pub mod order;

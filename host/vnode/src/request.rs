@@ -326,6 +326,12 @@ impl Request {
         (self.arrived, self.id)
     }
 
+    /// The properties that must be equal for requests to share a commit.
+    #[inline]
+    pub(crate) fn commit_key(&self) -> (PartitionId, Consistency, Work) {
+        (self.range, self.consistency, self.work)
+    }
+
     /// Creates a request without arguments for a task on this node. Its arrival time is the current
     /// time.
     pub(crate) fn local(

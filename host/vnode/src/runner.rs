@@ -292,8 +292,8 @@ impl GuestRunner {
     /// Returns the running instance, starting it first if a start is due.
     pub(crate) fn instance(&mut self) -> Result<&mut Instance, Failure> {
         if self.readiness() == Readiness::Stopped {
-            self.restarts += u64::from(!self.resting);
             if !self.resting {
+                self.restarts += 1;
                 self.service.guest_stats.count_restart();
             }
             if let Err(error) = self.start_assigned() {

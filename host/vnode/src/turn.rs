@@ -59,8 +59,7 @@ impl Turn {
         budget: Duration,
     ) -> Option<Unfinished> {
         let (version, begun) = (Arc::clone(runner.version()), Instant::now());
-        let shared = |request: &Request| (request.range, request.consistency, request.work);
-        let (of_turn, mut now, mut head) = (shared(&first), begun, Some(first));
+        let (of_turn, mut now, mut head) = (first.commit_key(), begun, Some(first));
         runner.state()?.roll_back();
         let mut stopped = None;
         while let Some(request) = head.take() {
@@ -81,7 +80,7 @@ impl Turn {
             let clock = std::cell::Cell::new(now);
             head = next(runner, &|next| {
                 clock.set(Instant::now());
-                shared(next) == of_turn
+                next.commit_key() == of_turn
                     && clock.get() < begun + TURN_FOR
                     && !next.is_late(clock.get())
                     && state.can_extend_turn(next.now_ms)

@@ -7,7 +7,6 @@ use std::time::Duration;
 use vnode_store::{Commit, StoreError};
 use vnode_wasm::{CommandRef, CoveragePage, Done, TypedCommand};
 
-use crate::commit::Outbox;
 use crate::failure::Failure;
 use crate::job::{Args, Job, command_of};
 use crate::op::codec::{self, memo_of};
@@ -31,30 +30,17 @@ pub(crate) enum Retry {
 /// A command's reply and commit.
 type Reply = Result<(Vec<u8>, Option<Commit>), Failure>;
 
-/// The result of an invocation, and the outcome under which it is counted.
-pub(crate) struct Invoked(Reply, Option<Ended>);
-
-impl Invoked {
-    pub(crate) fn conclude(
-        self,
-        runner: &mut GuestRunner,
-        request: Box<Request>,
-        out: &mut Outbox<'_>,
-    ) {
-        out.conclude_one(runner, request, self.0, self.1);
-    }
-}
-
-/// Runs an invocation and commits its writes, unless it has already run.
+/// Runs an invocation and commits its writes, unless it has already run. Also returns the outcome
+/// under which the command is counted; `None` if the reply is a stored one.
 pub(crate) fn invoke(
     (runner, trial): (&mut GuestRunner, &mut Trial),
     request: &Request,
     invocation: Invocation<'_>,
     budget: Duration,
-) -> Result<Invoked, Retry> {
+) -> Result<(Reply, Option<Ended>), Retry> {
     let memo = memo_of(request);
     if let Some(first) = serial::recall(runner, memo.as_ref()).transpose() {
-        return Ok(Invoked(first.map(|reply| (reply, None)), None));
+        return Ok((first.map(|reply| (reply, None)), None));
     }
     let origin = invocation.origin.and_then(|origin| origin.decode());
     let version = Arc::clone(runner.version());
@@ -77,7 +63,7 @@ pub(crate) fn invoke(
         let command =
             command_of(&version, request, &args).ok_or_else(|| runner.missing_command())?;
         let job = Job {
-            memo: memo_of(request),
+            memo: memo.as_ref(),
             origin: origin.map(|(origin, cause)| (origin, cause, request.hash)),
             steps: steps.as_deref(),
             ..Job::plain(request.command, command, request.words.caller())
@@ -100,13 +86,11 @@ pub(crate) fn invoke(
         }
     };
     Ok(match run() {
-        Ok(done) => Invoked(Ok(done?), Some(Ended::Ok)),
+        Ok(done) => (Ok(done?), Some(Ended::Ok)),
         Err(failure) => {
             let ended = Some(failure.ended());
-            Invoked(
-                reject(runner, request, origin.map(|(origin, _)| origin), failure),
-                ended,
-            )
+            let origin = origin.map(|(origin, _)| origin);
+            (reject(runner, request, origin, failure), ended)
         }
     })
 }

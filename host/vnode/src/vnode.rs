@@ -1,11 +1,17 @@
 //! Defines [`Vnode`], which holds the state of one partition, and the methods that manage its
 //! guest.
 //!
-//! The `commands` module runs the requests in the mailbox. The `storage` module has the row
-//! operations that need no guest.
+//! - `commands` runs the requests in the mailbox, once `strong` has admitted them.
+//! - `batched` runs a call through the batch interface, and `coverage` a coverage command's page.
+//! - `cached` prepares the rows that queued requests need.
+//! - `storage` has the row operations that need no guest.
 
+mod batched;
+mod cached;
 mod commands;
+mod coverage;
 mod storage;
+mod strong;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +20,7 @@ use std::time::Duration;
 
 use vnode_wasm::{Hook, VnodeState};
 
-pub(crate) use self::commands::Failed;
+pub(crate) use self::batched::Failed;
 pub use self::commands::Ran;
 use crate::cold::Cold;
 use crate::comparison::Comparison;

@@ -25,7 +25,7 @@ impl Replica {
     /// actor has written to those rows.
     pub fn tag_digest(&mut self, hash: u64, actor: u64) -> Result<u64, StoreError> {
         self.indexes
-            .tags_mut()
+            .tags
             .digest(self.rows.backend_mut(), hash, actor)
     }
 
@@ -37,7 +37,7 @@ impl Replica {
         from: &[u8],
         max_bytes: usize,
     ) -> Result<(Batch, Vec<u8>), ReplicaError> {
-        read::page(&mut self.rows, self.indexes.trees_mut(), from, max_bytes)
+        read::page(&mut self.rows, &mut self.indexes.trees, from, max_bytes)
     }
 
     /// Lists one page of the tombstones in `range`. A tombstone is included only if its key's last
@@ -54,9 +54,7 @@ impl Replica {
     /// The leaves of a range's hash tree, or `None` while the tree is incomplete. Each call builds
     /// more of the tree.
     pub fn leaves(&mut self, range: PartitionId) -> Result<Option<&Leaves>, ReplicaError> {
-        self.indexes
-            .trees_mut()
-            .leaves(range, self.rows.backend_mut())
+        self.indexes.trees.leaves(range, self.rows.backend_mut())
     }
 
     /// Lists one page of digests for the rows that belong to `leaf` in the hash tree of `range`.
@@ -78,7 +76,7 @@ impl Replica {
         object: &'a [u8],
         policy: MergePolicy,
     ) -> Result<SchemasSeen<'a>, ReplicaError> {
-        self.indexes.trees().prefetch_leaf(row.hash);
+        self.indexes.trees.prefetch_leaf(row.hash);
         self.rows.merge(row, object, policy)
     }
 
@@ -129,12 +127,12 @@ impl Replica {
 
     /// Starts tracking which rows change.
     pub fn watch_changes(&mut self) {
-        *self.indexes.changes_mut() = ChangeTracker::watch();
+        self.indexes.changes = ChangeTracker::watch();
     }
 
     /// Stops tracking which rows change.
     pub fn ignore_changes(&mut self) {
-        *self.indexes.changes_mut() = ChangeTracker::Unknown;
+        self.indexes.changes = ChangeTracker::Unknown;
     }
 
     /// Returns about `max_bytes` of changed rows, and whether those are all the changed rows.
@@ -147,27 +145,24 @@ impl Replica {
         &mut self,
         max_bytes: usize,
     ) -> Result<Option<(Batch, bool)>, ReplicaError> {
-        Ok(self
-            .indexes
-            .changes_mut()
-            .take_rows(&mut self.rows, max_bytes)?)
+        Ok(self.indexes.changes.take_rows(&mut self.rows, max_bytes)?)
     }
 
     /// Confirms that the rows from the last `take_changed` call have been stored. A row that has
     /// changed since will be returned again.
     pub fn confirm_changed(&mut self) {
-        self.indexes.changes_mut().confirm();
+        self.indexes.changes.confirm();
     }
 
     /// Reads a page of rows for a backup. Returns `None` if the reader relies on change tracking
     /// and its tracker has been dropped.
     pub fn read_rows(&mut self, read: &Read) -> Result<Option<RowPage>, StoreError> {
-        self.indexes.backups_mut().read_rows(&mut self.rows, read)
+        self.indexes.backups.read_rows(&mut self.rows, read)
     }
 
     /// Stops tracking changed rows for a backup reader.
     pub fn unwatch(&mut self, reader: u64) {
-        self.indexes.backups_mut().unwatch(reader);
+        self.indexes.backups.unwatch(reader);
     }
 
     /// Stages a row that is restored from a backup, keeping its causal history. The call is

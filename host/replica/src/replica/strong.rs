@@ -23,11 +23,11 @@ impl Rows for Replica {
     }
 
     fn summarize(&mut self) -> Option<Vec<u8>> {
-        overwrite::summarize(&mut self.rows, self.indexes.trees_mut())
+        overwrite::summarize(&mut self.rows, &mut self.indexes.trees)
     }
 
     fn compare(&mut self, summary: &[u8]) -> Option<Vec<Span>> {
-        overwrite::compare(&mut self.rows, self.indexes.trees_mut(), summary)
+        overwrite::compare(&mut self.rows, &mut self.indexes.trees, summary)
     }
 
     fn read_page(&mut self, spans: &mut Vec<Span>) -> Option<Page> {
@@ -39,7 +39,7 @@ impl Replica {
     /// Switches to strong mode, and returns the stored position.
     pub fn open_log(&mut self, cluster: u64) -> Result<Option<Position>, StoreError> {
         let position = self.log.open(&mut self.rows, cluster)?;
-        self.indexes.trees_mut().clear();
+        self.indexes.trees.clear();
         self.set_replicas(1);
         Ok(position)
     }

@@ -15,12 +15,12 @@ use crate::{ExpirySchedule, ReplicaError};
 
 impl Replica {
     fn task_writer(&mut self) -> TaskWriter<'_> {
-        TaskWriter::new(&mut self.rows, self.indexes.tasks().agenda())
+        TaskWriter::new(&mut self.rows, self.indexes.tasks.agenda())
     }
 
     /// Sets the timer schedule that this replica notifies of the tasks it writes from now on.
     pub fn report_tasks_to(&mut self, agenda: Arc<Agenda>) {
-        self.indexes.tasks_mut().report_to(agenda);
+        self.indexes.tasks.report_to(agenda);
     }
 
     /// Stages the timers, messages and HTTP requests that a command created. `of` is a pair: the
@@ -132,13 +132,13 @@ impl Replica {
     /// The number of indexed tasks in a tag's queue, including dead letters.
     pub fn queue_len(&self, hash: u64, kind: Kind, queue: u64) -> usize {
         self.indexes
-            .tasks()
+            .tasks
             .queue_len(self.ring_size(), hash, kind, queue)
     }
 
     /// Whether a backup may have caused a backlog of messages for the tag with this hash.
     pub fn is_behind(&self, hash: u64) -> bool {
-        self.indexes.tasks().is_behind(self.ring_size(), hash)
+        self.indexes.tasks.is_behind(self.ring_size(), hash)
     }
 
     /// Returns the next tasks that may run at `now_ms`. A returned task is not returned again for
@@ -150,7 +150,7 @@ impl Replica {
         lease_ms: u64,
     ) -> Result<Listing, ReplicaError> {
         self.indexes
-            .tasks_mut()
+            .tasks
             .take(&mut self.rows, (range, kind), now_ms, lease_ms)
     }
 
@@ -158,7 +158,7 @@ impl Replica {
     /// `None` if the index is still incomplete.
     #[doc(hidden)]
     pub fn census(&mut self, range: PartitionId) -> Result<Option<Census>, ReplicaError> {
-        self.indexes.tasks_mut().census(&mut self.rows, range)
+        self.indexes.tasks.census(&mut self.rows, range)
     }
 
     /// The next dead letters, in the order of their ids.
@@ -168,7 +168,7 @@ impl Replica {
         after: Option<TaskId>,
     ) -> Result<Listing, ReplicaError> {
         self.indexes
-            .tasks_mut()
+            .tasks
             .dead_letters(&mut self.rows, range, after)
     }
 
@@ -196,21 +196,21 @@ impl Replica {
 
     /// Sets the schedule to which this replica adds the expiry deadlines of future writes.
     pub fn schedule_expiry_in(&mut self, schedule: Arc<ExpirySchedule>) {
-        self.indexes.expiry_mut().schedule_in(schedule);
+        self.indexes.expiry.schedule_in(schedule);
     }
 
     /// Records that a command read a committed row and found it expired.
     pub fn saw_expired(&mut self, row: RowKey<'_>) -> Result<(), StoreError> {
-        self.indexes.expiry_mut().saw_expired(&mut self.rows, row)
+        self.indexes.expiry.saw_expired(&mut self.rows, row)
     }
 
     /// Removes the rows that commands [found expired](Self::saw_expired), in a separate commit
     /// before the staged changes. A row is skipped if it has changed since, or has a staged change.
     pub fn remove_expired(&mut self) -> Result<(), StoreError> {
-        if !self.indexes.expiry_mut().has_seen() {
+        if !self.indexes.expiry.has_seen() {
             return Ok(());
         }
-        let removals = self.indexes.expiry_mut().take_removals(&mut self.rows)?;
+        let removals = self.indexes.expiry.take_removals(&mut self.rows)?;
         if removals.is_empty() {
             return Ok(());
         }
@@ -220,7 +220,7 @@ impl Replica {
         );
         self.log.append(&mut self.rows, &mut self.indexes)?;
         *self.rows.staged_mut() = staged;
-        self.indexes.expiry_mut().count(rows);
+        self.indexes.expiry.count(rows);
         Ok(())
     }
 
@@ -228,7 +228,7 @@ impl Replica {
     /// [`Page::Last`] and schedules the next scan. After an error, the caller must schedule the
     /// next scan.
     pub fn sweep_expired(&mut self, now_ms: u64) -> Result<Page, StoreError> {
-        let expiry = self.indexes.expiry_mut();
+        let expiry = &mut self.indexes.expiry;
         let step = expiry.scan(&mut self.rows, now_ms)?;
         expiry.stage(&mut self.rows, &step, now_ms)?;
         if self.rows.is_strong() {
@@ -236,11 +236,8 @@ impl Replica {
         } else {
             let rows = self.rows.staged().len();
             self.commit_locally()?;
-            self.indexes.expiry_mut().count(rows);
+            self.indexes.expiry.count(rows);
         }
-        Ok(self
-            .indexes
-            .expiry_mut()
-            .advance(self.rows.partition(), step))
+        Ok(self.indexes.expiry.advance(self.rows.partition(), step))
     }
 }

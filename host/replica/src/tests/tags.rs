@@ -62,7 +62,7 @@ proptest! {
             digest(&mut replica);
         }
         let cached = digest(&mut replica);
-        replica.parts().1.tags_mut().clear();
+        replica.parts().1.tags.clear();
         prop_assert_eq!(digest(&mut replica), cached);
     }
 }

@@ -168,7 +168,7 @@ fn original_and_restored(timer: Deferred) -> [Replica; 2] {
     // original's.
     write(&mut restored, row(2), Some("x"));
     for replica in [&original, &restored] {
-        replica.indexes().tasks().agenda().allow_identities(true);
+        replica.indexes().tasks.agenda().allow_identities(true);
     }
     [original, restored]
 }
@@ -216,7 +216,7 @@ fn repeating_timer_ids_are_unique_per_run_and_stay_the_same_if_runs_are_skipped(
 fn timer_identity_is_appended_to_the_stored_task_only_if_the_feature_is_enabled() {
     for allowed in [false, true] {
         let mut replica = primary();
-        replica.indexes().tasks().agenda().allow_identities(allowed);
+        replica.indexes().tasks.agenda().allow_identities(allowed);
         defer(&mut replica, &[timer(NOW_MS, Some(100))]);
         fire(&mut replica, &[], NOW_MS);
         let change = replica.committed().changes().next().unwrap();
@@ -367,7 +367,7 @@ fn backup_pauses_message_delivery_and_cannot_renew_the_pause_after_delivery_resu
 #[test]
 fn command_that_runs_twice_sends_messages_with_one_identity_and_different_nonces() {
     let mut replica = primary();
-    replica.indexes().tasks().agenda().allow_identities(true);
+    replica.indexes().tasks.agenda().allow_identities(true);
     let [first, second] = [(); 2].map(|()| {
         let (of, cause) = ((row(1).hash, None), Some(Cause(7)));
         replica

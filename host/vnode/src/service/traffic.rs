@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::stats::Ended;
 
@@ -66,12 +66,13 @@ impl Traffic {
     /// The reply counters of a command on one executor. With `executor` set to `None`, returns the
     /// counters that all async tasks share.
     pub fn counters(&self, command: usize, executor: Option<usize>) -> Arc<Outcomes> {
-        Arc::clone(self.shards().entry((command, executor)).or_default())
+        Arc::clone(self.shards.lock().entry((command, executor)).or_default())
     }
 
     /// How many replies to a command had this outcome.
     pub fn total(&self, command: usize, ended: Ended) -> u64 {
-        self.shards()
+        self.shards
+            .lock()
             .range((command, None)..(command + 1, None))
             .map(|(_, shard)| shard.of(ended).load(Ordering::Relaxed))
             .sum()
@@ -91,10 +92,6 @@ impl Traffic {
     /// limit the pipeline depth for small values.
     pub fn reply_reservation(&self) -> usize {
         self.largest_value.load(Ordering::Relaxed).max(1)
-    }
-
-    fn shards(&self) -> MutexGuard<'_, Shards> {
-        self.shards.lock()
     }
 }
 

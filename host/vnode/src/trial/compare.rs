@@ -34,8 +34,21 @@ pub(super) fn compare(old: Option<Outcome>, new: Option<Outcome>) -> Verdict {
     }
 }
 
-/// Like [`compare`], but for results from the batch interface. If the two results write different
-/// keys or set different lifetimes, both are first normalized against the vnode's `rows`.
+/// Like [`compare`], but for results from the batch interface. Both are first normalized against
+/// the vnode's `rows`.
+pub(super) fn compare_on_rows(
+    old: Option<Outcome>,
+    new: Option<Outcome>,
+    rows: &mut VnodeState,
+) -> Verdict {
+    compare(
+        old.map(|old| old.on_rows_of(rows)),
+        new.map(|new| new.on_rows_of(rows)),
+    )
+}
+
+/// Like [`compare_on_rows`], for a caller that may not have the rows. They are used only if the two
+/// results write different keys or set different lifetimes.
 pub(super) fn compare_answers(
     old: Option<Outcome>,
     new: Option<Outcome>,
@@ -46,10 +59,7 @@ pub(super) fn compare_answers(
     };
     match rows {
         _ if old.as_ref().zip(new.as_ref()).is_none_or(is_alike) => compare(old, new),
-        Some(rows) => compare(
-            old.map(|old| old.on_rows_of(rows)),
-            new.map(|new| new.on_rows_of(rows)),
-        ),
+        Some(rows) => compare_on_rows(old, new, rows),
         None => Verdict::Unknown,
     }
 }

@@ -20,7 +20,7 @@ use vnode_wasm::{
     Answer, CoveragePage, Done, FrameWriter, GuestError, Instance, VnodeState, answers,
 };
 
-use super::compare::{Verdict, attempt, compare, repeat_batch};
+use super::compare::{Verdict, attempt, compare, compare_on_rows, repeat_batch};
 use crate::comparison::{Comparison, Failed, Sample, Standing};
 use crate::dry_run;
 use crate::frames::write_frame;
@@ -366,10 +366,7 @@ impl Replay<'_> {
                     let rows = self.instance.state();
                     let old = Outcome::of_answer(self.running, spec, request, old);
                     let new = Outcome::of_answer(rows, spec, request, &new);
-                    compare(
-                        old.map(|old| old.on_rows_of(rows)),
-                        new.map(|new| new.on_rows_of(rows)),
-                    )
+                    compare_on_rows(old, new, rows)
                 }
             };
             let (command, refused) = (

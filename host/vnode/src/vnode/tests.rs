@@ -40,40 +40,53 @@ static WALLET: LazyLock<Arc<Guest>> = LazyLock::new(|| {
 });
 
 /// A store that counts its commits, and has no room for the wallet `full`.
-struct Disk(Box<dyn Store>, Arc<AtomicUsize>);
+struct Disk {
+    rows: Box<dyn Store>,
+    commits: Arc<AtomicUsize>,
+    /// The size of the largest object that the store has room for.
+    room: Arc<AtomicUsize>,
+}
+
+const DISK_FULL: StoreError = StoreError::DiskFull {
+    free: 0,
+    headroom: 1,
+};
 
 impl Store for Disk {
+    fn check_room(&self, _: RowKey<'_>, object_bytes: usize) -> Result<(), StoreError> {
+        match object_bytes <= self.room.load(Ordering::Relaxed) {
+            true => Ok(()),
+            false => Err(DISK_FULL),
+        }
+    }
     fn apply(&mut self, batch: &Batch) -> Result<Commit, StoreError> {
         if batch
             .changes()
             .any(|one| one.row.key.starts_with(b"{full}"))
         {
-            return Err(StoreError::DiskFull {
-                free: 0,
-                headroom: 1,
-            });
+            return Err(DISK_FULL);
         }
-        self.1.fetch_add(1, Ordering::Relaxed);
-        self.0.apply(batch)
+        self.commits.fetch_add(1, Ordering::Relaxed);
+        self.rows.apply(batch)
     }
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError> {
-        self.0.get(row)
+        self.rows.get(row)
     }
     fn expect(&self, _: u64, _: Ahead) {}
     fn scan(&mut self, scan: &Scan<'_>, visit: &mut Visit<'_>) -> Result<Page, StoreError> {
-        self.0.scan(scan, visit)
+        self.rows.scan(scan, visit)
     }
     fn next_dot(&mut self) -> Result<Dot, StoreError> {
-        self.0.next_dot()
+        self.rows.next_dot()
     }
     fn change_actor(&mut self) -> Result<u64, StoreError> {
-        self.0.change_actor()
+        self.rows.change_actor()
     }
     fn stats(&self) -> Stats {
-        self.0.stats()
+        self.rows.stats()
     }
     fn drop_rows(&mut self, max_rows: usize) -> Result<Page, StoreError> {
-        self.0.drop_rows(max_rows)
+        self.rows.drop_rows(max_rows)
     }
 }
 
@@ -81,6 +94,7 @@ struct Fixture {
     vnode: Vnode,
     replies: Replies,
     commits: Arc<AtomicUsize>,
+    room: Arc<AtomicUsize>,
     ids: u64,
 }
 
@@ -106,20 +120,25 @@ impl Fixture {
         let service = Arc::new(Service::from_spec(0, &WALLET, spec));
         let (version, size) = (service.base_version(), RingSize::new(8).unwrap());
         (0..service.command_count()).for_each(|command| version.set_typed(command));
-        let commits = Arc::default();
+        let (commits, room) = (Arc::default(), Arc::new(AtomicUsize::new(usize::MAX)));
         let rows = vnode_store::Engine::memory().open("wallet", 0).unwrap();
         let state = VnodeState::new(
             Values::new(Arc::clone(&version.guest), Arc::default()),
             service.placement.clone(),
             (size, size.range_of(service.placement.hash_of(b""))),
             "a@test".into(),
-            Box::new(Disk(rows, Arc::clone(&commits))),
+            Box::new(Disk {
+                rows,
+                commits: Arc::clone(&commits),
+                room: Arc::clone(&room),
+            }),
         );
         let vnode = Vnode::start(service, version, state.unwrap());
         Fixture {
             vnode,
             replies: Replies::default(),
             commits,
+            room,
             ids: 0,
         }
     }
@@ -290,6 +309,20 @@ async fn group_commit_ends_after_a_command_with_an_effect_or_at_its_size_limit()
     );
     assert_eq!(fixture.answers(), [":5", ":4", ":5"]);
     assert_eq!(fixture.run(&["DEPOSIT a 1"; 33]), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn turn_takes_no_further_command_while_the_store_is_nearly_full() {
+    let mut fixture = Fixture::new(Mode::Causal, 1);
+    let lines = ["DEPOSIT a 1"; 3];
+    // The store has room for each command's rows, but not for the largest possible turn.
+    fixture.room.store(4096, Ordering::Relaxed);
+    assert_eq!(fixture.run(&lines), 3);
+    assert_eq!(fixture.answers(), [":1", ":2", ":3"]);
+
+    fixture.room.store(usize::MAX, Ordering::Relaxed);
+    assert_eq!(fixture.run(&lines), 1);
+    assert_eq!(fixture.answers(), [":4", ":5", ":6"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,37 @@
+//! States the order of this crate's modules, and checks their imports against it. The order also
+//! applies to tests and re-exports.
+
+mod checker;
+
+use std::collections::BTreeSet;
+
+use self::checker::{backward_imports, imports, rank, sources};
+
+/// A module and its submodules may import only from the modules before it.
+const ORDER: &str = "
+    args trace stats failure request seeds order op caller tag strong replica origin
+    guest_version figures guard comparison service dry_run runner transaction tasks backup
+    rows serial cold job outcome touched shared_instances frames trial replication commit
+    typed turn batch admission vnode call compat golden";
+
+#[test]
+fn modules_import_only_from_earlier_modules() {
+    assert_eq!(backward_imports(ORDER, &sources()), BTreeSet::new());
+}
+
+#[test]
+fn imports_name_the_module_that_they_come_from() {
+    for (file, code) in sources() {
+        assert!(
+            !code.contains("super::super")
+                && (file.contains('/') || !code.contains("\nuse super::")),
+            "{file} must import other modules through `crate::`"
+        );
+        for path in imports(&code) {
+            assert!(
+                rank(ORDER, &path).is_some(),
+                "{file} imports {path} through `lib.rs`"
+            );
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Runs the pages of coverage commands, and replicates commits that no request in the mailbox made.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use vnode_ring::PartitionId;
+use vnode_store::Commit;
+use vnode_wasm::TypedCommand;
+
+use super::Vnode;
+use crate::failure::Failure;
+use crate::request::{Consistency, Given, Replies, ReplyTo, Request, Work};
+use crate::typed;
+
+impl Vnode {
+    /// Runs one page of a coverage command, with `budget` as the time limit.
+    pub fn cover(
+        &mut self,
+        command: &TypedCommand,
+        cursor: Option<&[u8]>,
+        budget: Duration,
+        replies: &mut Replies,
+    ) -> Result<Given, Failure> {
+        if !self.admit(&mut VecDeque::new(), replies) {
+            let partition = self.runner.partition();
+            return Err(Failure::Moving { partition });
+        }
+        let (page, commit, number) =
+            typed::cover((&mut self.runner, &mut self.trial), command, cursor, budget)?;
+        let consistency = self.guest_version().consistency(number);
+        let ack = match self.replication.is_strong() {
+            true => Some(self.confirm(replies)),
+            false => (commit.is_some() && consistency.n > 1)
+                .then(|| self.replicate((command.scope.range, consistency), commit, replies)),
+        };
+        Ok((page, commit, ack))
+    }
+
+    /// Returns a receiver that is notified once all members of a strong range's in-sync set have
+    /// the data that this vnode has just written or read.
+    pub fn confirm(&mut self, replies: &mut Replies) -> oneshot::Receiver<Vec<u8>> {
+        let consistency = Consistency::single(self.service().request_timeout());
+        self.replicate((self.runner.partition(), consistency), None, replies)
+    }
+
+    /// Replicates a commit that has no associated request, such as the commit of a coverage page.
+    /// Returns a receiver for the replicas' acknowledgement.
+    fn replicate(
+        &mut self,
+        (range, consistency): (PartitionId, Consistency),
+        commit: Option<Commit>,
+        replies: &mut Replies,
+    ) -> oneshot::Receiver<Vec<u8>> {
+        let (ack, receiver) = oneshot::channel();
+        let request = Request::local(Work::Tasks, range, consistency, ReplyTo::Task(ack));
+        let (runner, _, mut out) = self.parts(replies, &[]);
+        out.conclude_one(runner, request, Ok((b"+OK\r\n".to_vec(), commit)), None);
+        receiver
+    }
+}
