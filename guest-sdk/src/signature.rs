@@ -144,7 +144,8 @@ pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> 
                     (previous, count),
                     (Count::One, _) | (Count::Optional, Count::Optional)
                 ),
-                "only an Option may follow an Option parameter, and nothing may follow a Vec"
+                "an Option parameter may be followed only by Option parameters, and a Vec \
+                 parameter must be last"
             ),
         }
         (position, previous) = (position + 1, parameter.count);
@@ -154,7 +155,8 @@ pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> 
                 Some(keys) => {
                     assert!(
                         keys.last + 1 == position,
-                        "the Key parameters must be adjacent"
+                        "a command's `Key` parameters must be next to each other in its \
+                         signature"
                     );
                     keys.first
                 }
@@ -170,7 +172,7 @@ pub const fn with_words(mut spec: CommandSpec, mut parameters: &[Parameter]) -> 
     }
     assert!(
         spec.keys.is_some() || matches!(spec.kind, Kind::Any),
-        "a read, write or each command needs a parameter of type Key"
+        "a command of kind `read`, `write` or `each` needs a parameter of type Key"
     );
     spec.arity(if matches!(previous, Count::One) {
         required

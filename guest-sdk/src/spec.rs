@@ -154,7 +154,7 @@ impl CommandSpec {
     /// Declares a single key at this position. The command's name is at position 0.
     #[expect(
         clippy::cast_possible_wrap,
-        reason = "`check` rejects any position large enough to overflow an i32"
+        reason = "`check` rejects any key position that would overflow an i32"
     )]
     pub const fn key(self, position: u32) -> Self {
         self.keys(position, position as i32, 1)
@@ -305,7 +305,10 @@ impl CommandSpec {
             None if self.blind => return Some(".blind() requires a command that has keys"),
             Some(_) if self.covers() => return Some("a coverage command must not declare keys"),
             Some(keys) if keys.first == 0 || keys.first > 0xffff || keys.step == 0 => {
-                return Some("the first key position must be 1 to 65535, and the step at least 1");
+                return Some(
+                    "the position of the first key must be from 1 to 65535, and the step \
+                             between keys must be at least 1",
+                );
             }
             Some(keys) if keyed && self.arity.unsigned_abs() <= keys.first => {
                 return Some(

@@ -236,7 +236,7 @@ impl Page {
 /// this function at compile time.
 #[expect(
     clippy::panic,
-    reason = "evaluated by the compiler only, where a panic is a compile error"
+    reason = "this function runs only at compile time, where a panic is a compile error"
 )]
 pub const fn check<T: Vnode>() {
     if !spec::is_name(T::NAME, false) {
@@ -254,9 +254,9 @@ pub const fn check<T: Vnode>() {
     ) && spec::any_writes(T::COMMANDS)
     {
         panic!(
-            "a causal vnode that writes must resolve concurrent versions: set const MERGE: Merge = \
-             Merge::LastWrite, Siblings or Custom(merge); or prevent them with \
-             const CONSISTENCY: Consistency = Consistency::Strong"
+            "a causal vnode with write commands must resolve concurrent writes: set `const MERGE: \
+             Merge` to Merge::LastWrite, Merge::Siblings or Merge::Custom(merge), or prevent \
+             concurrent writes with `const CONSISTENCY: Consistency = Consistency::Strong`"
         );
     }
     if *T::SCHEMA.start() > *T::SCHEMA.end() {

@@ -174,5 +174,5 @@ fn writes_from_a_read_command_or_to_a_key_with_another_tag_are_rejected() {
     );
     vnode.call(["RUN", "v", "k"]).unwrap();
     let far = vnode.call(["RUN", "t", "}"]).unwrap_err();
-    assert!(far.message().contains("stored elsewhere"), "{far}");
+    assert!(far.message().contains("belongs to another tag"), "{far}");
 }

@@ -54,7 +54,7 @@ fn migration_converts_values_only_between_the_schemas_that_the_guest_supports() 
 }
 
 #[test]
-fn migration_call_without_rows_reports_whether_a_schema_conversion_is_supported() {
+fn migrating_zero_rows_reports_whether_the_schema_conversion_is_supported() {
     let can = |written, wanted| migrate::<Ledger>(written, wanted, &[]).is_ok();
     assert!(can(2, 4) && can(4, 3));
     assert!(!can(1, 4) && !can(4, 2));

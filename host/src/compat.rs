@@ -4,7 +4,11 @@
 //! Methods that were renamed or moved after 0.1.0 are kept in the `compat` module of the crate that
 //! defines their type. `tests/released_api.rs` refers to every released item.
 
-#![allow(deprecated, missing_docs, reason = "re-exports under their old names")]
+#![allow(
+    deprecated,
+    missing_docs,
+    reason = "this module only re-exports items under their deprecated names"
+)]
 
 pub use {vnode_cluster as cluster, vnode_ring as ring};
 
@@ -106,7 +110,10 @@ pub mod data_dir {
     pub use vnode_store::data_dir::{DataDir, DataDirError, Identity};
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-protocol")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-protocol` crate"
+)]
 pub mod descriptor {
     pub use vnode_protocol::descriptor::{
         Aggregate, COMMANDS_MAX, CommandKind, CommandSpec, Descriptor, DescriptorError, KeyRange,
@@ -117,7 +124,10 @@ pub mod descriptor {
     }
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-runtime")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-runtime` crate"
+)]
 pub mod executor {
     pub use vnode_runtime::client::connection::Connections;
     pub use vnode_runtime::peer::inbound::Arriving;
@@ -143,7 +153,10 @@ pub mod executor {
     }
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-server")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-server` crate"
+)]
 pub mod http {
     pub use vnode_server::http::{router, serve};
     pub mod join {
@@ -158,17 +171,26 @@ pub mod library {
     };
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-server")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-server` crate"
+)]
 pub mod metrics {
     pub use vnode_server::metrics::{CommandTotals, Metrics, classic, peak_bytes, resident_bytes};
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-runtime")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-runtime` crate"
+)]
 pub mod net {
     pub use vnode_runtime::peer::net::*;
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-server")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-server` crate"
+)]
 pub mod node {
     pub use vnode_server::node::{
         Addresses, BUILT_IN, GuestError, Node, NodeError, Shared, component, inspect, run,
@@ -179,7 +201,10 @@ pub mod node {
     }
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-protocol")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-protocol` crate"
+)]
 pub mod resp {
     pub use vnode_protocol::resp::Protocol;
     pub mod builtin {
@@ -219,7 +244,10 @@ pub mod resp {
     }
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode-server")]
+#[deprecated(
+    since = "0.1.1",
+    note = "this module has moved to the `vnode-server` crate"
+)]
 pub mod stats {
     pub use vnode_server::stats::{EVERY, Sample, ServiceSample, Stats, keep};
 }
@@ -235,7 +263,7 @@ pub mod store {
     };
 }
 
-#[deprecated(since = "0.1.1", note = "use the crate vnode")]
+#[deprecated(since = "0.1.1", note = "this module has moved to the `vnode` crate")]
 pub mod vnode {
     pub use ::vnode::{Call, Figures, Ran, Vnode};
     pub mod call {

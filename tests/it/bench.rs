@@ -437,7 +437,7 @@ fn invalid_benchmark_runs_are_refused_before_any_report_is_written() {
             2,
             "rkv, read, write, mixed, counter, scan",
         ),
-        (&["--mix", "1:2"], 2, "2 weights for 3 operations"),
+        (&["--mix", "1:2"], 2, "2 weights, but the workload has 3"),
         (&["--command", "GET '{key}"], 2, "is not a valid command"),
         (&["--during", "1s:hug a"], 2, "10s:kill node2"),
         (

@@ -53,7 +53,7 @@ fn a_cache_miss_delays_only_the_commands_on_its_key() {
 }
 
 #[test]
-fn a_command_that_misses_the_cache_midway_is_applied_once_and_blocks_no_other_vnode() {
+fn cache_miss_during_a_command_neither_applies_it_twice_nor_blocks_other_vnodes() {
     let mut cluster = Cluster::of(1, FLAGS);
     deploy(cluster.node(1), "wallet", &[]);
     assert_eq!(

@@ -87,7 +87,7 @@ fn the_cli_can_drain_a_node() {
 }
 
 #[test]
-fn the_drain_timeout_stops_a_node_with_unread_replies() {
+fn node_stops_after_the_drain_timeout_even_if_a_client_has_not_read_its_replies() {
     let node = Starter::three(&["--storage", "memory", "--drain-timeout", "200ms"]).start();
     let value = "v".repeat(1 << 20);
     let mut client = node.client();

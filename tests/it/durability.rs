@@ -155,7 +155,7 @@ fn with_sync_always_a_kill_loses_no_acknowledged_write() {
 }
 
 #[test]
-fn with_interval_sync_a_kill_loses_no_write_older_than_the_interval() {
+fn killed_node_with_periodic_sync_loses_no_write_older_than_the_sync_interval() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || {
@@ -176,7 +176,7 @@ fn with_interval_sync_a_kill_loses_no_write_older_than_the_interval() {
 }
 
 #[test]
-fn deletes_and_siblings_survive_a_kill() {
+fn deletes_and_siblings_persist_after_the_node_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
     let start = || Starter::three(&["--sync", "always"]).data(&data).start();

@@ -95,7 +95,7 @@ fn an_invalid_effect_is_refused_with_the_reason() {
     for (command, why) in [
         ("TIMER k t 0 0 NOPE k", "no such command"),
         ("TIMER k t 0 0 NOTE k", "wrong number of arguments"),
-        ("TIMER k t 0 0 NOTES k", "of kind write"),
+        ("TIMER k t 0 0 NOTES k", "must be a write command"),
         ("TIMER k t 0 0 NOTE other x", "send a message instead"),
         ("TIMER k t 0 9 NOTE k x", "at least 10 ms"),
         ("TELL k kv FLUSHALL", "receiver's key"),

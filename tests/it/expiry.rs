@@ -118,7 +118,7 @@ fn expired_rows_are_removed_without_a_read_even_after_a_restart() {
 }
 
 #[test]
-fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
+fn ttls_survive_a_crash_a_join_and_a_resize_and_expired_keys_do_not_reappear() {
     let mut cluster = Cluster::of(3, &[SMALL, &["--sync", "always"]].concat());
     cluster.seated();
     deploy_firm(cluster.node(1));
@@ -176,7 +176,7 @@ fn ttls_survive_a_kill_a_join_and_a_resize_and_expired_keys_stay_gone() {
 }
 
 #[test]
-fn an_unqualified_ttl_command_runs_in_another_service_that_defines_it_rather_than_in_kv() {
+fn unprefixed_ttl_command_prefers_a_deployed_service_that_defines_ttl_over_the_kv_service() {
     let shelf = guest("shelf");
     let together = Starter::three(&["--storage", "memory", "--vnode", arg(&shelf)]).start();
     let later = Node::in_memory();

@@ -46,7 +46,7 @@ fn wait_until_it_stalls(node: &Node, other: &mut Client) {
 }
 
 #[test]
-fn a_client_that_never_reads_does_not_fill_the_memory_and_others_are_served() {
+fn a_client_that_never_reads_replies_neither_exhausts_memory_nor_blocks_other_clients() {
     let node = Node::in_memory();
     let mut other = node.client();
     let value = "v".repeat(128 * 1024);

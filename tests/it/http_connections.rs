@@ -235,7 +235,7 @@ fn each_request_on_an_http_connection_is_authorized_separately() {
 }
 
 #[test]
-fn a_drain_answers_a_blocked_command_and_closes_idle_connections() {
+fn graceful_shutdown_replies_to_a_blocked_command_and_closes_idle_connections() {
     let node = Starter::new(&["--vnode", "redis", "--storage", "memory"]).start();
     let [mut idle, mut blocked] = [(); 2].map(|()| Connection::over(socket(&node)));
     assert_eq!(idle.call(&["redis", "set", "k", "v"]), "OK");

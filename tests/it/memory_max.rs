@@ -155,7 +155,7 @@ fn a_node_at_its_memory_limit_returns_every_acknowledged_key_and_recovers_after_
 }
 
 #[test]
-fn pipelined_reads_see_their_writes_while_a_node_fills_up_and_forwards_them() {
+fn pipelined_reads_see_preceding_writes_while_a_node_reaches_its_memory_limit() {
     const CLIENTS: usize = 6;
     const DEPTH: usize = 20;
     let mut cluster = Cluster::of(2, &[MEMORY, &["--executors", "3"]].concat());

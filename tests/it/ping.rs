@@ -56,7 +56,7 @@ fn ping_is_routed_by_its_numeric_argument_and_returns_that_number_plus_one() {
 }
 
 #[test]
-fn pings_without_a_number_are_spread_over_the_ring() {
+fn ping_commands_without_an_argument_are_spread_over_the_partitions() {
     let node = Node::in_memory();
     let mut client = node.client();
     let partitions: BTreeSet<_> = (0..300)

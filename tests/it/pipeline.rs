@@ -102,7 +102,7 @@ fn input_after_quit_does_not_drop_earlier_replies() {
 }
 
 #[test]
-fn mixed_commands_are_answered_in_request_order() {
+fn pipelined_commands_of_different_kinds_are_answered_in_request_order() {
     let node = Node::in_memory();
     let mut client = node.client();
     let mut commands = Vec::new();

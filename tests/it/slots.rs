@@ -166,7 +166,7 @@ fn only_redis_cluster_clients_get_tryagain_for_an_unavailable_range() {
 }
 
 #[test]
-fn a_cluster_aware_client_is_redirected_and_sees_each_key_on_one_node() {
+fn cluster_aware_clients_are_redirected_and_each_key_is_listed_by_exactly_one_node() {
     let cluster = Cluster::of_redis(3, "sharded", FLAGS);
     let mut plain = cluster.node(1).client();
     let addresses = addresses(cluster.node(1));

@@ -17,7 +17,7 @@ fn lines(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn rc_example_tutorial_pings_until_each_of_three_nodes_has_answered() {
+fn tutorial_ping_example_gets_replies_from_all_three_nodes() {
     let mut cluster = Cluster::apart(1, &["--storage", "memory"]);
     let first = cluster.node(1).http.to_string();
     // Use `--auto-commit`, because a `join` in the tutorial is committed automatically.
@@ -196,7 +196,7 @@ fn rc_example_tutorial_finds_a_key_on_another_node_after_its_owner_leaves() {
 }
 
 #[test]
-fn rc_example_tutorial_writes_to_a_fallback_and_hands_off_when_the_owner_returns() {
+fn tutorial_example_writes_to_a_fallback_that_hands_off_when_the_owner_returns() {
     let mut cluster = Cluster::of(3, SINGLE);
     cluster.seated();
     let mut client = cluster.node(1).client();

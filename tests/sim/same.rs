@@ -15,7 +15,7 @@ const SEEDS: [u64; 5] = [1004, 1006, 1007, 1008, 1009];
 const SEED: &str = "SIM_PRINT";
 
 fn in_a_process(seed: u64) -> Vec<String> {
-    let test = "same::the_same_seed_gives_the_same_run";
+    let test = "same::simulation_with_the_same_seed_produces_the_same_trace";
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test, "--nocapture"])
         .env(SEED, seed.to_string())
@@ -28,7 +28,7 @@ fn in_a_process(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn the_same_seed_gives_the_same_run() {
+fn simulation_with_the_same_seed_produces_the_same_trace() {
     if std::env::var_os(SEED).is_some() {
         let report = storm::run(number(SEED, 0), &Served::default());
         println!("{}", report.trace.join("\n"));

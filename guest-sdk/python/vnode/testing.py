@@ -208,7 +208,7 @@ class TestNode:
 
     def _respond(self, service: str, then: Call | None, status: int, body: Data) -> None:
         if status in (408, 429) or status >= 500:
-            raise ValueError(f"a host retries status {status}, and runs no command for it")
+            raise ValueError(f"the host retries status {status} and runs no callback")
         if then:
             self._deliver(service, Call(then.name, *then.args, status, body))
             self.advance(0)
@@ -230,7 +230,7 @@ def _join(command: Command, replies: list[Any]) -> Any:
         return sum(replies)
     if command.aggregate == "concat" and all(type(reply) is list for reply in replies):
         return [item for reply in replies for item in reply]
-    raise Error(f"a reply does not fit the aggregate {command.aggregate} that the guest declared")
+    raise Error(f"a reply cannot be combined using the declared aggregate {command.aggregate}")
 
 
 def _as_received(value: Reply) -> Any:

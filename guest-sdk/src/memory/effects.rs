@@ -43,14 +43,16 @@ impl Owner {
             true => Ok(()),
             false => Err(cannot(
                 call,
-                "its key must have the {tag} of the running command",
+                "its key must have the same {tag} as the running command's key",
             )),
         };
         let is_other = |service: &String| !service.eq_ignore_ascii_case(self.service);
         let is_url = |url: &str| url.starts_with("http://") || url.starts_with("https://");
         match effect {
             Effect::Wait(_) if self.may_wait => Ok(()),
-            Effect::Wait(_) => Err("only a command that is listed in WAITS may wait".into()),
+            Effect::Wait(_) => {
+                Err("a command can block only if it is listed in the guest's `WAITS`".into())
+            }
             _ if self.kind != Kind::Write => {
                 Err("only a write command can create timers, messages or other effects".into())
             }
@@ -69,7 +71,7 @@ impl Owner {
                 {
                     Ok(())
                 }
-                _ => Err(cannot(call, "its first argument must be its key")),
+                _ => Err(cannot(call, "the command's first argument must be its key")),
             },
             Effect::CancelTimer(_) | Effect::Publish(..) => Ok(()),
         }
@@ -92,7 +94,7 @@ impl Owner {
         tag.ok_or_else(|| {
             cannot(
                 call,
-                "it must be a write command whose keys share one {tag}",
+                "the command must be a write command whose keys share one {tag}",
             )
         })
     }

@@ -234,8 +234,8 @@ impl Memory {
             return Ok(());
         }
         Err(Error::err(format!(
-            "key '{}' is stored elsewhere; a command can access only its own keys and keys with \
-             the same {{tag}}",
+            "key '{}' belongs to another tag; a command can access only its own keys and keys \
+             with the same {{tag}}",
             key.escape_ascii()
         )))
     }

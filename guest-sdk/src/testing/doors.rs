@@ -63,11 +63,11 @@ pub(super) fn answer(answers: &[u8]) -> Result<Answer> {
     let mut reader = Reader(answers);
     let answer = reader
         .answer()
-        .ok_or("the answer does not follow the layout of batch.wit")??;
+        .ok_or("the batch call's output does not follow the layout defined in batch.wit")??;
     if reader.0.is_empty() {
         Ok(answer)
     } else {
-        Err("trailing bytes after the batch answer".into())
+        Err("the batch call's output has trailing bytes after the command's result".into())
     }
 }
 
@@ -87,7 +87,10 @@ pub(super) fn raise_all(nodes: types::Reply) -> Result<Vec<Reply>> {
     let mut nodes = nodes.into_iter();
     let mut replies = Vec::new();
     while !nodes.as_slice().is_empty() {
-        replies.push(raise_one(&mut nodes).ok_or("an aggregate has fewer members than its count")?);
+        replies.push(
+            raise_one(&mut nodes)
+                .ok_or("an aggregate reply has fewer elements than its declared count")?,
+        );
     }
     Ok(replies)
 }

@@ -162,14 +162,16 @@ impl<T: Vnode> TestVnode<T> {
         body: impl AsRef<[u8]>,
     ) -> Result<Reply> {
         if matches!(status, 408 | 429 | 500..) {
-            return Err(
-                format!("a host retries status {status}, and runs no command for it").into(),
-            );
+            return Err(format!(
+                "the host retries status {status} and does not run the request's \
+                         `on_response` command"
+            )
+            .into());
         }
         let call = request
             .on_response
             .clone()
-            .ok_or("the request has no on_response command")?;
+            .ok_or("the HTTP request has no on_response command to handle its response")?;
         self.call(&*words(&call.arg(status.to_string()).arg(body)))
     }
 

@@ -276,7 +276,11 @@ impl<T: Vnode> TestVnode<T> {
                 break;
             }
             if is_stuck {
-                return Err("coverage made no progress: an empty page repeated its cursor".into());
+                return Err(
+                    "the coverage command made no progress: it returned an empty page with \
+                            an unchanged cursor"
+                        .into(),
+                );
             }
         }
         match spec.aggregate {

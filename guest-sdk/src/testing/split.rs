@@ -33,7 +33,7 @@ pub(super) fn join(aggregate: Aggregate, replies: Vec<Reply>) -> Result<Reply> {
             Ok(Reply::Array(items))
         }
         (Aggregate::Sum | Aggregate::Concat, ..) => Err(Error::err(format!(
-            "a reply does not fit the aggregate {aggregate:?} that the guest declared"
+            "a reply cannot be combined using the aggregate {aggregate:?} that the guest declared"
         ))),
         (_, first, _) => Ok(first),
     })

@@ -33,7 +33,7 @@ impl Vnode for Kv {
         write("DELETE").arity(2).key(1).syntax("key").summary("Delete a key and get its value"),
         read("EXISTS").arity(-2).keys(1, -1, 1).sum().syntax(SOME_KEYS).summary("Count keys"),
         read("MGET").arity(-2).keys(1, -1, 1).concat().syntax(SOME_KEYS).summary("Get values"),
-        read("VGET").arity(2).key(1).syntax("key").summary("Get concurrent values and context"),
+        read("VGET").arity(2).key(1).syntax("key").summary("Get a key's siblings and context"),
         write("VPUT").arity(4).key(1).syntax("key value context").summary("Replace what VGET saw"),
         coverage("KEYS").arity(-1).concat().syntax("[pattern]").summary("List matching keys"),
         coverage("VALUES").arity(1).concat().summary("List all values"),

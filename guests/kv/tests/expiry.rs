@@ -61,7 +61,7 @@ fn invalid_expire_time_is_rejected() {
 }
 
 #[test]
-fn an_older_sibling_does_not_reappear_when_the_latest_expires() -> Result<()> {
+fn older_sibling_does_not_reappear_when_the_newest_sibling_expires() -> Result<()> {
     let replica = |actor| {
         TestVnode::<Kv>::with(Identity {
             actor,

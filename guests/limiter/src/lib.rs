@@ -34,12 +34,12 @@ guest_sdk::commands! {
             command: &Command,
         ) -> Result<i64> {
             if window_ms == 0 {
-                return Err("the window must be positive".into());
+                return Err("the rate limit window must be longer than 0 ms".into());
             }
             let used = store::get_int(bucket)?;
             let left = i64::from(limit) - used;
             if left <= 0 {
-                return Err(Error::new("LIMITED", format!("the limit is {limit}")));
+                return Err(Error::new("LIMITED", format!("the rate limit of {limit} per window is reached")));
             }
             let lifetime = match used {
                 0 => Lifetime::Until(command.context().now_ms.saturating_add(window_ms)),

@@ -12,7 +12,7 @@ fn rate_limit_window_starts_at_the_first_request_and_later_ones_do_not_extend_it
     assert_eq!(limiter.call("TAKE ann 2 1000")?, Reply::int(1));
     limiter.advance(Duration::from_millis(999));
     assert_eq!(limiter.call("TAKE ann 2 1000")?, Reply::int(0));
-    let limited = Error::new("LIMITED", "the limit is 2");
+    let limited = Error::new("LIMITED", "the rate limit of 2 per window is reached");
     assert_eq!(limiter.call("TAKE ann 2 1000"), Err(limited));
     assert_eq!(limiter.call("RESETS_IN ann")?, Reply::int(1));
     limiter.advance(Duration::from_millis(1));

@@ -135,7 +135,10 @@ pub(crate) const fn get(mut index: usize) -> Option<&'static Definition> {
     None
 }
 
-#[expect(clippy::indexing_slicing, reason = "evaluated only at compile time")]
+#[expect(
+    clippy::indexing_slicing,
+    reason = "this function runs only at compile time, so a bad index fails the build"
+)]
 pub(crate) const fn names<const N: usize>(commands: &[Definition; N]) -> [&'static str; N] {
     let (mut names, mut index) = ([""; N], 0);
     while index < N {

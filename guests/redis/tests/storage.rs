@@ -185,7 +185,7 @@ fn sorted_set_members_with_long_common_prefixes_use_a_bounded_number_of_rows() {
 }
 
 #[test]
-fn scan_returns_every_member_present_throughout_the_scan() {
+fn sscan_returns_every_member_that_stays_in_the_set_during_the_scan() {
     let mut redis = Vnode::new();
     let mut stayers: BTreeSet<_> = (0..1000).map(|n| format!("stays:{n}").into_bytes()).collect();
     for member in &stayers {

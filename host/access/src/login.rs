@@ -169,7 +169,10 @@ impl Attempt<'_> {
 
     /// Verifies the password with Argon2 on the blocking pool. The lock guard `turn` is moved into
     /// the blocking task, so that the lock stays held even if the client disconnects.
-    #[allow(clippy::disallowed_methods, reason = "never runs in the simulator")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "this function never runs in the simulator, so it need not be deterministic"
+    )]
     async fn verify<T: Send + 'static>(&self, turn: T) -> (bool, Option<T>) {
         let (user, password) = (self.user.cloned(), self.secret.to_vec());
         let verified = tokio::task::spawn_blocking(move || {

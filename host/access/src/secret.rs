@@ -24,7 +24,7 @@ pub enum SecretError {
     #[error("a password must have 1 to {PASSWORD_BYTES_MAX} bytes")]
     Length,
     /// The password has the form of a token.
-    #[error("a password must not have the form of a token")]
+    #[error("a password must not look like an access token (vnode_USER_SECRET)")]
     LikeToken,
     /// The system could not provide random numbers or memory.
     #[error("cannot generate a secret: {0}")]
@@ -84,7 +84,10 @@ pub(crate) fn random_text() -> Result<String, SecretError> {
     Ok(bytes.map(|byte| format!("{byte:02x}")).concat())
 }
 
-#[allow(clippy::disallowed_methods, reason = "never runs in the simulator")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "this function never runs in the simulator, so it need not be deterministic"
+)]
 fn random<const N: usize>() -> Result<[u8; N], SecretError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| SecretError::System(error.to_string()))?;

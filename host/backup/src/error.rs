@@ -51,7 +51,7 @@ pub enum Error {
         next: &'static str,
     },
     /// A node's response could not be decoded.
-    #[error("the node's answer is invalid: {0}\n  next: use the same CLI version as the nodes")]
+    #[error("the node's response is invalid: {0}\n  next: use the same CLI version as the nodes")]
     Answer(#[from] FormatError),
     /// A restore has failed while it loaded rows. The old services are unchanged.
     #[error(transparent)]

@@ -178,7 +178,7 @@ pub fn decode_manifest(file: &[u8]) -> Result<Manifest, FormatError> {
 }
 
 pub(crate) fn decode_versioned(file: &[u8]) -> Result<(Manifest, Option<Additions>), FormatError> {
-    let foreign = || malformed("the file is not a manifest");
+    let foreign = || malformed("the file is not a backup manifest");
     let text = std::str::from_utf8(file).map_err(|_| foreign())?;
     let (head, json) = text.split_once('\n').ok_or_else(foreign)?;
     let mut words = head.splitn(3, ' ');
@@ -221,7 +221,7 @@ fn check_service(service: &ServiceBackup) -> Result<(), FormatError> {
 /// Compresses `content` into a chunk. Returns the chunk's reference and its file.
 pub fn encode_chunk(content: &[u8]) -> Result<(Chunk, Vec<u8>), FormatError> {
     if content.len() > CHUNK_BYTES_MAX {
-        return Err(malformed("a chunk is too large"));
+        return Err(malformed("a backup chunk exceeds the size limit"));
     }
     let packed = zstd::bulk::compress(content, ZSTD_LEVEL).map_err(malformed)?;
     let file = [CHUNK_MAGIC, &[VERSION], &packed].concat();
@@ -265,7 +265,7 @@ pub fn decode_rows(bytes: &[u8]) -> Result<Vec<Change<'_>>, FormatError> {
             .object
             .is_some_and(|object| ObjectRef::parse(object).is_err())
         {
-            return Err(malformed("a row has an invalid object"));
+            return Err(malformed("a row's stored object cannot be decoded"));
         }
         rows.push(change);
     }

@@ -210,7 +210,7 @@ impl Repository {
         });
         let why = match got {
             Ok(Some(bytes)) => return Ok(bytes),
-            Ok(None) => "a file is too large",
+            Ok(None) => "a backup file exceeds its size limit",
             Err(object_store::Error::NotFound { .. }) => "a file is missing",
             Err(error) => return Err(self.failed(file, &error)),
         };
@@ -262,7 +262,7 @@ fn open_directory(path: &str, create: bool) -> Result<Box<dyn ObjectStore>, Erro
         why: format!("cannot open the directory: {why}"),
     };
     if path.is_empty() {
-        return Err(unusable("the destination is empty"));
+        return Err(unusable("the backup location is an empty string"));
     }
     if create {
         // Restrict access to the owner: a backup contains every value and the services'

@@ -105,7 +105,7 @@ fn read_additions(
     }
     Err(Error::Refused {
         why: format!(
-            "the timers and messages in {} need feature level 3",
+            "backup {} contains timers or messages, which need feature level 3",
             manifest.id
         ),
         next: "nothing was changed; upgrade every member of this cluster first",

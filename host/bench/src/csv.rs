@@ -69,8 +69,12 @@ pub fn parse_operation(text: &str) -> Result<Vec<Row>, String> {
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty());
     let rows = rows.map(|(at, line)| {
-        row(line)
-            .ok_or_else(|| format!("line {} does not have eleven valid numbers: {line}", at + 2))
+        row(line).ok_or_else(|| {
+            format!(
+                "line {} does not consist of eleven valid numbers: {line}",
+                at + 2
+            )
+        })
     });
     rows.collect()
 }
@@ -121,7 +125,8 @@ fn row(line: &str) -> Option<Row> {
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the value is a whole number that fits an f64 exactly"
+    reason = "the result is used only if the f64 is a whole number from 0 to 2^53, so the cast is \
+              exact"
 )]
 fn whole(number: f64) -> Option<u64> {
     let fits = number.fract() == 0.0 && (0.0..9_007_199_254_740_992.0).contains(&number);

@@ -78,7 +78,7 @@ impl FromStr for Fault {
             .unwrap_or((action.trim(), ""));
         let rest = rest.trim().to_owned();
         if rest.is_empty() {
-            return Err(wrong("the node or command is missing"));
+            return Err(wrong("the fault does not specify a node or a command"));
         }
         let action = match word {
             "kill" => Action::Signal("KILL", rest),
@@ -169,13 +169,16 @@ fn find<'a>(nodes: &'a mut [NodeFacts], wanted: &str) -> Result<&'a mut NodeFact
 fn process(node: &NodeFacts) -> Result<u32, String> {
     let address = node.address;
     let process = node.process_id.ok_or_else(|| {
-        format!("{address} does not run on this machine, so it cannot be signalled")
+        format!(
+            "the node at {address} does not run on this machine, so the benchmark cannot send \
+                 it a signal"
+        )
     })?;
     match listens(process, address.port()) {
         true => Ok(process),
         false => Err(format!(
-            "local process {process} is not listening on {address}, so it cannot be the node's \
-             process"
+            "local process {process} is not the node's process, because it is not listening on \
+             {address}"
         )),
     }
 }
@@ -293,8 +296,8 @@ mod tests {
         for (text, why) in [
             ("kill node2", "the time is missing"),
             ("soon:kill a", "\"soon\" is not a valid time"),
-            ("1s:kill", "node or command is missing"),
-            ("1s:run ", "node or command is missing"),
+            ("1s:kill", "does not specify a node or a command"),
+            ("1s:run ", "does not specify a node or a command"),
             ("1s:hug a", "\"hug\" is not a known action"),
             ("", "the time is missing"),
         ] {
@@ -325,7 +328,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn only_the_process_listening_on_the_nodes_port_is_signalled() {
+    fn fault_injection_signals_a_process_only_if_it_listens_on_the_nodes_port() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_eq!(

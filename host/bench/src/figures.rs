@@ -65,7 +65,7 @@ pub(super) fn short(number: f64, decimals: usize) -> String {
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "a cast of a float saturates, and a rate is below 2^64"
+    reason = "the float-to-integer cast saturates, and rates are always below 2^64"
 )]
 fn whole(number: f64) -> u64 {
     number.round() as u64

@@ -83,8 +83,7 @@ pub enum BenchError {
     Stopped,
     /// A node returned an error or an unexpected reply while the run was being prepared.
     #[error(
-        "cannot prepare the run: {words}\n  in: {node}\n  next: `host status` shows a node's \
-         problems; raise --timeout to wait longer"
+        "cannot prepare the benchmark: {words}\n  in: {node}\n  next: check the node with `host status`, or raise --timeout to wait longer"
     )]
     Refused {
         /// The node's RESP address.
@@ -93,7 +92,7 @@ pub enum BenchError {
         words: String,
     },
     /// No node address was given.
-    #[error("there is no node to connect to\n  next: name one with --node ADDR")]
+    #[error("no node address was given\n  next: specify a node with --node ADDR")]
     NoNode,
     /// The key distribution is invalid.
     #[error("{0}\n  next: --zipf takes an exponent such as 0.99")]

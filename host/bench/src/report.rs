@@ -293,7 +293,7 @@ impl Report {
         let Format { format } = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if format > FORMAT {
             return Err(format!(
-                "the report's format is {format}, newer than {FORMAT}"
+                "the report's format is {format}, but the newest supported format is {FORMAT}"
             ));
         }
         serde_json::from_str(text).map_err(|error| error.to_string())

@@ -181,7 +181,7 @@ fn benchmark_graphs_label_every_series_and_injected_fault() {
                 "failed",
                 "kill b",
                 "operations per second",
-                "seconds from the start",
+                "seconds since the run started",
             ],
         ),
         (
@@ -232,7 +232,10 @@ fn benchmark_report_escapes_markup_from_users_and_servers() {
         r"| ERR &lt;b&gt; a\\\|b |",
         "`` SET `k` ``",
     ] {
-        assert!(page.contains(expected), "{expected} is not in {page}");
+        assert!(
+            page.contains(expected),
+            "the report page does not contain {expected}: {page}"
+        );
     }
 }
 

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn value_from_an_unacknowledged_put_is_never_reported_as_stale() {
+    fn bench_never_reports_a_value_from_an_unacknowledged_put_as_stale() {
         let mut history = History::new(2);
         history.fail(5);
         history.fail(7);

@@ -265,7 +265,7 @@ impl Worker {
 /// Describes an incorrect reply, with the key and what was known about it.
 fn explain(request: &InFlight, reply: Reply<'_>, violation: Violation) -> String {
     let known = match request.known {
-        Known::Nothing => "no earlier value is known".into(),
+        Known::Nothing => "no earlier value of the key is known".into(),
         Known::Loaded => "the key was preloaded before the run".into(),
         Known::Seen(number) => format!("{number} was acknowledged"),
     };

@@ -209,7 +209,7 @@ impl Workload {
             let numbers: Vec<&str> = mix.split(':').collect();
             if numbers.len() != weights.len() {
                 return Err(wrong(format!(
-                    "the mix has {} weights for {} operations",
+                    "the operation mix has {} weights, but the workload has {} operations",
                     numbers.len(),
                     weights.len()
                 )));
@@ -228,11 +228,15 @@ impl Workload {
                 .any(|operation| operation.check == check)
         };
         if self.operations.is_empty() {
-            return Err(wrong("no operation has a weight".into()));
+            return Err(wrong(
+                "the workload needs at least one operation with a weight above 0".into(),
+            ));
         }
         if has(Check::GetOwnPut) && !has(Check::Put) {
             return Err(wrong(
-                "get-own-puts cannot run without puts: give put a weight".into(),
+                "the get-own-puts operation needs puts to read back; add put to the mix with a \
+                 weight above 0"
+                    .into(),
             ));
         }
         Ok(self)
@@ -306,7 +310,7 @@ impl Template {
         };
         let line = format!("{}\r\n", template.trim());
         if line.starts_with('*') {
-            return Err(wrong("a command may not begin with '*'".into()));
+            return Err(wrong("a command template must not begin with '*'".into()));
         }
         let mut args = Args::default();
         let limits = Limits::default();

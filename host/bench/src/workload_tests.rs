@@ -123,14 +123,14 @@ fn mix_option_sets_operation_weights_by_name_or_by_position() {
 #[test]
 fn error_for_an_invalid_operation_mix_includes_a_valid_example() {
     for (mix, why) in [
-        ("1:2", "2 weights for 3 operations"),
+        ("1:2", "2 weights, but the workload has 3"),
         ("1:2:x", "\"x\" is not a valid weight"),
-        ("0:0:0", "no operation has a weight"),
+        ("0:0:0", "every operation has a weight of 0"),
         ("set=1", "there is no operation \"set\""),
         ("put=1,get", "\"get\" has no weight"),
         ("put=-1", "\"-1\" is not a valid weight"),
-        ("get-own-puts=1", "without puts"),
-        ("", "1 weights for 3 operations"),
+        ("get-own-puts=1", "needs puts"),
+        ("", "1 weights, but the workload has 3"),
     ] {
         let error = Workload::named("rkv")
             .unwrap()

@@ -42,8 +42,8 @@ fn one_joins(bencher: Bencher, (nodes, partitions): (usize, usize)) {
 /// moves are compared with the minimum possible, which is the new node's share of the ring.
 pub(crate) fn print() {
     println!(
-        "ring claim for a new ring and for one joining node, n={N}; a claim may take at most 1 s \
-         and move at most 1.2x the minimum number of partitions"
+        "time to compute the ring claim for a new ring and for one joining node, n={N}; targets: \
+         at most 1 s, and at most 1.2x the minimum number of partition moves"
     );
     println!(
         "{:>6}{:>12}{:>12}{:>12}{:>8}{:>8}{:>8}{:>8}",

@@ -18,7 +18,7 @@
 )]
 #![allow(
     missing_docs,
-    reason = "divan's attributes generate undocumented items"
+    reason = "the attribute macros of the divan crate generate undocumented items"
 )]
 
 mod claim;

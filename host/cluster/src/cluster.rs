@@ -58,7 +58,7 @@ pub enum ClusterError {
         source: std::io::Error,
     },
     /// The node was joining a cluster, and none of its members responds.
-    #[error("no member of the cluster that this node was joining answers: {}\n  next: start one of those members, or cancel the join with `host recover --force`", contacts.join(", "))]
+    #[error("this node was joining a cluster, but none of the cluster's members responds: {}\n  next: start one of those members, or cancel the join with `host recover --force`", contacts.join(", "))]
     NobodyAnswers {
         /// The addresses that were tried.
         contacts: Vec<String>,
@@ -497,7 +497,8 @@ impl Cluster {
             // Reject Raft requests addressed to an earlier member number of this node. The node has
             // since started with an empty log, so it no longer has that member's votes and entries.
             ControlRequest::Raft { to, .. } if to != consensus.number() => Answer::Failed(format!(
-                "the Raft request is addressed to an earlier member number of {}",
+                "the Raft request is addressed to a member number that node {} had before it \
+                 restarted with an empty log",
                 self.name
             )),
             ControlRequest::Raft { era, .. } if era.epoch != consensus.fence().own.epoch => {

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn node_is_reported_up_at_once_unless_it_flaps() {
+    fn failure_detector_reports_a_node_as_up_immediately_unless_the_node_is_flapping() {
         let mut damping = Damping::default();
         let mut now = Instant::now();
         let mut hidden = Vec::new();
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn down_since_time_is_unchanged_if_a_node_fails_again_during_the_damping_delay() {
+    fn flapping_node_keeps_its_original_down_time_if_it_fails_again_before_being_declared_up() {
         let mut damping = Damping::default();
         let start = Instant::now();
         for verdict in [

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_sync_of_the_parent_is_an_error_only_if_the_directory_was_just_created() {
+    fn parent_directory_sync_failure_is_an_error_only_for_a_newly_created_directory() {
         let root = tempfile::tempdir().unwrap();
         let mut fail = |_: &Path| Err(io::ErrorKind::PermissionDenied.into());
         assert!(create_with(root.path(), &mut fail).is_ok());

@@ -138,7 +138,7 @@ fn log_changes(
     for node in new.members().keys() {
         let text = match (old.is_dead(node), new.is_dead(node)) {
             (false, true) => format!("{node} counts as dead; other nodes take over its replicas"),
-            (true, false) => format!("{node} has returned and no longer counts as dead"),
+            (true, false) => format!("{node} is up again and no longer counts as dead"),
             _ => continue,
         };
         feed.add("member", Some(node.as_str()), epoch, text);
@@ -356,9 +356,10 @@ impl Cluster {
             && let Some(undone) = map.undone_by(&about.map)
         {
             tracing::error!(
-                "the cluster was recovered from a node that had missed {undone}, so this node is \
-                 stopping; its data directory is unchanged. Run `host recover` here to continue \
-                 from this node's state, or replace this node with `host cluster force-replace`"
+                "this node is stopping because the cluster was recovered from a node that had \
+                 missed {undone}. This node's data directory is unchanged. Run `host recover` here \
+                 to continue from this node's state, or replace this node with `host cluster \
+                 force-replace`"
             );
             return Membership::Gone;
         }

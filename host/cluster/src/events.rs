@@ -50,7 +50,8 @@ impl Feed {
     /// Appends an event and logs it.
     #[allow(
         clippy::disallowed_methods,
-        reason = "the wall-clock time is only for display"
+        reason = "the wall-clock timestamp of an event is only displayed, so it cannot affect a \
+                  simulation"
     )]
     pub fn add(&self, kind: &'static str, node: Option<&str>, epoch: u64, text: String) {
         tracing::info!(kind, epoch, "{text}");

@@ -459,8 +459,8 @@ async fn answers_ping(address: &str) -> io::Result<bool> {
 pub enum GreetError {
     /// The hello did not arrive in time.
     #[error(
-        "no handshake message arrived within {HELLO_TIMEOUT:?}; the caller is stalled, is \
-         unreachable, or is not a node"
+        "no handshake message arrived within {HELLO_TIMEOUT:?}; the connecting peer is stalled, \
+         is unreachable, or is not a node"
     )]
     Timeout,
     /// The peer sent no valid hello.
@@ -475,7 +475,7 @@ pub enum GreetError {
 }
 
 const STARTING: &str = "is starting and has not joined a cluster yet";
-const NO_ECHO: &str = "hung up instead of accepting the cluster's feature level";
+const NO_ECHO: &str = "closed the connection instead of accepting the cluster's feature level";
 const ONE_CLUSTER: &str = "a node must leave its cluster before it joins another";
 
 impl GreetError {

@@ -68,7 +68,7 @@ pub enum JoinError {
     #[error(transparent)]
     Dial(#[from] DialError),
     /// The member does not respond.
-    #[error("{address} does not answer; it may be stopped or cut off")]
+    #[error("{address} does not respond; the node may be stopped or unreachable")]
     Silent {
         /// The member's address.
         address: String,
@@ -94,7 +94,7 @@ pub enum JoinError {
         others: usize,
     },
     /// This node is already a member of that cluster.
-    #[error("this node is a member of that cluster already")]
+    #[error("this node is already a member of the target cluster")]
     AlreadyMember,
     /// This node was removed from the target cluster and still has rows. Joining with those rows
     /// could bring back keys that the cluster has deleted since the removal.
@@ -105,8 +105,8 @@ pub enum JoinError {
     Removed,
     /// This node is already joining a cluster.
     #[error(
-        "this node is joining a cluster already; wait until `host cluster status` lists the \
-         node, or cancel the join with `host cluster leave`"
+        "this node is already joining a cluster; wait until `host cluster status` lists the node, \
+         or cancel the join with `host cluster leave`"
     )]
     Joining,
     /// The address is this node's own.
@@ -311,7 +311,7 @@ impl Cluster {
             );
         }
         self.begin_log(&about, number, since).await?;
-        let text = format!("{} requests to join cluster {cluster}", self.name);
+        let text = format!("{} has asked to join cluster {cluster}", self.name);
         self.feed.add("member", Some(self.name.as_str()), 0, text);
         Ok(cluster)
     }
@@ -415,7 +415,7 @@ impl Cluster {
                 match self.join(address, false).await {
                     Ok(()) => return,
                     Err(error) => {
-                        tracing::warn!(%error, "cannot resume the interrupted join yet")
+                        tracing::warn!(%error, "cannot resume the interrupted cluster join; retrying")
                     }
                 }
             }

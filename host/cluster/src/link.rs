@@ -59,7 +59,7 @@ pub type MessageHandler = Arc<dyn Fn(Arc<Hello>, Vec<u8>) + Send + Sync>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Ended {
     /// The peer closed the connection, or its process exited.
-    #[error("the other side closed the connection")]
+    #[error("the peer closed the connection")]
     Closed,
     /// No frame arrived within [`SILENCE_MAX`].
     #[error("nothing was received for {SILENCE_MAX:?}; the peer is stopped or unreachable")]
@@ -315,7 +315,9 @@ async fn read_requests(
             Message::Tell { body } => message(Arc::clone(hello), body.to_vec()),
             Message::Ping => drop(outbox.put(&Message::Pong)),
             Message::Reply { .. } | Message::Busy { .. } | Message::Pong => {
-                return Ended::Wire(wrong_direction("message from the dialling node"));
+                return Ended::Wire(wrong_direction(
+                    "message from the node that opened the connection",
+                ));
             }
             Message::Request { id, body } => {
                 while served.try_join_next().is_some() {}

@@ -390,7 +390,8 @@ impl Detector {
         for node in self.runtime.peers.nodes() {
             self.announce_to(node);
         }
-        let text = "peers considered this node down; refuted with a higher incarnation";
+        let text = "peers considered this node down, so it announced a higher incarnation number \
+                    to refute that";
         match leap {
             1 => tracing::info!(incarnation, "{text}"),
             // Log at debug level, because this is one of many consecutive refutations.
@@ -499,7 +500,7 @@ impl Detector {
 /// Logs a foca error at debug level. Bad packets come from other nodes and are harmless.
 fn log(result: Result<(), foca::Error>) {
     if let Err(error) = result {
-        tracing::debug!(%error, "the failure detector dropped a packet or timer");
+        tracing::debug!(%error, "the failure detector could not process a packet or timer event");
     }
 }
 

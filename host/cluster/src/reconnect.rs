@@ -113,7 +113,7 @@ impl Peer {
     /// Returns the link, waiting for a dial in progress. The error explains why there is no link.
     pub(super) async fn link(&self, deadline: Instant) -> Result<Arc<Link>, Arc<str>> {
         if self.is_down.load(Ordering::Relaxed) {
-            return Err("the node does not answer and is considered down".into());
+            return Err("the node is unresponsive and is considered down".into());
         }
         let mut state = match &*self.state.borrow() {
             State::Open(link) => return Ok(Arc::clone(link)),

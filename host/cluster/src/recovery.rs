@@ -54,7 +54,8 @@ pub enum Recovered {
 /// After an error, the recovery must be repeated before the node starts.
 #[allow(
     clippy::disallowed_methods,
-    reason = "runs offline, outside any simulated node"
+    reason = "recovery runs while the node is stopped, so its randomness cannot affect a \
+              simulated node"
 )]
 pub fn recover(directory: &Path, node: &NodeName, now_ms: u64) -> Result<Recovered, RecoveryError> {
     let nothing = || RecoveryError::Nothing {
@@ -93,7 +94,7 @@ impl Cluster {
         let old = self.consensus();
         old.stop().await;
         if let Err(error) = self.rewrite_log(old.epoch()) {
-            tracing::error!(%error, "this node cannot become the only voter");
+            tracing::error!(%error, "forced recovery failed to make this node the only voter");
         }
         if let Err(error) = self.start_consensus().await {
             tracing::error!(%error, "cannot restart Raft");

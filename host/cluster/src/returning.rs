@@ -15,7 +15,9 @@ impl Cluster {
     /// Describes this node's cluster, in response to an `About` request.
     pub(crate) fn about(&self) -> Answer {
         if self.is_orphaned() {
-            return Answer::Failed("the contacted node has lost its own cluster membership".into());
+            return Answer::Failed(
+                "the contacted node has lost its record of which cluster it belongs to".into(),
+            );
         }
         // Read the map before the recovery epoch. A new recovery epoch is stored before any map of
         // that epoch, so this order never pairs a new map with an old epoch.
@@ -27,7 +29,7 @@ impl Cluster {
                 voters: self.consensus().voters(),
                 era,
             }),
-            None => Answer::Failed("the contacted node is still joining a cluster itself".into()),
+            None => Answer::Failed("the contacted node has not finished its own join yet".into()),
         }
     }
 

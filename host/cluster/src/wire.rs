@@ -42,8 +42,8 @@ const FRAME_BYTES_FIRST: usize = 16 * 1024;
 pub enum WireError {
     /// A frame's length prefix exceeds the limit for this kind of frame.
     #[error(
-        "frame of {found} bytes, at most {max} are allowed here; the sender does not speak the \
-         node protocol"
+        "the frame has {found} bytes, but the limit is {max}; the sender is not using the node \
+         protocol"
     )]
     FrameTooLong {
         /// The length that the frame's header declares.

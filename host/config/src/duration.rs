@@ -13,7 +13,7 @@ pub fn parse(text: &str) -> Result<Duration, humantime::DurationError> {
 /// Returns a warning if a duration uses the unit `M` (months), as in `5M`, because its author
 /// probably meant minutes.
 pub fn months_warning(text: &str) -> Option<String> {
-    has_months(text).then(|| format!("M in {text:?} means months; write m for minutes"))
+    has_months(text).then(|| format!("M in {text:?} means months; use m for minutes"))
 }
 
 fn has_months(text: &str) -> bool {

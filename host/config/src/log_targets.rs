@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn log_filter_gives_a_moved_modules_old_name_the_level_of_the_most_specific_directive() {
+    fn log_filter_uses_the_most_specific_directive_when_translating_old_module_names() {
         assert_eq!(
             expand("vnode_runtime::peer::inbound=off,vnode_runtime::peer=debug"),
             "vnode_runtime::executor::incoming_link=off,vnode_runtime::peer::inbound=off,\

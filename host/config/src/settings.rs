@@ -164,8 +164,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("assume_restored", "assume-restored", "VNODE_ASSUME_RESTORED", Switch, "BOOL", assume_restored,
         "Assume that the data directory was restored from an older copy, such as a disk snapshot"),
     setting!("recover_users", "recover-users", "VNODE_RECOVER_USERS", Switch, "BOOL", recover_users,
-        "After a lost admin password: let HTTP clients on loopback manage users without \
-         credentials"),
+        "Let HTTP clients on loopback manage users without credentials, to recover from a lost \
+         admin password"),
     setting!("tls_dir", "tls-dir", "VNODE_TLS_DIR", Directory, "DIR", tls_dir,
         "Directory with ca.pem, node.pem and node-key.pem (or ca.crt, tls.crt and tls.key) for mutual \
          TLS between nodes; `host tls dev DIR` creates test certificates [default: no TLS]"),
@@ -196,13 +196,13 @@ pub const SETTINGS: &[Setting] = &[
     setting!("sync_interval", "sync-interval", "VNODE_SYNC_INTERVAL", Time<1, HOUR>, "TIME", sync_interval,
         "With --sync interval: maximum time until an acknowledged write is on disk"),
     setting!("tombstone_grace", "tombstone-grace", "VNODE_TOMBSTONE_GRACE", Time<1, YEAR>, "TIME", tombstone_grace,
-        "Minimum time to keep the tombstone of a deleted key; it is removed once all replicas \
-         have it and all members are up"),
+        "Minimum time to keep the tombstone of a deleted key. Removal also waits until all \
+         replicas have the tombstone and all members are up"),
     setting!("cache_bytes", "cache-bytes", "VNODE_CACHE_BYTES", Bytes<0, { 1024 * GIB }>, "SIZE", cache_bytes,
         "Size of the node's in-memory object cache for disk storage"),
     setting!("memory_max", "memory-max", "VNODE_MEMORY_MAX", MemoryLimit, "SIZE", memory_max,
-        "Memory limit for data: --storage memory replies OOM above it, --storage disk sizes its \
-         caches to fit; auto is half the cgroup limit, 0 is unlimited"),
+        "Memory limit for data. Memory storage replies OOM above the limit; disk storage sizes \
+         its caches to fit. auto means half the cgroup limit, and 0 means unlimited"),
     setting!("executors", "executors", "VNODE_EXECUTORS", Count<0, 1024>, "N", executors,
         "Number of threads that run vnodes; 0 means one per core"),
     setting!("memory_per_vnode", "memory-per-vnode", "VNODE_MEMORY_PER_VNODE", Bytes<{ 2 * MIB }, { 4 * GIB }>, "SIZE", memory_per_vnode,
@@ -214,8 +214,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("guest_gc", "guest-gc", "VNODE_GUEST_GC", Switch, "BOOL", guest_gc,
         "Accept guests that use WebAssembly's garbage collection proposal"),
     setting!("dead_node_timeout", "dead-node-timeout", "VNODE_DEAD_NODE_TIMEOUT", Time<0, YEAR>, "TIME", dead_node_timeout,
-        "Replace the replicas and the Raft vote of a node that has been down for this long, until \
-         it returns; 0s disables this"),
+        "Time that a node must be down before other nodes take over its replicas and its Raft \
+         vote until it returns; 0s disables the takeover"),
     setting!("location", "location", "VNODE_LOCATION", Label, "PLACE", location,
         "Rack or zone of the node; replicas are spread over different locations [default: none]"),
     setting!("log", "log", "VNODE_LOG", LogFilter, "FILTER", log,
@@ -227,7 +227,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("slowlog_entries_max", "slowlog-entries-max", "VNODE_SLOWLOG_ENTRIES_MAX", Count<0, 10_000>, "N", slowlog_entries_max,
         "Maximum entries in the slow log; 0 turns it off"),
     setting!("metrics_per_vnode", "metrics-per-vnode", "VNODE_METRICS_PER_VNODE", Switch, "BOOL", metrics_per_vnode,
-        "Also export the keys, bytes, mailbox and memory of each vnode, with a partition label"),
+        "Also export per-vnode metrics (keys, bytes, mailbox length and memory), with a partition \
+         label"),
     setting!("limits.key_bytes_max", "key-bytes-max", "VNODE_KEY_BYTES_MAX", Bytes<1, { KEY_BYTES_MAX as u64 }>, "SIZE", limits.key_bytes_max,
         "Maximum size of a key; exceeding it gives TOOBIG"),
     setting!("limits.value_bytes_max", "value-bytes-max", "VNODE_VALUE_BYTES_MAX", Bytes<1, { VALUE_BYTES_MAX }>, "SIZE", limits.value_bytes_max,
@@ -235,14 +236,14 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.args_max", "args-max", "VNODE_ARGS_MAX", Count<2, 65_535>, "N", limits.args_max,
         "Maximum number of arguments in a command, including its name; exceeding it gives TOOBIG"),
     setting!("limits.connections_max", "connections-max", "VNODE_CONNECTIONS_MAX", Count<1, 1_000_000>, "N", limits.connections_max,
-        "Maximum client connections per port, lowered to fit the open-file limit; further ones \
-         get an error and are closed"),
+        "Maximum client connections per port, lowered to fit the open-file limit; excess \
+         connections get an error and are closed"),
     setting!("limits.output_buffer_bytes_max", "output-buffer-bytes-max", "VNODE_OUTPUT_BUFFER_BYTES_MAX", Bytes<{ 16 * KIB }, { 16 * GIB }>, "SIZE", limits.output_buffer_bytes_max,
         "Maximum size of the replies buffered for a slow client; above it the node stops reading \
          from that connection"),
     setting!("limits.pipeline_commands_max", "pipeline-commands-max", "VNODE_PIPELINE_COMMANDS_MAX", Count<1, 1_000_000>, "N", limits.pipeline_commands_max,
-        "Maximum commands in flight per connection; above it the node stops reading from that \
-         connection"),
+        "Maximum commands in flight per connection; above this limit the node stops reading from \
+         that connection"),
     setting!("limits.mailbox_commands_max", "mailbox-commands-max", "VNODE_MAILBOX_COMMANDS_MAX", Count<1, 1_000_000>, "N", limits.mailbox_commands_max,
         "Maximum commands queued for one vnode; exceeding it gives BUSY"),
     setting!("limits.reply_bytes_max", "reply-bytes-max", "VNODE_REPLY_BYTES_MAX", Bytes<{ KIB }, { GIB }>, "SIZE", limits.reply_bytes_max,
@@ -294,8 +295,8 @@ pub const SETTINGS: &[Setting] = &[
     setting!("limits.rollout_p99_percent", "rollout-p99-percent", "VNODE_ROLLOUT_P99_PERCENT", Count<100, 1_000_000>, "N", limits.rollout_p99_percent,
         "Roll back if the new version's p99 latency exceeds this percentage of the old version's"),
     setting!("limits.rollout_divergence_per_mille", "rollout-divergence-per-mille", "VNODE_ROLLOUT_DIVERGENCE_PER_MILLE", Count<0, 1000>, "N", limits.rollout_divergence_per_mille,
-        "Roll back if more than this many of 1000 commands give a different result in the new \
-         version; 1000 disables the check"),
+        "Roll back if the number of commands per 1000 that give a different result in the new \
+         version exceeds this; 1000 disables the check"),
     setting!("limits.rollout_time_percent", "rollout-time-percent", "VNODE_ROLLOUT_TIME_PERCENT", Count<100, 1_000_000>, "N", limits.rollout_time_percent,
         "Roll back if the new version's execution time exceeds this percentage of the old \
          version's on the same commands"),

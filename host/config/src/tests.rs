@@ -529,7 +529,7 @@ fn suspicious_setting_values_and_misspelt_environment_variables_produce_warnings
         [
             "data: \"$HOME/data\" is used literally as a directory name, without shell expansion \
              (in node.toml:1)",
-            "tombstone_grace: M in \"5M\" means months; write m for minutes (in --tombstone-grace)",
+            "tombstone_grace: M in \"5M\" means months; use m for minutes (in --tombstone-grace)",
             "VNODE_SYNCH is not a setting and is ignored; did you mean VNODE_SYNC?",
             "VNODE_LIMITS_ARGS_MAX is not a setting and is ignored; did you mean VNODE_ARGS_MAX?",
         ]

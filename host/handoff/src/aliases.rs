@@ -104,7 +104,9 @@ async fn round(handoff: &HandoffManager) -> Result<(), Stop> {
     }
     match has_room {
         true => Ok(()),
-        false => Err(Stop::Held("the store has no room for more copies".into())),
+        false => Err(Stop::Held(
+            "the store is too full to hold more copies of the rows".into(),
+        )),
     }
 }
 
@@ -171,7 +173,8 @@ async fn spread(handoff: &HandoffManager) -> Result<(), Stop> {
         }
     } else {
         tracing::warn!(
-            "no room to copy local rows to other replicas; anti-entropy will copy them later"
+            "the store is too full to copy this node's rows to the other replicas; anti-entropy \
+             will copy the rows later"
         );
     }
     state.finish_join(era);

@@ -290,7 +290,7 @@ impl HandoffManager {
         {
             self.log_event(
                 which,
-                "entered the flip phase, in which the partition changes owner",
+                "the handoff entered the flip phase, in which the partition changes owner",
             );
         }
         let next = To::Vnode(to, partition, Role::Fallback);

@@ -201,7 +201,7 @@ impl<'a> TransferReport<'a> {
                 let (which, ends) = (TransferKey::ownership(*partition), (from, &pending.to));
                 let one = TransferStatus::waiting(pending.attempt, which, ends);
                 let reason = match view.is_seen(from) {
-                    true => format!("the partition's owner {from} does not answer"),
+                    true => format!("{from}, the partition's owner, does not respond"),
                     false => format!("{from}, the owner, is unreachable"),
                 };
                 found.all.push(one.with_reason(Some(reason)));
@@ -347,12 +347,16 @@ fn resize_phase(view: &View, resize: &Resize) -> (Phase, Option<String>) {
         ResizeStage::Cleaning { .. } if resize.is_left(me) => (Phase::Cleanup, None),
         ResizeStage::Cleaning { left } => {
             let other = left.first();
-            let why =
-                other.map(|node| format!("{node} has not yet removed its rows of the unused ring"));
+            let why = other.map(|node| {
+                format!(
+                    "{node} has not yet deleted the rows that it stores for the ring size that is \
+                     no longer used"
+                )
+            });
             (Phase::Waiting, why)
         }
         ResizeStage::Filling { .. } if !view.map().transfers().is_empty() => {
-            let why = "the resize waits for ownership transfers to finish";
+            let why = "the resize is waiting for ownership transfers to finish";
             (Phase::Waiting, Some(why.into()))
         }
         ResizeStage::Filling { .. } if !resize.has_filled(me) => (Phase::Copying, None),

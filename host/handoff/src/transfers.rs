@@ -105,7 +105,10 @@ impl Transfer {
     }
 
     /// The fraction done, from 0 to 1.
-    #[allow(clippy::cast_precision_loss, reason = "progress need not be exact")]
+    #[allow(
+        clippy::cast_precision_loss,
+        reason = "rounding the step counts to f64 is harmless in a progress fraction"
+    )]
     pub fn done_ratio(&self) -> f64 {
         if let Some(share) = self.share {
             return share;
@@ -125,7 +128,10 @@ impl Transfer {
     }
 
     /// Estimated seconds until all rows are delivered, at the recent rate.
-    #[allow(clippy::cast_precision_loss, reason = "the ETA need not be exact")]
+    #[allow(
+        clippy::cast_precision_loss,
+        reason = "the ETA is an estimate, so losing precision in the cast to f64 is harmless"
+    )]
     pub fn eta(&self, now: u64) -> Option<f64> {
         let left = self.total.bytes.saturating_sub(self.moved.bytes);
         let rate = self.rate(now);
@@ -335,7 +341,10 @@ impl Transfers {
     }
 
     /// Records a transfer's progress as `done` out of `of` steps.
-    #[allow(clippy::cast_precision_loss, reason = "progress need not be exact")]
+    #[allow(
+        clippy::cast_precision_loss,
+        reason = "rounding the step counts to f64 is harmless in a progress fraction"
+    )]
     pub fn share(&mut self, which: TransferKey, done: usize, of: usize) {
         if let Some(transfer) = self.all.get_mut(&which) {
             transfer.share = Some(done as f64 / of.max(1) as f64);
@@ -484,7 +493,9 @@ impl Transfers {
         let incoming = self.incoming.keys();
         let receiving = incoming.filter(|(_, one)| one.kind == which.kind).count();
         if !self.incoming.contains_key(&name) && receiving >= max {
-            return Err(format!("{receiving} of {max} incoming slots are in use"));
+            return Err(format!(
+                "{receiving} of {max} slots for incoming transfers are in use"
+            ));
         }
         self.incoming.insert(name, now + LEASE);
         Ok(())

@@ -86,7 +86,10 @@ pub fn give_up(handoff: &HandoffManager, partition: PartitionId, owner: &NodeNam
     }
     failpoint("given-up");
     if handoff.transfers().all().contains_key(&which) {
-        handoff.log_event(which, "finished: the partition has its new owner");
+        handoff.log_event(
+            which,
+            "finished: the new owner has taken over the partition",
+        );
         handoff.transfers().finish(which);
     }
 }

@@ -118,7 +118,7 @@ async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     let survey = survey(handoff).await?;
     survey.check_agreement()?;
     match survey.reports.len() < survey.view.nodes().len() {
-        true => Err("a member is not up".into()),
+        true => Err("at least one cluster member is not up".into()),
         false => Ok(survey.view),
     }
 }

@@ -41,7 +41,7 @@ impl Unserved {
         for service in found.now(runtime).services() {
             tracing::warn!(
                 service,
-                "keeping the rows of a service that this node does not run"
+                "this node has rows of a service that it does not run; the rows are kept"
             );
         }
         found

@@ -164,7 +164,10 @@ pub enum DescriptorError {
         why: String,
     },
     /// The oldest schema that the guest reads is newer than the schema that it writes.
-    #[error("schema-reads-from {from} is newer than schema-writes {writes}")]
+    #[error(
+        "the guest declares schema-reads-from {from}, which must not be greater than \
+             schema-writes {writes}"
+    )]
     Schema {
         /// The oldest schema that the guest reads.
         from: u32,
@@ -373,8 +376,8 @@ impl CommandSpec {
             }
             Some(keys) if keyed && !keys.prefix.is_empty() => {
                 return Some(
-                    "only a command of kind `any` can have a prefix; other commands run where \
-                     their keys are stored"
+                    "only a command of kind `any` can have a prefix for its keys; other commands \
+                     run where their keys are stored"
                         .into(),
                 );
             }
@@ -400,11 +403,11 @@ impl CommandSpec {
                 Some("a coverage command needs an aggregate: sum, concat, all-ok or cursor".into())
             }
             Aggregate::Cursor if self.kind != Coverage => {
-                Some("the cursor aggregate needs a command of kind `coverage`".into())
+                Some("only a command of kind `coverage` can use the cursor aggregate".into())
             }
             Aggregate::Cursor if !self.takes(2) => Some(
-                "a command with the cursor aggregate must accept a cursor as its first \
-                    argument"
+                "a command that declares the `cursor` aggregate must accept a cursor as its first \
+                 argument"
                     .into(),
             ),
             _ => None,

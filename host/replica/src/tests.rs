@@ -155,7 +155,7 @@ fn merge_policy_decides_whether_concurrent_writes_become_siblings() {
 }
 
 #[test]
-fn merge_reports_the_oldest_schema_of_the_received_values() {
+fn merge_returns_the_oldest_schema_version_among_the_incoming_values() {
     let mut source = replica();
     for (actor, schema, value) in [(7, 3, Some("a")), (8, 2, Some("b")), (9, 1, None)] {
         let theirs = foreign(actor, 1, schema, value);
@@ -337,7 +337,7 @@ fn replica_switches_actor_if_a_received_context_has_dots_it_never_issued() {
 }
 
 #[test]
-fn replica_reports_changed_rows_until_their_copy_is_confirmed() {
+fn replica_keeps_reporting_changed_rows_until_their_transfer_is_confirmed() {
     let mut replica = replica();
     write(&mut replica, row(0), Some("before"));
     assert!(replica.take_changed(usize::MAX).unwrap().is_none());

@@ -290,7 +290,7 @@ mod tests {
         }
 
         #[test]
-        fn hash_tree_ignores_a_page_that_does_not_continue_its_scan(rows in prop::collection::btree_set(row(), 2..40)) {
+        fn hash_tree_build_ignores_a_page_of_rows_that_arrives_out_of_sequence(rows in prop::collection::btree_set(row(), 2..40)) {
             let (size, range) = (RingSize::new(8).unwrap(), PartitionId::from_id(2));
             let rows: Vec<_> = rows.into_iter().collect();
             let mut growing = RangeTree::new(size, range);

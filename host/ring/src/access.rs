@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_per_user_are_limited_and_revocation_can_keep_the_newest() {
+    fn user_at_the_token_limit_gets_no_new_token_and_can_revoke_all_but_the_newest() {
         let mut users = Users::default().after("ada", &added(Role::Admin)).unwrap();
         let issue = |nth: usize| UserEvent::TokenIssued(hash(&nth.to_string()));
         for nth in 1..=TOKENS_MAX {

@@ -58,7 +58,10 @@ pub struct Claimer {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
     /// No node has a weight above 0, so none can own a partition.
-    #[error("no node may own partitions; let a node join, or give one a weight above 0")]
+    #[error(
+        "no node is eligible to own partitions; add a node, or give an existing node a weight \
+             above 0"
+    )]
     Nobody,
     /// A node appears twice in the list of candidate owners.
     #[error("node {node} appears twice in the list of candidate partition owners")]

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn coverage_plan_has_one_vnode_if_every_vnode_holds_all_ranges() {
+    fn coverage_plan_queries_a_single_vnode_if_every_vnode_holds_all_ranges() {
         assert_eq!(
             planned(&ring(8, "ab"), "ab", 300, 3).unwrap(),
             "2a:3,4,5,6,7,0,1,2"

@@ -3,7 +3,7 @@
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
-    reason = "a fuzz target reports a finding by panicking"
+    reason = "fuzz targets report bugs by panicking"
 )]
 
 #[path = "../../../tests/fuzz/seeds.rs"]

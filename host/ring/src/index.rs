@@ -344,7 +344,8 @@ impl<'de> Deserialize<'de> for PartitionId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<PartitionId, D::Error> {
         match deserializer.is_human_readable() {
             true => Err(D::Error::custom(
-                "cannot decode a partition id from a position without its ring generation",
+                "cannot decode a partition id from a human-readable format, which omits the ring \
+                 generation",
             )),
             false => u16::deserialize(deserializer).map(PartitionId),
         }
@@ -424,7 +425,7 @@ mod tests {
         use serde::de::value::{Error, U16Deserializer};
         let position: U16Deserializer<Error> = 31_u16.into_deserializer();
         let error = PartitionId::deserialize(position).unwrap_err();
-        assert!(error.to_string().contains("without its ring"), "{error}");
+        assert!(error.to_string().contains("omits the ring"), "{error}");
         let partition = size(16).next_generation(32).unwrap().at(31);
         assert_eq!(PartitionId::from_id(partition.id()), partition);
     }

@@ -65,7 +65,8 @@ pub enum ObjectError {
     },
     /// Context entries are not in strictly ascending order of actors.
     #[error(
-        "context entry of actor {:016x} is out of order; fetch the object from another replica",
+        "the causal context's entry for actor {:016x} is out of order; fetch the object from \
+         another replica",
         actor.0
     )]
     ContextOrder {
@@ -73,7 +74,7 @@ pub enum ObjectError {
         actor: Actor,
     },
     /// Versions are not in strictly ascending order of dots.
-    #[error("version {dot} is out of order; fetch the object from another replica")]
+    #[error("the object's version {dot} is out of order; fetch the object from another replica")]
     VersionOrder {
         /// The dot that is out of order.
         dot: Dot,

@@ -501,7 +501,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_collector_reports_an_unsatisfiable_requirement_before_a_pending_one() {
+    fn quorum_collector_reports_an_impossible_requirement_rather_than_one_that_can_still_be_met() {
         let mut collector = Collector::new(quorum([3, 3, 2, 0, 0]), &holders("ABc"));
         let shortage = |requirement, wanted, got| {
             Some(Shortage {
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn spread_quorum_requires_responses_from_distinct_nodes_where_possible() {
+    fn quorum_with_the_spread_option_requires_responses_from_distinct_nodes_where_possible() {
         let table = [
             ("ABC", "0a 1a", "wwE"),
             ("ABb", "1a 2a 0a", "wwwE"),

@@ -29,8 +29,8 @@ pub enum RingError {
     },
     /// A node name has a character that would be confusing in a path, a table or a log.
     #[error(
-        "node name has {found:?} at position {at}; use visible ASCII without slashes, backslashes \
-         and quotes"
+        "node name has the invalid character {found:?} at position {at}; use visible ASCII except \
+         slashes, backslashes and quotes"
     )]
     NameCharacter {
         /// The first forbidden character.
@@ -324,8 +324,8 @@ mod tests {
         }
         assert_eq!(
             NodeName::new("a/b").unwrap_err().to_string(),
-            "node name has '/' at position 1; use visible ASCII without slashes, backslashes and \
-             quotes"
+            "node name has the invalid character '/' at position 1; use visible ASCII except \
+             slashes, backslashes and quotes"
         );
     }
 

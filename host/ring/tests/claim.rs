@@ -86,7 +86,7 @@ fn unavoidable(safety: &Safety) -> (usize, usize) {
 }
 
 #[test]
-fn three_node_rings_have_only_the_two_unavoidable_unsafe_preference_lists() {
+fn three_node_ring_has_only_two_preference_lists_that_repeat_a_node() {
     for partitions in [64, 16] {
         let at_once = fresh(partitions, &nodes(3), 3);
         let one_by_one = (1..=3).fold(vec![node(0); partitions], |ring, count| {
@@ -145,7 +145,7 @@ fn ring_claim_makes_all_preference_lists_safe_in_riaks_known_hard_cases() {
 }
 
 #[test]
-fn ring_claim_leaves_only_the_unsafe_preference_lists_reported_as_unavoidable() {
+fn ring_claim_colocates_replicas_only_where_it_is_unavoidable() {
     let table: [(usize, &[usize], u16, usize); 7] = [
         (512, &[3, 3, 3], 3, 2),
         (64, &[2, 2, 2], 3, 2),
@@ -411,7 +411,7 @@ proptest! {
     }
 
     #[test]
-    fn partition_counts_follow_node_weights_unless_preference_lists_would_be_unsafe(
+    fn partition_counts_are_proportional_to_node_weights_if_no_share_exceeds_one_nth(
         weights in proptest::collection::vec(1..300u16, 1..20),
         size in ring_sizes(),
         n in 1..4u16,
@@ -468,7 +468,7 @@ proptest! {
     }
 
     #[test]
-    fn random_membership_changes_leave_only_unavoidable_unsafe_preference_lists(
+    fn ring_claim_colocates_replicas_only_where_unavoidable_after_random_membership_changes(
         steps in proptest::collection::vec((any::<proptest::sample::Index>(), 0..6u8), 1..10),
         locations in 1..6usize,
         size in ring_sizes(),

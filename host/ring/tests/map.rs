@@ -334,7 +334,7 @@ fn the_last_owner_cannot_leave_or_be_marked_down() {
 }
 
 #[test]
-fn a_node_marked_down_becomes_valid_when_it_returns() {
+fn member_marked_down_regains_the_valid_status_when_it_reconnects() {
     let mut map = cluster(16, &["a", "b", "c"]);
     let owned = map.ring().partitions_of(&node("b")).count();
     map.apply(&MapEvent::MarkedDown(node("b"))).unwrap();
@@ -357,7 +357,7 @@ fn a_node_marked_down_becomes_valid_when_it_returns() {
 }
 
 #[test]
-fn a_lost_leaving_node_must_be_force_removed_not_marked_down() {
+fn a_leaving_node_can_be_force_removed_but_cannot_be_marked_down() {
     let mut map = cluster(16, &["a", "b", "c"]);
     map.apply(&stage("b", Change::Leave)).unwrap();
     commit(&mut map).unwrap();

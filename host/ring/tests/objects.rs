@@ -215,7 +215,7 @@ proptest! {
     }
 
     #[test]
-    fn a_borrowed_view_agrees_with_the_owned_object(object in object()) {
+    fn borrowed_object_ref_reports_the_same_contents_as_the_owned_object(object in object()) {
         let bytes = encoded(&object);
         let view = ObjectRef::parse(&bytes).unwrap();
         prop_assert_eq!(view.versions_len(), object.versions().len());
@@ -234,7 +234,7 @@ proptest! {
     }
 
     #[test]
-    fn overwriting_an_encoded_object_equals_a_put_with_its_full_causal_context(
+    fn fast_path_overwrite_encodes_the_same_bytes_as_a_put_with_the_full_causal_context(
         old in proptest::option::of(object()),
         actor in 0..7u64,
         seq in 1..20u64,

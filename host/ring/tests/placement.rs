@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn with_all_nodes_up_coverage_needs_one_vnode_per_n_ranges(
+    fn coverage_plan_uses_one_vnode_per_n_ranges_when_all_nodes_are_up(
         bits in 3..13u32,
         n in 1..8u16,
         offset in any::<u64>(),
@@ -172,7 +172,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn coverage_plans_are_minimal(
+    fn coverage_plans_use_the_fewest_possible_vnodes(
         (ring, up) in ring_and_up(&[8]),
         n in 1..10u16,
         offset in any::<u64>(),

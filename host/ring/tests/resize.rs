@@ -125,7 +125,7 @@ proptest! {
     /// For any cluster, the switch from the old ring to the new one moves no key between nodes. The
     /// final ring spreads replicas over nodes as well as a newly created ring of that size.
     #[test]
-    fn a_resize_keeps_every_key_on_its_nodes(
+    fn switching_to_a_resized_ring_moves_no_key_between_nodes(
         nodes in 1_usize..7,
         bits in 4_u32..7,
         halves in any::<bool>(),
@@ -219,7 +219,7 @@ fn invalid_resizes_are_rejected_with_clear_messages() {
         refusal(error.unwrap_err()).to_string()
     };
     let table = [
-        (16, 3, "the ring has 16 partitions already"),
+        (16, 3, "the ring already has 16 partitions"),
         (24, 3, "ring size 24 is not a power of two from 8 to 4096"),
         (
             64,
@@ -277,7 +277,7 @@ fn membership_changes_are_rejected_during_a_resize() {
 }
 
 #[test]
-fn resize_does_not_wait_for_down_members_and_they_clean_up_when_they_return() {
+fn resize_skips_members_marked_down_and_lets_them_clean_up_after_they_return() {
     let mut map = cluster(3, 16);
     let id = begin(&mut map, 32);
     for number in [0, 1] {

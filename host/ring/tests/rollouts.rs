@@ -237,7 +237,7 @@ fn old_version_runs_as_a_shadow_on_canary_partitions_until_the_rollout_is_done()
 }
 
 #[test]
-fn no_shadow_runs_if_the_old_version_cannot_read_the_new_schema() {
+fn rollout_skips_shadow_runs_if_the_old_version_cannot_read_the_new_schema() {
     let mut map = cluster(8, &["a"]);
     let forced = RolloutOptions {
         forced: true,
@@ -270,7 +270,7 @@ fn all_at_once_rollout_has_no_canary_stage() {
 }
 
 #[test]
-fn starting_a_rollout_finalizes_the_previous_one_and_is_refused_until_that_one_is_done() {
+fn new_rollout_can_start_only_after_the_previous_one_is_done_and_then_finalizes_it() {
     let mut map = cluster(8, &["a"]);
     let at_once = RolloutOptions {
         all_at_once: true,
@@ -377,7 +377,7 @@ fn stored_values_stay_readable_by_the_old_version_until_the_rollout_is_finalized
 }
 
 #[test]
-fn a_failure_on_one_node_rolls_back_all_partitions() {
+fn guest_failure_on_one_node_rolls_back_the_rollout_on_all_partitions() {
     let mut map = cluster(16, &["a", "b", "c"]);
     apply_event(&mut map, begin("1", "2", terms())).unwrap();
     report_all(&mut map);
@@ -499,7 +499,7 @@ proptest! {
     /// all partitions run one version after a rollout ends, and the map survives an encoding round
     /// trip.
     #[test]
-    fn partitions_stay_on_the_new_version_unless_rolled_back(steps in prop::collection::vec(0_u8..7, 1..60)) {
+    fn during_a_rollout_a_partition_returns_to_the_old_version_only_on_rollback(steps in prop::collection::vec(0_u8..7, 1..60)) {
         let mut map = cluster(16, &["a", "b", "c"]);
         let (mut next, mut current) = (2, "1".to_owned());
         let mut moved: BTreeSet<PartitionId> = BTreeSet::new();
@@ -731,7 +731,7 @@ fn rollout_health_metrics_of_several_nodes_are_summed() {
 }
 
 #[test]
-fn recovered_map_is_rejected_if_it_lacks_a_rollout_that_the_node_has_seen() {
+fn recovered_cluster_map_is_detected_as_stale_if_it_lacks_a_known_rollout() {
     let before = cluster(16, &["a", "b", "c"]);
     let mut map = before.clone();
     apply_event(&mut map, begin("1", "2", terms())).unwrap();

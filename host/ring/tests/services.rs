@@ -109,7 +109,7 @@ prop_assert_eq!(decode_from_slice(&bytes, standard()).unwrap(), (map.clone(), by
 }
 
 #[test]
-fn node_started_with_a_removed_or_purged_service_does_not_bring_it_back() {
+fn starting_a_node_with_a_removed_or_purged_service_does_not_redeploy_the_service() {
     for remove in [ServiceEvent::Removed, ServiceEvent::Purged] {
         let (mut map, adopt) = (empty(), adopted(deployment("a", &["GET"], 1)));
         apply(&mut map, adopt.clone()).unwrap();

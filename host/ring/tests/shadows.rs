@@ -50,7 +50,7 @@ fn rollback_reason_names_the_differing_command_and_gives_an_example() {
 }
 
 #[test]
-fn expected_or_rare_differences_do_not_cause_a_rollback() {
+fn expected_or_rare_differences_between_guest_versions_do_not_cause_a_rollback() {
     let all = seen("GET", 40, 4);
     assert_eq!(breach(&all, &Expected::Anything, 0), None);
     let of = |name: &str| Expected::Of(BTreeSet::from([name.to_owned()]));
@@ -120,7 +120,7 @@ fn new_version_is_reported_as_too_slow_if_most_calls_of_a_command_are_slower() {
 /// has cold caches: half of its calls take about 2.5 times as long, but its fastest calls are no
 /// slower.
 #[test]
-fn slowdown_from_cold_caches_alone_is_not_reported_as_too_slow() {
+fn shadow_version_is_not_reported_as_too_slow_if_only_cold_caches_slow_it_down() {
     let seen = [
         (2_400, 1_500),
         (3_700, 1_600),

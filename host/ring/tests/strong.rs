@@ -154,7 +154,7 @@ fn member_dead_and_alive_events_have_a_stable_encoding() {
 }
 
 #[test]
-fn reconfiguration_needs_current_term_enough_members_and_an_in_sync_primary() {
+fn in_sync_set_change_requires_the_current_term_enough_members_and_an_in_sync_primary() {
     let mut map = serving(4, Mode::Strong);
     assert_eq!(propose(&mut map, 0, &[1, 2, 3]), [1, 2, 3]);
     let term = first_group(&map).term;

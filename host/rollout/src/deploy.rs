@@ -165,7 +165,7 @@ impl RolloutManager {
         }
         let reads_old = (to.schema_reads_from..=to.schema_writes).contains(&from.schema_writes);
         (!reads_old || !to.leads_back_to(from))
-            .then_some("the versions cannot read each other's values")
+            .then_some("the old and new guest versions cannot both read each other's stored values")
     }
 
     /// Begins the rollout of a guest that has passed validation. The rollout is guarded if
@@ -298,8 +298,8 @@ impl RolloutManager {
         for (setting, unit, value, least, most) in ranges {
             if let Some(value) = value.filter(|one| *one > 0 && !(least..=most).contains(one)) {
                 return Err(ServiceError::Setting(format!(
-                    "{setting} of {value} {unit} is out of range: a service may have {least} to \
-                     {most} {unit}, where the maximum is the node's own limit"
+                    "{setting} of {value} {unit} is out of range: the allowed range is {least} to \
+                     {most} {unit} (the maximum is the node's own limit)"
                 ))
                 .into());
             }
@@ -369,7 +369,10 @@ impl RolloutManager {
         let done = tokio::time::timeout(APPLY_WITHIN, views.wait_for(is_done)).await;
         done.map(drop).map_err(|_| DeployError::Behind {
             node: self.runtime.view().me().clone(),
-            why: format!("{name} does not serve all its ranges yet; `host status` says why"),
+            why: format!(
+                "service {name} is not yet available on all ranges; run `host status` \
+                          for the reason"
+            ),
         })
     }
 

@@ -189,18 +189,28 @@ impl RolloutManager {
             }
             _ if !waits_for.is_empty() => (gate("waiting", format!("for {waits_for}")), false),
             Verdict::Good => (
-                gate("watching", "nothing is wrong so far".into()),
+                gate(
+                    "watching",
+                    "no rollout threshold has been exceeded so far".into(),
+                ),
                 watched >= soak,
             ),
             Verdict::TooLittle { commands, wanted } if watched >= soak => {
-                let text = format!("saw {commands} of the {wanted} commands needed for a verdict");
+                let text = format!(
+                    "only {commands} commands have run, but {wanted} are needed to \
+                                    evaluate the new version"
+                );
                 // After twice the soak time, advance despite the low traffic. A guarded rollout
                 // stays guarded until enough commands have been compared.
                 (gate("too little traffic", text), watched >= soak * 2)
             }
-            Verdict::TooLittle { .. } => {
-                (gate("watching", "nothing is wrong so far".into()), false)
-            }
+            Verdict::TooLittle { .. } => (
+                gate(
+                    "watching",
+                    "no rollout threshold has been exceeded so far".into(),
+                ),
+                false,
+            ),
         };
         let text = format!(
             "{service} {}: {} is over ({}, {} commands)",

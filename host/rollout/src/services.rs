@@ -119,7 +119,7 @@ impl RolloutManager {
     pub fn has_applied(&self, service: &str, epoch: u64) -> Result<(), String> {
         let view = self.runtime.view();
         if view.map().epoch() < epoch {
-            return Err("the node has not received the change".into());
+            return Err("the node has not yet received the updated cluster map".into());
         }
         let all = self.progress.lock();
         if !view
@@ -128,7 +128,7 @@ impl RolloutManager {
             .get(service)
             .is_some_and(Entry::is_hosted)
         {
-            let deleting = || "the node is deleting the rows".into();
+            let deleting = || "the node is still deleting the purged service's rows".into();
             return (all.purged_at >= epoch).then_some(()).ok_or_else(deleting);
         }
         match all.services.get(service) {

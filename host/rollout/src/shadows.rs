@@ -140,7 +140,7 @@ impl RolloutManager {
     /// Stops the operator-requested shadow of a service.
     pub fn end_shadow(&self, service: &Service) {
         let mut table = self.shadows.lock();
-        table.end(service.name(), "requested by an operator");
+        table.end(service.name(), "an operator stopped the shadow run");
         drop(table);
         self.shadows.changed.send_replace(());
     }
@@ -261,9 +261,10 @@ impl RolloutManager {
                 table.end(service.name(), "the requested duration has elapsed")
             }
             Some(_) if moving.is_some() => table.end(service.name(), "a rollout has begun"),
-            Some(requested) if !serves(requested) => {
-                table.end(service.name(), "the serving version has changed")
-            }
+            Some(requested) if !serves(requested) => table.end(
+                service.name(),
+                "the service switched to another guest version",
+            ),
             _ => {}
         }
         let (comparison, partitions, runs) = match (canaries, table.requested.get(service.name())) {

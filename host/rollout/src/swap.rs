@@ -127,7 +127,7 @@ impl RolloutManager {
             .is_err()
         {
             return Err(Obstacle::Unfit(format!(
-                "the vnode was busy for {VNODE_RETURN_TIMEOUT:?}"
+                "the vnode was still busy after {VNODE_RETURN_TIMEOUT:?}"
             )));
         }
         match self.runtime.scheduler.cells().is_vacant(number) {

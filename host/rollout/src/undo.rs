@@ -61,8 +61,8 @@ impl RolloutManager {
         self.await_rolled_back(service).await;
         let (view, mut writes) = (self.runtime.view(), Writes::default());
         if view.map().guarding(service) == Guarding::Lifted {
-            let gap = "the rollout is no longer guarded; since the guard was lifted, only the writes of \
-                 newly added commands have been recorded";
+            let gap = "the rollout's guard has ended; since then, only the writes of commands \
+                       that the new version added have been recorded";
             writes.gaps.push(gap.into());
         }
         for node in view.nodes() {

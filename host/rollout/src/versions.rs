@@ -133,7 +133,9 @@ impl RolloutManager {
         let mut unfit = None;
         for partition in self.order(rollout) {
             if is_outdated(&self.runtime.view(), service, versions) {
-                return Err("the cluster map has changed".into());
+                return Err(
+                    "the cluster map changed while vnodes were switching guest versions".into(),
+                );
             }
             match self.follow_vnode(view, service, versions, partition).await {
                 Ok(()) => {}
@@ -162,7 +164,7 @@ impl RolloutManager {
                 tracing::warn!(
                     service = service.name(),
                     why,
-                    "a vnode does not run its assigned guest version"
+                    "a vnode is not running its assigned guest version"
                 );
                 Err(why)
             }
@@ -258,7 +260,7 @@ impl RolloutManager {
             tokio::select! {
                 tried = schemas::dry_run(&self.runtime, service, partition, version) => tried?,
                 _ = views.wait_for(|view| is_outdated(view, service, versions)) => {
-                    return Err(Obstacle::Transient("the guest version is no longer assigned".into()));
+                    return Err(Obstacle::Transient("the guest version is no longer assigned to this vnode".into()));
                 }
             }
         }
@@ -300,7 +302,7 @@ impl RolloutManager {
         let (name, running) = (guest.declared_name(), service.base_version());
         if name != service.name() && name != running.guest.declared_name() {
             return Err(format!(
-                "the component declares the service name {name}, not {}",
+                "the component declares the service name {name}, but the service is named {}",
                 service.name()
             ));
         }

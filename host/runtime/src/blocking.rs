@@ -8,7 +8,7 @@ use tokio::task::{JoinError, spawn_blocking};
 /// Fails if `work` panics.
 #[allow(
     clippy::disallowed_methods,
-    reason = "the simulator never spawns a thread"
+    reason = "`spawn_blocking` is called only outside the simulator"
 )]
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

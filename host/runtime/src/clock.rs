@@ -165,7 +165,7 @@ impl Clock {
             let by_ms = now.saturating_sub(before);
             tracing::warn!(
                 by_ms,
-                "this node's time has jumped to follow a clock change"
+                "this node's time jumped because it was adjusted to a clock change"
             );
         }
     }
@@ -179,7 +179,7 @@ fn difference(one: u64, other: u64) -> i64 {
 /// The machine's wall clock, milliseconds since 1970.
 #[allow(
     clippy::disallowed_methods,
-    reason = "this function is never called in the simulator"
+    reason = "the simulator never calls this function, so it may read the real clock"
 )]
 pub fn now_ms() -> u64 {
     SystemTime::now()

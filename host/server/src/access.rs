@@ -81,7 +81,9 @@ pub(crate) fn warnings(node: &Shared, has_users: bool) -> Vec<String> {
     }
     if has_users && config.recover_users {
         warnings.push(
-            "any local process can manage users; restart the node without --recover-users".into(),
+            "--recover-users lets any local process manage users; restart the node without \
+             --recover-users"
+                .into(),
         );
     }
     warnings

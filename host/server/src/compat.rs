@@ -54,7 +54,10 @@ use crate::coordinator::Coordinator;
 use crate::health::{Problem, gossip};
 use crate::vnodes::VnodeStatus;
 
-#[deprecated(since = "0.1.1", note = "use the runtime and the managers")]
+#[deprecated(
+    since = "0.1.1",
+    note = "call the corresponding method on `Runtime`, or on a manager such as `RolloutManager`"
+)]
 impl Coordinator {
     pub fn services(&self) -> &[Arc<Service>] {
         self.runtime.registry.initial()

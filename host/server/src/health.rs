@@ -138,9 +138,10 @@ impl HealthReport {
                 "no_claimant",
                 "no claimant (Raft leader) is known: cluster changes are blocked, but causal \
                  services still serve commands",
-                "start the voters that are down: a majority has to be up; if the majority is \
-                 permanently lost, stop the survivor with the highest epoch in `host cluster \
-                 status --format json`, and run `host recover --data DIR --force` on it",
+                "start the voters that are down, because a majority has to be up; if the majority \
+                 is permanently lost, find the surviving node with the highest epoch in `host \
+                 cluster status --format json`, stop it, and run `host recover --data DIR --force` \
+                 on it",
             ));
         }
         problems.extend(strong::problems(&view));
@@ -229,11 +230,11 @@ impl HealthReport {
             problems.push(Problem::new(
                 "substitutes_incomplete",
                 format!(
-                    "{} still to be copied here in place of dead nodes",
+                    "this node substitutes for dead nodes, and {} still to be copied to it",
                     count_is(unfilled, "partition")
                 ),
-                "do not stop another node; copying needs 20% of the store to be free, and `host \
-                 transfers` shows the progress",
+                "do not stop another node; copying requires 20% of the store's capacity to be \
+                 free; `host transfers` shows the progress",
             ));
         }
         for (service, why) in self.rollouts.missing_services() {
@@ -263,8 +264,8 @@ impl HealthReport {
                 Problem::new(
                     "vnodes_down",
                     format!(
-                        "{vnodes} cannot start, for example partition {partition} of \
-                         {service}: {why}"
+                        "{vnodes} cannot start; for example, partition {partition} of {service} \
+                         failed: {why}"
                     ),
                     "check the guest's init function; the node keeps trying to start the vnodes",
                 )
@@ -293,7 +294,9 @@ pub(crate) fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Prob
         let (count, message) = (panics.count, panics.last_message);
         Problem::new(
             "task_failed",
-            format!("the {task} task panicked and was restarted ({count} so far): {message}"),
+            format!(
+                "the {task} task panicked and was restarted (panics so far: {count}): {message}"
+            ),
             "this is a bug: report it with the log, and restart the node if it continues",
         )
         .about(task)
@@ -303,11 +306,11 @@ pub(crate) fn failed_tasks(supervisor: &Supervisor) -> impl Iterator<Item = Prob
 fn membership_lost() -> Problem {
     Problem::new(
         "membership_lost",
-        "a cluster counts this node as a member, but the data directory has no record of \
-         that: the directory was emptied, is not mounted, or is a copy from before the other \
+        "a cluster lists this node as a member, but the data directory has no record of the \
+         membership: the directory was emptied, is not mounted, or is a copy from before the other \
          members joined",
         "restart the node on its old data directory, or rejoin with --join or `host cluster join \
-         ADDR` to copy its data from other replicas; if that cluster is gone for good, delete the \
+         ADDR` to copy its data from other replicas; if the cluster no longer exists, delete the \
          `.member` file next to the data directory",
     )
     .stopping(true)
@@ -318,8 +321,8 @@ fn awaiting_voters(runtime: &Runtime) -> Option<Problem> {
         "restored_voter",
         "the data directory was restored from an older copy, so this node takes no part in cluster \
          changes or strong services until enough other Raft voters have responded",
-        "start the other voters; if they are lost for good, stop the survivor with the highest \
-         epoch and run `host recover --data DIR --force` on it",
+        "start the other voters; if they are permanently lost, stop the surviving node with the \
+         highest epoch and run `host recover --data DIR --force` on it",
     );
     let cluster = &runtime.cluster;
     cluster
@@ -345,8 +348,8 @@ fn unreachable(view: &View) -> impl Iterator<Item = Problem> {
         let hint = match view.claimant() {
             None => "restart that node".into(),
             Some(_) => format!(
-                "restart that node; if it is lost permanently, run `host cluster down {name}`, \
-                 then replace or force-remove it"
+                "restart the unreachable node; if it is lost permanently, run `host cluster down \
+                 {name}`, then replace or force-remove it"
             ),
         };
         Problem::new(
@@ -369,8 +372,8 @@ fn marked_down(view: &View) -> impl Iterator<Item = Problem> {
                 "member_down",
                 format!("{name} is down: {}", describe_fallbacks(view, name)),
                 format!(
-                    "restart that node; or run `host cluster force-replace {name} NODE` or \
-                    `host cluster force-remove {name}`, then plan and commit"
+                    "restart the node; or run `host cluster force-replace {name} NODE` or `host \
+                     cluster force-remove {name}`, then plan and commit"
                 ),
             )
             .about(name.as_str())

@@ -400,7 +400,11 @@ impl NodeCollector {
                     i64::try_from(vnodes).unwrap_or(i64::MAX)
                 },
             ),
-            ("ready", "1 while /readyz answers 200", i64::from(ready)),
+            (
+                "ready",
+                "1 if the node is ready (/readyz returns 200), otherwise 0",
+                i64::from(ready),
+            ),
             (
                 "incomplete_partitions",
                 "Number of owned partitions that may lack rows until they are refilled",
@@ -408,7 +412,7 @@ impl NodeCollector {
             ),
             (
                 "storage_writable",
-                "1 while the store accepts writes",
+                "1 if the store accepts writes, otherwise 0",
                 i64::from(writable),
             ),
             (
@@ -418,7 +422,7 @@ impl NodeCollector {
             ),
             (
                 "storage_max_bytes",
-                "Size at which a memory store refuses writes; 0 without a limit",
+                "Size at which the in-memory store refuses writes, or 0 if there is no limit",
                 i64::try_from(memory.and_then(MemoryBudget::max).unwrap_or(0)).unwrap_or(i64::MAX),
             ),
             (
@@ -464,7 +468,7 @@ impl NodeCollector {
             .encode_counter::<NoLabelSet, _, u64>(&panics, None)?;
         self.shadows(encoder)?;
         self.pauses(encoder)?;
-        let help = "1 for each version of a guest that this node runs";
+        let help = "Always 1, with one series for each guest version that this node runs";
         let mut family = encoder.encode_descriptor("guest_info", help, None, MetricType::Gauge)?;
         for service in self.coordinator.runtime.services() {
             for guest_version in service.guest_versions() {
@@ -476,7 +480,7 @@ impl NodeCollector {
                 family.encode_family(&labels)?.encode_gauge(&1_i64)?;
             }
         }
-        let help = "Always 1; the label is the version of the host";
+        let help = "Host version, in the version label; the value is always 1";
         encoder
             .encode_descriptor("build_info", help, None, MetricType::Gauge)?
             .encode_family(&[("version", env!("CARGO_PKG_VERSION"))])?

@@ -90,8 +90,8 @@ pub enum NodeError {
     DataDir(#[from] DataDirError),
     /// A ring setting conflicts with the data directory or the cluster to join.
     #[error(
-        "{setting} is {found} in {place}, but {wanted} is configured\n  next: leave the setting \
-         out, or start a new cluster in another directory"
+        "{setting} is {found} in {place}, but {wanted} is configured\n  next: omit the setting, \
+ or start a new cluster in another directory"
     )]
     OtherRing {
         /// The name of the conflicting setting.

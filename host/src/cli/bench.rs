@@ -112,7 +112,7 @@ fn faults(args: &BenchRun) -> anyhow::Result<Vec<Fault>> {
     if let Some(late) = args.during.iter().find(|fault| fault.at >= end) {
         let (label, end) = (late.label(), humantime::format_duration(end));
         let failure = Failure::usage(format!(
-            "{label:?} is scheduled after the end of the run, which is at {end}"
+            "the fault {label:?} is scheduled after the end of the run, which is at {end}"
         ));
         return Err(failure
             .next("schedule the fault earlier, or raise --duration")

@@ -82,7 +82,7 @@ pub(super) fn component_of(dir: &Path, purpose: Purpose) -> anyhow::Result<PathB
             "there is no Cargo.toml, pyproject.toml or package.json to build",
         )
         .place(dir.display())
-        .next("go to a guest's directory, or make one with `host new NAME`")
+        .next("change to a guest's project directory, or create a project with `host new NAME`")
         .into()),
     }
 }

@@ -106,8 +106,8 @@ pub(super) fn stage(session: &mut Session<'_>, request: &ChangeRequest) -> anyho
                 ),
             };
             format!(
-                "{node} cancels its join and shuts down; after a restart it forms its own cluster \
-                 with its remaining data\n{listed}"
+                "{node} cancels its join and shuts down; if restarted, it will form a new cluster \
+                 with the data that it still has\n{listed}"
             )
         }
         _ if withdrawn => format!("{} is no longer joining and will shut down\n", change.node),
@@ -267,8 +267,8 @@ mod tests {
             let answer =
                 json!({"action": "leave", "node": "b", "gives_up": true, "withdrawn": withdrawn});
             let (_, output) = staged("host cluster leave", answer);
-            let ends = "b cancels its join and shuts down; after a restart it forms its own cluster with \
-                 its remaining data\n";
+            let ends = "b cancels its join and shuts down; if restarted, it will form a new \
+                 cluster with the data that it still has\n";
             assert_eq!(output, format!("{ends}{more}"));
         }
     }

@@ -84,7 +84,7 @@ fn text(view: &Cluster) -> String {
         for change in &view.staged {
             text.push_str(&format!("  {}\n", changes::describe(change)));
         }
-        text.push_str("Review them with:  host cluster plan\n");
+        text.push_str("Review the staged changes with:  host cluster plan\n");
     }
     text
 }
@@ -112,7 +112,7 @@ fn versions(view: &Cluster) -> String {
     let next = view.feature_level_supported.unwrap_or(level);
     if level < next {
         text.push_str(&format!(
-            "; the level rises to {next} once all members are upgraded and running"
+            "; the feature level will rise to {next} once all members are upgraded and running"
         ));
     }
     text + "\n"
@@ -231,7 +231,7 @@ Valid:3 / Leaving:0 / Exiting:0 / Joining:0 / Down:0
 Host version 0.1.0: b
 Host version 0.1.1: a, c
 Host version unknown: d
-Feature level 1; the level rises to 2 once all members are upgraded and running
+Feature level 1; the feature level will rise to 2 once all members are upgraded and running
 "
         );
     }
@@ -266,7 +266,7 @@ Valid:1 / Leaving:0 / Exiting:0 / Joining:1 / Down:0
 2 staged changes, not committed:
   + join b
   ~ location a none
-Review them with:  host cluster plan
+Review the staged changes with:  host cluster plan
 "
         );
         let node = FakeNode::with(std::slice::from_ref(&body));

@@ -43,7 +43,7 @@ pub(super) fn run(
                 pending.unwrap_or_default()
             ));
             Err(failure
-                .next("add --yes to confirm, or leave --purge out to keep the rows")
+                .next("add --yes to confirm, or omit --purge to keep the rows")
                 .into())
         }
         Remove { name, purge, .. } => remove(session, name, *purge),
@@ -115,7 +115,7 @@ fn show(session: &mut Session<'_>, name: &str) -> anyhow::Result<Exit> {
 
 fn set(session: &mut Session<'_>, name: &str, change: &ServiceChange) -> anyhow::Result<Exit> {
     if *change == ServiceChange::default() {
-        let failure = Failure::usage("no setting to change");
+        let failure = Failure::usage("no setting was specified, so there is nothing to change");
         return Err(failure
             .next("specify a setting, such as --n 3 or --set KEY=VALUE; --help lists all settings")
             .into());
@@ -138,7 +138,7 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
             "the service's pending effects were deleted: {pending}"
         )),
         (Some(pending), false) => warn(&format!(
-            "{pending} stay pending until {name} is deployed again"
+            "the service's effects ({pending}) stay pending until {name} is deployed again"
         )),
         (None, _) => {}
     }
@@ -146,9 +146,9 @@ fn remove(session: &mut Session<'_>, name: &str, purge: bool) -> anyhow::Result<
     let text = match client.view(&body)? {
         Removed { name, purged: true } => format!("{name} is removed and its rows are deleted\n"),
         Removed { name, .. } => format!(
-            "{name} is removed; its rows are kept, and are served again if it is redeployed\na \
-             service that is deployed or upgraded later may take over its unqualified command \
-             names\n"
+            "{name} is removed; its rows are kept, and are served again if it is \
+             redeployed\nuntil then, a newly deployed or upgraded service may take over the \
+             unqualified command names of the removed service\n"
         ),
     };
     print(session, &body, &text)

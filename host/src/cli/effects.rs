@@ -105,7 +105,7 @@ fn state(effects: &Effects) -> &'static str {
 /// they are paused.
 fn summary(effects: &Effects) -> String {
     let (service, state, pending) = (&effects.service, state(effects), counts(effects));
-    format!("the effects of {service} are {state}: {pending}")
+    format!("the effects of {service} are {state}; pending: {pending}")
 }
 
 fn counts(effects: &Effects) -> String {

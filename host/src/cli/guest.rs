@@ -240,7 +240,8 @@ fn interfaces(names: &[String]) -> String {
     parts.extend(names.iter().filter(foreign).cloned());
     if wasi > 0 {
         parts.push(format!(
-            "{wasi} from WASI (imported by the standard library; they grant no access)"
+            "{wasi} from WASI (the standard library imports these interfaces; they grant no \
+             system access)"
         ));
     }
     if parts.is_empty() {
@@ -337,7 +338,7 @@ mod tests {
             "\
 kv 0.3.1   71.0 KiB   vnode:host@0.1.0   supported by this host
 sha256     9f2c
-imports    store, log, 1 from WASI (imported by the standard library; they grant no access)
+imports    store, log, 1 from WASI (the standard library imports these interfaces; they grant no system access)
 exports    vnode, batch   (no lifecycle export: all data is kept in the host's store)
 merge      last-write   schema writes 2, reads from 1   n=3
 COMMAND  ARITY  KIND  KEY  N  R  W  SUMMARY

@@ -133,8 +133,8 @@ impl Invocation {
         let path = config.data_dir(&config.node_name(config.peer));
         if vnode_server::node::lacks_guests(&config, &path) {
             let failure = Failure::usage("no guest to run").next(
-                "name one: `host --vnode kv` (built in) or `host --vnode FILE.wasm`, or use \
-                       --join to run a cluster's guests; `host run --help` lists the settings",
+                "specify a guest with `host --vnode kv` (built in) or `host --vnode FILE.wasm`, \
+                 or use --join to run a cluster's guests; `host run --help` lists the settings",
             );
             return Err(failure.into());
         }

@@ -116,7 +116,8 @@ impl Project {
             return Err(Failure::usage("--template and --sdk are only for Rust")
                 .next("omit --template and --sdk: Python and TypeScript have one template each"));
         }
-        let build = "host build        install the tools into the project, and compile";
+        let build =
+            "host build        install the build tools into the project and compile the guest";
         Ok(Project {
             template,
             sdk_files,
@@ -178,7 +179,7 @@ pub(super) fn new(session: &mut Session<'_>, args: &New) -> anyhow::Result<Exit>
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)
-            .with_context(|| format!("cannot make the directory {}", folder.display()))?;
+            .with_context(|| format!("cannot create the directory {}", folder.display()))?;
     }
     fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
@@ -237,7 +238,7 @@ fn sdk(spec: &str) -> Result<String, Failure> {
         .ok_or_else(|| {
             Failure::usage("--sdk is neither a version nor a directory with a Cargo.toml")
                 .place(path.display())
-                .next("give the directory of guest-sdk, or a version such as 0.1.0")
+                .next("set --sdk to the guest-sdk directory, or to a version such as 0.1.0")
         })
 }
 
@@ -321,7 +322,7 @@ mod tests {
             sdk(path)
                 .unwrap_err()
                 .to_string()
-                .contains("next: give the directory")
+                .contains("next: set --sdk to the guest-sdk directory")
         );
         fs::write(folder.path().join("Cargo.toml"), "").unwrap();
         let real = folder.path().canonicalize().unwrap();

@@ -83,7 +83,7 @@ pub(super) fn logs(session: &mut Session<'_>, args: &LogsArgs) -> anyhow::Result
         if page.missed > 0 {
             let missed = page.missed;
             warn(&format!(
-                "{missed} lines were dropped before they were read"
+                "{missed} log lines were dropped before this command could read them"
             ));
         }
         if session.wants_json() && !args.follow {

@@ -118,8 +118,7 @@ fn pair_text(pair: &PlannedTransfer) -> String {
 
 fn resize_text(resize: &PlannedResize) -> String {
     format!(
-        "  Copies:    {} in {} objects are copied locally on each node, in about {:.0}s; commands \
-         are still served\n",
+        "  Copies:    each node copies {} ({} objects) locally, which takes about {:.0}s; commands are still served\n",
         size(resize.bytes),
         resize.objects,
         resize.estimated_seconds.max(1.0)
@@ -234,7 +233,7 @@ Plan 1a2b3c4d (ring v7, expires when the ring changes)
   Transfers: 42   a -> b 21 (2.0 MiB), a -> c 21 (2.0 MiB)
   Data:      4.0 MiB in 9000 objects, about 1m 24s
   Replicas:  n=3 on distinct nodes for 62 of 64 partitions
-  ! partitions 62, 63 keep two or more replicas on one node, unavoidable with these members; 1 more node or n=2 would fix this
+  ! partitions 62, 63 keep two or more replicas on one node (the cluster's members allow no better placement); 1 more node or n=2 would fix this
 
 Commit with:  host cluster commit 1a2b3c4d
 "

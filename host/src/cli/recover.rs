@@ -26,7 +26,7 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
     let Some(name) = DataDir::name_of(path)? else {
         return Err(
             Failure::new(format!("{} is not a node's data directory", path.display()))
-                .next("pass the same --data that the node is started with")
+                .next("use the same --data directory that the node is started with")
                 .into(),
         );
     };
@@ -51,9 +51,9 @@ pub(super) fn run(session: &mut Session<'_>, args: &Recover) -> anyhow::Result<E
         return Ok(Exit::Ok);
     }
     session.print(&format!(
-        "{name} is the only voter now, and the epoch has jumped to {}\n{WARNING}\nnext: start the \
-         node, then run `host cluster force-remove NODE` or `force-replace` for each node that \
-         will not return\n",
+        "{name} is now the only voter, and the cluster map's epoch was advanced to \
+         {}\n{WARNING}\nnext: start the node, then run `host cluster force-remove NODE` or \
+         `force-replace` for each node that will not return\n",
         recovered.epoch
     ))?;
     Ok(Exit::Ok)

@@ -45,7 +45,10 @@ pub(super) fn text(ring: &Ring) -> String {
     for (owner, letter) in &letters {
         let count = ring.owners.iter().filter(|other| *other == owner).count();
         // A ring has at most 4096 partitions, so converting the count to `f64` loses no precision.
-        #[allow(clippy::cast_precision_loss, reason = "counts of partitions are small")]
+        #[allow(
+            clippy::cast_precision_loss,
+            reason = "a partition count is small enough to convert to f64 exactly"
+        )]
         let share = percent(count as f64 / f64::from(ring.size.max(1)));
         text.push_str(&format!(
             "Node {letter:<width$}: {count} ({share}%) {owner}\n"
@@ -174,7 +177,7 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
     let Some(owner) = ring.owners.get(at) else {
         let last = ring.owners.len().saturating_sub(1);
         return Err(Failure::usage(format!(
-            "there is no partition {id}; the ring has 0 to {last}"
+            "there is no partition {id}; the ring's partitions are numbered 0 to {last}"
         ))
         .into());
     };
@@ -202,7 +205,7 @@ pub(super) fn partition(session: &mut Session<'_>, id: u32) -> anyhow::Result<Ex
     }
     let mut text = format!("partition {id} of {size}, ring v{}\n", ring.epoch);
     text.push_str(&format!(
-        "owner    {owner}\nhashes   from {from}\n         up to, excluding, {to}\n"
+        "owner    {owner}\nhashes   from {from}\n         to   {to} (exclusive)\n"
     ));
     for p in pending {
         text.push_str(&format!("moving   {} -> {} ({})\n", p.from, p.to, p.phase));

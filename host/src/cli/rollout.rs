@@ -304,8 +304,8 @@ fn finish(session: &mut Session<'_>, rollout: &Rollout, body: &Value) -> anyhow:
                  results have been compared\n",
             )?;
         }
-        let line =
-            "`host guest finalize` discards the old version, `host guest rollback` returns to it\n";
+        let line = "run `host guest finalize` to discard the old version, or `host guest rollback` to \
+             restore it\n";
         session.print(line)?;
     }
     Ok(Exit::Ok)
@@ -417,8 +417,8 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
                  `guest finalize`"
             }
             (true, false) => {
-                "values are migrated when they are read; the new version writes the new schema at \
-                 once"
+                "values are migrated when they are read; the new version stores values in the new \
+                 schema immediately"
             }
             (false, _) => "stored values keep the old schema until they are next written",
         };
@@ -436,7 +436,7 @@ fn plan_text(session: &Session<'_>, plan: &RolloutPlan) -> String {
         true => "roll back without data loss at any time before the rollout is finalized",
         false => "none: the old version cannot read the values that the new version writes",
     };
-    text.push_str(&format!("soak       {soak} each\nway back   {back}\n"));
+    text.push_str(&format!("soak       {soak} per stage\nrollback   {back}\n"));
     if plan.guarded {
         text.push_str(
             "guard      both versions run every command, and the old version's result is used\n",
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn guest_pause_defaults_to_the_service_with_a_running_rollout() {
+    fn guest_pause_command_defaults_to_the_service_with_a_running_rollout() {
         let services = json!({ "services": [
             {"name": "kv", "versions": {"rollout": {"state": "running"}}},
             {"name": "ping", "versions": null},

@@ -63,8 +63,10 @@ fn bad(
     }
     let unavoidable = match spread.unavoidable {
         0 => String::new(),
-        some if some >= found => ", unavoidable with these members".into(),
-        some => format!(", unavoidable with these members for {some} of them"),
+        some if some >= found => " (the cluster's members allow no better placement)".into(),
+        some => format!(
+            " (unavoidable for {some} of these partitions with the cluster's current members)"
+        ),
     };
     let cures = match cures {
         [] => String::new(),
@@ -124,13 +126,13 @@ mod tests {
         assert_eq!(
             text((3, (0..64).collect()), (1, vec![])),
             "  Replicas:  n=3 on distinct nodes for 0 of 64 partitions
-  ! all 64 partitions keep two or more replicas on one node, unavoidable with these members for 1 of them; 1 more node or n=2 would fix this
+  ! all 64 partitions keep two or more replicas on one node (unavoidable for 1 of these partitions with the cluster's current members); 1 more node or n=2 would fix this
 "
         );
         assert_eq!(
             text((3, vec![63]), (3, vec![63])),
             "  Replicas:  n=3 on distinct nodes for 63 of 64 partitions
-  ! partition 63 keeps two or more replicas on one node, unavoidable with these members; 1 more node or n=2 would fix this
+  ! partition 63 keeps two or more replicas on one node (the cluster's members allow no better placement); 1 more node or n=2 would fix this
 "
         );
         let many = text((3, (0..20).collect()), (3, vec![]));
@@ -150,7 +152,7 @@ mod tests {
             text((3, vec![]), (3, vec![4, 5])),
             format!(
                 "{safe}             in 3 distinct locations for 62 of 64 partitions
-  ! partitions 4, 5 keep two or more replicas in one location, unavoidable with these members for 1 of them; 1 more node or n=2 would fix this
+  ! partitions 4, 5 keep two or more replicas in one location (unavoidable for 1 of these partitions with the cluster's current members); 1 more node or n=2 would fix this
 "
             )
         );

@@ -89,9 +89,11 @@ fn shadowed_service(client: &Client) -> anyhow::Result<String> {
     }
     match names.as_slice() {
         [only] => Ok(only.clone()),
-        [] => Err(Failure::new("this node has no shadow run")
-            .next("start a shadow run with `host guest shadow FILE`")
-            .into()),
+        [] => Err(
+            Failure::new("this node has not run a shadow version of any service")
+                .next("start a shadow run with `host guest shadow FILE`")
+                .into(),
+        ),
         several => Err(Failure::usage(format!(
             "several services have a shadow run: {}",
             several.join(", ")
@@ -121,7 +123,7 @@ fn verdict(report: &ShadowReport, is_over: bool) -> anyhow::Result<Exit> {
     }
     if compared == 0 && is_over {
         // Fail if no command was compared, because a report of "0 differ" would look like success.
-        return Err(Failure::new("no command was compared")
+        return Err(Failure::new("no command was compared during the shadow run")
             .next("choose partitions that receive commands (--partitions, --share), or a longer time (--for)")
             .into());
     }
@@ -298,6 +300,10 @@ memory     largest guest instance: 1.0 KiB in the running version, 2.0 KiB in th
         let node = FakeNode::with(&[json!({"state": "ended"})]);
         let line = format!("host guest shadow {} --service kv", file.path().display());
         let error = node.run(&line).0.unwrap_err();
-        assert!(error.to_string().contains("no command was compared"));
+        assert!(
+            error
+                .to_string()
+                .contains("no command was compared during the shadow run")
+        );
     }
 }

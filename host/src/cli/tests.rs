@@ -67,7 +67,7 @@ fn starting_a_node_without_a_guest_is_an_error() {
     let error = parse_line("host run --port 1").unwrap().node().unwrap_err();
     assert_eq!(exit_of(&error), Exit::Usage);
     assert!(
-        render(&error).starts_with("error: no guest to run\n  next: name one: `host --vnode kv`")
+        render(&error).starts_with("error: no guest to run\n  next: specify a guest with `host")
     );
 }
 
@@ -347,7 +347,7 @@ fn preference_list_partition_and_vnode_details_are_printed_as_tables() {
     assert_eq!(exit_of(&error), Exit::Usage);
     assert_eq!(
         render(&error),
-        "error: there is no partition 9; the ring has 0 to 7"
+        "error: there is no partition 9; the ring's partitions are numbered 0 to 7"
     );
     let (exit, output, _) =
         FakeNode::with(std::slice::from_ref(&vnodes)).run("host vnode show KV/3");
@@ -436,7 +436,7 @@ fn connection_refused_error_suggests_starting_a_node() {
 }
 
 #[test]
-fn timeout_and_response_from_a_foreign_server_give_different_errors() {
+fn cli_reports_a_timeout_and_a_reply_from_a_non_node_server_as_different_errors() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let (exit, _) = execute(&format!("host status -e {address} --timeout 50ms"));

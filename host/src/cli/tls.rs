@@ -50,7 +50,7 @@ pub(super) fn dev(session: &mut Session<'_>, args: &TlsDev) -> anyhow::Result<Ex
         return Err(Failure::usage("--valid-for must be from 1s to 3650d").into());
     }
     fs::create_dir_all(&args.dir)
-        .with_context(|| format!("cannot make the directory {}", args.dir.display()))?;
+        .with_context(|| format!("cannot create the directory {}", args.dir.display()))?;
     let (ca, made) = Ca::open(&args.dir)?;
     let mut directories = Vec::new();
     if names.is_empty() {
@@ -59,7 +59,7 @@ pub(super) fn dev(session: &mut Session<'_>, args: &TlsDev) -> anyhow::Result<Ex
     for name in &names {
         let directory = args.dir.join(name.as_str());
         fs::create_dir_all(&directory)
-            .with_context(|| format!("cannot make the directory {}", directory.display()))?;
+            .with_context(|| format!("cannot create the directory {}", directory.display()))?;
         fs::write(directory.join(CA_FILE), &ca.pem)
             .with_context(|| format!("cannot write {}", directory.join(CA_FILE).display()))?;
         directories.push((name.as_str(), directory));
@@ -94,7 +94,7 @@ fn report(
             "made {}, a CA for testing; its key is in {CA_KEY_FILE}\n",
             ca.display()
         ),
-        false => format!("kept {}, the existing CA\n", ca.display()),
+        false => format!("reused the existing CA certificate {}\n", ca.display()),
     };
     for (node, directory) in directories {
         let whose = match *node {
@@ -103,11 +103,12 @@ fn report(
         };
         let certificate = directory.join(CERTIFICATE_FILE);
         text += &format!(
-            "made {} for {whose}, with its key in {KEY_FILE}\n",
+            "made the certificate {} for {whose}; its key is in {KEY_FILE}\n",
             certificate.display()
         );
         text += &format!(
-            "made {} for clients that connect to {}, with its key in {CLIENT_KEY_FILE}\n",
+            "made {}, the server certificate for client connections to {}; its private key is in \
+             {CLIENT_KEY_FILE}\n",
             directory.join(CLIENT_CERTIFICATE_FILE).display(),
             hosts.join(", ")
         );
@@ -154,7 +155,7 @@ fn directory_name(name: &str) -> Result<NodeName, Failure> {
     if matches!(name, "." | "..") {
         return Err(
             Failure::usage(format!("{name:?} is not a valid directory name"))
-                .next("give the node's name as passed to --name"),
+                .next("specify the node's name exactly as it is passed to --name"),
         );
     }
     NodeName::new(name).map_err(|error| Failure::usage(error.to_string()))

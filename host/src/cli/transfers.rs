@@ -159,7 +159,7 @@ fn text(list: &Transfers) -> String {
                 .map(time_of_day)
                 .unwrap_or_default(),
             match (&transfer.reason, next_try) {
-                (Some(reason), Some(next)) => format!("{reason}; next try at {next}"),
+                (Some(reason), Some(next)) => format!("{reason}; next attempt at {next}"),
                 (reason, _) => reason.clone().unwrap_or_default(),
             },
         ]);
@@ -178,7 +178,7 @@ fn text(list: &Transfers) -> String {
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the rate is at least 1, and the cast value is only displayed"
+    reason = "the rate is positive and only displayed, so truncating it is harmless"
 )]
 fn whole(rate: f64) -> u64 {
     rate as u64
@@ -214,7 +214,7 @@ mod tests {
 3 transfers, 1 running, limit 2 in, 2 out, 1.0 MiB/s
 KIND       SERVICE  PARTITION  FROM -> TO  STATE    DONE  OBJECTS       RATE  ETA  SINCE     REASON
 ownership  all             17  a -> b      copying   61%     1204  9.1 MiB/s   4s  18:36:56  -
-ownership  all              3  a -> c      waiting    0%        -          -    -  18:36:58  c: it receives 2 of 2 at once; next try at 18:37:00
+ownership  all              3  a -> c      waiting    0%        -          -    -  18:36:58  c: it receives 2 of 2 at once; next attempt at 18:37:00
 hinted     kv               5  a -> d      waiting    0%       12          -    -  -         d is not up
 ";
 

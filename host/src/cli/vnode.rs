@@ -37,8 +37,8 @@ pub(super) fn show(session: &mut Session<'_>, id: &str) -> anyhow::Result<Exit> 
     let Ok(partition) = number.parse::<u32>() else {
         return Err(Failure::usage(format!("{id:?} is not a vnode"))
             .next(
-                "give SERVICE/PARTITION, such as kv/14, or a partition number; `host vnode list` \
-                 shows all vnodes",
+                "specify SERVICE/PARTITION, such as kv/14, or a partition number; `host vnode \
+                 list` shows all vnodes",
             )
             .into());
     };

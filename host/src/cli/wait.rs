@@ -118,7 +118,8 @@ pub(super) fn members(client: &Client, count: usize, limit: Duration) -> anyhow:
         }
         if begin.elapsed() >= limit {
             let limit = humantime::format_duration(limit);
-            let what = format!("{found} of {count} nodes are members after {limit}");
+            let what =
+                format!("only {found} of {count} nodes are cluster members after waiting {limit}");
             let next = "`host cluster status` and `host cluster plan` show the staged changes";
             return Err(Failure::ran_out(what).next(next).into());
         }
@@ -178,7 +179,7 @@ fn ready(client: &Client) -> Result<Check, ClientError> {
 fn explain_check(name: &str) -> &str {
     match name {
         "draining" => "the node is stopping",
-        "cluster" => "the node has not found its cluster",
+        "cluster" => "the node has not found a cluster to join yet",
         "storage" => "the node's store has failed",
         "peers" => "the node is still connecting to the other members",
         "vnodes" => "a guest failed to start",
@@ -256,7 +257,9 @@ fn unsettled_members(members: &[Member]) -> impl Iterator<Item = String> {
         let (name, status) = (&member.name, &member.status);
         match status {
             _ if member.is_departing() => Some(format!("{name} is {status}")),
-            _ if member.heard == Some(false) => Some(format!("{name} has not been heard from yet")),
+            _ if member.heard == Some(false) => {
+                Some(format!("no message has been received from {name} yet"))
+            }
             MemberStatus::Valid if !member.is_up() => Some(format!("{name} is not up")),
             _ => None,
         }

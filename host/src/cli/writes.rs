@@ -15,8 +15,8 @@ pub(super) fn text(writes: &Writes, restored: bool) -> String {
             "not restored, because the keys were written again later or have moved to another node"
         }
         false => {
-            "written by the new version; `host guest rollback --restore` restores the previous \
-             values"
+            "written by the new version; run `host guest rollback --restore` to restore their \
+             previous values"
         }
     };
     let mut text = keys(&writes.restored, "restored so far") + &keys(&writes.kept, kept);

@@ -181,7 +181,9 @@ impl<'a> Run<'a> {
                 }
             }
             Ok(match calls {
-                0 => Verdict::Skipped("no command has aggregated replies".into()),
+                0 => {
+                    Verdict::Skipped("the guest has no command whose replies are aggregated".into())
+                }
                 _ => Verdict::Passed(format!("{calls} calls")),
             })
         }))
@@ -190,7 +192,7 @@ impl<'a> Run<'a> {
     /// Checks that the batch interface and the typed interface give the same replies and writes.
     pub(super) fn interfaces(&self) -> Verdict {
         if !self.guest.has_batch() {
-            return Verdict::Skipped("the guest has only the typed interface".into());
+            return Verdict::Skipped("the guest does not export the batch interface".into());
         }
         verdict(self.play(Plan::USUAL, |commands, packed| {
             let steps = commands.pairs();
@@ -231,12 +233,13 @@ impl<'a> Run<'a> {
             let count = packed.packed();
             Ok(match count {
                 0 => Verdict::Skipped(
-                    "the guest defers every command from the batch interface to the typed \
-                     interface"
+                    "the guest's batch interface handles no command itself, so all commands use \
+                     the typed interface"
                         .into(),
                 ),
                 _ => Verdict::Passed(format!(
-                    "{count} commands batched, {} calls through each interface",
+                    "{count} commands support batching; {} calls were compared between the batch \
+                     and typed interfaces",
                     steps.len()
                 )),
             })
@@ -262,8 +265,8 @@ impl<'a> Run<'a> {
                 )
             })?;
             Ok(Verdict::Passed(format!(
-                "{} calls run twice, and again with {HASH_SEEDS} hash map iteration orders; {} \
-                 rows compared",
+                "ran {} calls twice, then with {HASH_SEEDS} different hash map iteration orders; \
+                 compared {} rows",
                 steps.len(),
                 rows.len()
             )))
@@ -360,9 +363,9 @@ impl<'a> Run<'a> {
                 compared += reads.len();
             }
             Ok(match rows {
-                0 => Verdict::Skipped("no command stored a row".into()),
+                0 => Verdict::Skipped("none of the guest's commands stored a row".into()),
                 _ => Verdict::Passed(format!(
-                    "{rows} rows, {compared} reads compared after handoff"
+                    "handed off {rows} rows and compared {compared} reads afterwards"
                 )),
             })
         }))
@@ -420,14 +423,20 @@ impl<'a> Run<'a> {
                 for step in &covers {
                     if let Some(trouble) = rig.play(step).trouble {
                         let call = commands.show(step);
-                        return Err(format!("{call} on {rows} rows of {bytes} bytes: {trouble}"));
+                        return Err(format!(
+                            "{call} failed with {rows} stored rows of {bytes} bytes each: \
+                             {trouble}"
+                        ));
                     }
                 }
             }
             Ok(match most {
-                0 => Verdict::Skipped("no command takes a key and a value".into()),
+                0 => Verdict::Skipped(
+                    "the guest has no command that accepts a key and a value".into(),
+                ),
                 _ => Verdict::Passed(format!(
-                    "ran {} coverage commands on {most} rows, and on values of {large} bytes",
+                    "ran {} coverage commands, first over {most} rows and then over rows with \
+                     {large}-byte values",
                     covers.len()
                 )),
             })
@@ -496,7 +505,7 @@ fn same_values(one: &Values, other: &Values, names: [&str; 2]) -> Result<(), Str
             .join(" and "),
     };
     Err(format!(
-        "key {}: {} stored {}, but {} stored {}",
+        "the value of key {} differs: {} stored {}, but {} stored {}",
         preview(&at.1),
         names[0],
         shown(one),

@@ -45,8 +45,9 @@ pub fn warnings(guest: &Arc<Guest>) -> Vec<String> {
     }
     let lost_update = "read-modify-write under last-write-wins loses updates when a node fails; \
                        make the service strong";
-    let stray_key = "uses a key with a different {tag} than the command's key, which fails if the keys are in \
-         different partitions; give all keys of the command the same tag";
+    let stray_key = "the command uses a key with a different {tag} than its own key, which fails \
+                     if the keys are in different partitions; give all keys of the command the \
+                     same tag";
     let hazards = [(reading, lost_update), (straying, stray_key)].into_iter();
     hazards
         .filter(|(names, _)| !names.is_empty())

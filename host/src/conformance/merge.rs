@@ -102,7 +102,8 @@ fn check(guest: &Guest, samples: &BTreeMap<Vec<u8>, Vec<Vec<u8>>>) -> Result<Ver
                         &left,
                         &three,
                         &[a, b, c],
-                        "merging three values at once differs from merging them in pairs",
+                        "merging three values at once gives a different result than merging them \
+                         in pairs",
                     )?;
                     laws += 2;
                 }

@@ -78,7 +78,8 @@ pub enum DataDirError {
         wanted: String,
     },
     /// A newer version of this program wrote the directory.
-    #[error("data directory {path} has format {found}, but this program reads up to {known}; start the newer program", path = path.display())]
+    #[error("data directory {path} has format {found}, but this program reads up to format \
+             {known}; start the newer program that wrote it", path = path.display())]
     Newer {
         /// The directory.
         path: PathBuf,

@@ -42,7 +42,7 @@ pub enum StoreError {
         known: u32,
     },
     /// The disk failed earlier. Writes are refused, but reads still work.
-    #[error("writes are refused because {path} failed: {why}", path = path.display())]
+    #[error("writes are refused because of an earlier disk failure at {path}: {why}", path = path.display())]
     Failed {
         /// The file or directory that failed.
         path: PathBuf,

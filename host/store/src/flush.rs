@@ -139,7 +139,7 @@ pub(super) fn run(shared: &Shared) {
         state.ended += 1;
         if state.failure != failure {
             if let Some(why) = &failure {
-                tracing::error!(why, "rows cannot be moved from the journal into tables");
+                tracing::error!(why, "cannot flush rows from the journal to tables");
             }
             state.failure = failure;
             shared.set_flush_failed(failed);

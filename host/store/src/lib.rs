@@ -9,7 +9,7 @@
 //! never returns bytes other than those written.
 #![allow(
     clippy::disallowed_methods,
-    reason = "the simulator replaces these stores, so they may use real clocks and threads"
+    reason = "the simulator does not run these stores, so they may use real clocks and threads"
 )]
 
 mod ack;

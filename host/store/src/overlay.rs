@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn overwritten_frozen_row_is_freed_only_after_it_was_flushed() {
+    fn overlay_frees_an_overwritten_row_of_its_frozen_layer_only_after_the_flush() {
         let mut overlay = Overlay::default();
         (0..3).for_each(|hash| write(&mut overlay, hash, b"old"));
         drop(overlay.freeze());

@@ -3,7 +3,7 @@
 /// Prefetches `at` into the CPU cache without waiting for it.
 #[expect(
     unsafe_code,
-    reason = "prefetching a valid reference cannot fail, but stable Rust has no safe prefetch"
+    reason = "stable Rust has no safe prefetch function, and prefetching a valid reference is sound"
 )]
 #[inline]
 pub fn prefetch<T>(at: &T) {

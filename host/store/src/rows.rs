@@ -451,7 +451,7 @@ mod tests {
         /// have text before their tag, the sketches may sort differently from the keys. The test
         /// looks up each row before changing it, so that the change starts from a cached position.
         #[test]
-        fn rows_of_large_tags_are_found_whether_or_not_their_sketches_are_in_order(
+        fn row_lookup_in_a_large_tag_works_when_keys_have_different_text_before_the_tag(
             steps in prop::collection::vec((0_u64..3, 0_u8..3, 0_u16..300, 0_u8..5), 1..1500),
             prefixes in 1_u8..4,
         ) {

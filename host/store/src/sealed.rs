@@ -72,7 +72,7 @@ pub(super) fn checksum(seed: u64, bytes: &[u8]) -> u64 {
         let wide = u128::from(state ^ word ^ 0x9e37_79b9_7f4a_7c15) * 0xd6e8_feb8_6659_fd93;
         #[expect(
             clippy::cast_possible_truncation,
-            reason = "the casts split the u128 in two"
+            reason = "the casts deliberately split the u128 into its low and high 64 bits"
         )]
         let (low, high) = (wide as u64, (wide >> 64) as u64);
         low ^ high.rotate_left(32)

@@ -7,7 +7,10 @@ use tokio::sync::watch;
 use super::{Durable, Store};
 
 /// The callbacks of a node's simulated disk.
-#[allow(clippy::type_complexity, reason = "each field is a plain callback")]
+#[allow(
+    clippy::type_complexity,
+    reason = "the field types are plain callbacks, which type aliases would not make clearer"
+)]
 pub struct Simulated {
     /// Opens the store of a service's partition.
     pub open: Box<dyn Fn(&str, u16) -> Box<dyn Store> + Send + Sync>,

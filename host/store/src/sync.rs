@@ -242,7 +242,7 @@ impl Writer {
         self.pending.truncate(len);
         written.map_err(|error| {
             WriteError::Transient(format!(
-                "{error}; make room on its disk, and writes will resume automatically"
+                "{error}; free some disk space, and writes will resume automatically"
             ))
         })?;
         self.allocated = allocated;
@@ -321,7 +321,7 @@ enum WriteError {
 
 fn sync_failed(error: std::io::Error) -> WriteError {
     WriteError::Final(format!(
-        "a sync failed ({error}); repair the disk and restart the node"
+        "syncing the journal to disk failed ({error}); repair the disk and restart the node"
     ))
 }
 

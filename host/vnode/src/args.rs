@@ -54,7 +54,7 @@ impl CommandArgs {
     pub fn append(&mut self, other: &CommandArgs, count: usize) {
         debug_assert!(
             self.shares_buffer(other),
-            "the arguments are in different buffers"
+            "cannot append command arguments that are stored in a different buffer"
         );
         self.ranges.extend(other.ranges.iter().take(count).cloned());
     }

@@ -62,7 +62,8 @@ pub fn run_together(
         }
         Err(Failed::Serving(error) | Failed::Comparison(error)) => {
             let service = first.vnode.service().name();
-            tracing::debug!(service, %error, "shared guest call failed; retrying each vnode's commands separately");
+            tracing::debug!(service, %error, "a guest call shared by several vnodes failed; retrying each vnode's commands \
+                 separately");
             call.abort_shared((first.vnode.guest_version(), first.vnode.serving()), &error);
             for member in members {
                 for request in call.take_part().into_iter().rev() {

@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_overtakes_a_request_waiting_for_disk_only_if_their_tags_differ() {
+    fn request_waiting_for_a_disk_read_is_overtaken_only_by_requests_for_other_tags() {
         let mut order = Order::default();
         let requests: [(Work, &[u64], bool, bool); 12] = [
             (Work::Leaves, &[], false, false),

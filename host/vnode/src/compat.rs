@@ -16,7 +16,10 @@ impl Vnode {
     }
 }
 
-#[deprecated(since = "0.1.1", note = "renamed to guest_version and guest_versions")]
+#[deprecated(
+    since = "0.1.1",
+    note = "`edition` was renamed to `guest_version`, and `editions` to `guest_versions`"
+)]
 impl Service {
     pub fn edition(&self, digest: &str) -> Option<Arc<GuestVersion>> {
         self.guest_version(digest)

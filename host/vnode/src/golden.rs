@@ -171,7 +171,7 @@ fn strong_replication_messages_match_golden_bytes() {
 }
 
 #[test]
-fn origins_and_identities_of_tasks_match_golden_bytes() {
+fn encoded_task_origins_and_ids_match_golden_bytes() {
     use std::iter::empty;
 
     use vnode_replica::tasks::{Cause, Kind, TaskId, TaskVersion, Ticket};

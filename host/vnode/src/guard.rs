@@ -235,7 +235,7 @@ impl Guard {
             tracing::warn!(
                 failure,
                 backtrace,
-                "the new version of a guarded rollout failed"
+                "the new guest version failed during a guarded rollout"
             );
             seen.failure = Some(failure);
         }

@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_read_does_not_delay_commands_with_another_tag_sender_or_quorum() {
+    fn quorum_read_does_not_delay_commands_that_differ_in_tag_or_sender_or_quorum_size() {
         let (mut order, now) = (Order::default(), Instant::now());
         let mut first = command(1, now);
         order.leave(&mut first);
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn command_with_any_quorum_waits_behind_a_refused_write_and_then_repeats_admission() {
+    fn command_queued_behind_a_write_that_the_store_refused_is_readmitted_after_that_write() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
         (read.consistency.r, other.hash) = (3, 1);
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_dropped_during_their_quorum_read_are_removed_from_the_ordering_table() {
+    fn cancelled_quorum_reads_do_not_leak_entries_in_the_command_ordering_table() {
         let (mut order, now) = (Order::default(), Instant::now());
         (0..1000).for_each(|id| order.leave(&mut command(id, now)));
         assert!(order.away.len() <= SWEEP_MIN);

@@ -264,7 +264,10 @@ impl Held {
     /// Decodes the result of [`to_bytes`](Self::to_bytes).
     pub fn from_bytes(word: &[u8]) -> Option<Held> {
         let both = u128::from_le_bytes(word.try_into().ok()?);
-        #[allow(clippy::cast_possible_truncation, reason = "the u128 packs two u64s")]
+        #[allow(
+            clippy::cast_possible_truncation,
+            reason = "the casts deliberately split the u128 into its two u64 halves"
+        )]
         Some(Held {
             hash: (both >> 64) as u64,
             digest: both as u64,

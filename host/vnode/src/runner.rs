@@ -305,7 +305,7 @@ impl GuestRunner {
                     version = &**self.version.version(),
                     %error,
                     backtrace = error.backtrace().map(tracing::field::display),
-                    "vnode does not start; refusing its commands until a retry succeeds"
+                    "vnode failed to start; refusing its commands until a retry succeeds"
                 );
             }
         }

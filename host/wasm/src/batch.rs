@@ -186,7 +186,7 @@ pub fn answers(bytes: &[u8], commands: usize) -> Result<Vec<Answer<'_>>, GuestEr
     }
     match reader.bytes.is_empty() {
         true => Ok(answers),
-        false => Err(broken("more answers than the batch has commands")),
+        false => Err(broken("more replies than there are commands in the batch")),
     }
 }
 

@@ -124,7 +124,7 @@ impl CompileCache {
 
 #[allow(
     unsafe_code,
-    reason = "wasmtime cannot check machine code; the HMAC proves that this node wrote it"
+    reason = "loading machine code is unsafe, but its HMAC proves that this node compiled it"
 )]
 fn deserialize(engine: &Engine, code: &[u8]) -> Option<Component> {
     // SAFETY: `code` came out of `Component::serialize` in this node: its HMAC under the key of

@@ -1,6 +1,9 @@
 //! Deprecated methods of [`VnodeState`] from a released API. Each only forwards to its replacement.
 
-#![allow(missing_docs, reason = "each deprecation names the replacement")]
+#![allow(
+    missing_docs,
+    reason = "these methods need no docs, because each deprecation note names the method to use"
+)]
 
 use std::sync::Arc;
 

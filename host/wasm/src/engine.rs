@@ -142,7 +142,10 @@ struct Ticker {
 }
 
 impl Ticker {
-    #[allow(clippy::disallowed_methods, reason = "guest deadlines need real time")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "guest time limits are measured with the real clock"
+    )]
     fn start(engine: &wasmtime::Engine) -> std::io::Result<Ticker> {
         let stop = Arc::new(AtomicBool::new(false));
         if vnode_cluster::simulation::is_active() {

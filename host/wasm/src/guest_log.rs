@@ -136,7 +136,7 @@ impl GuestLog {
 
 #[allow(
     clippy::disallowed_methods,
-    reason = "log timestamps are only shown to operators"
+    reason = "guest log timestamps are only displayed, so they can use the real clock"
 )]
 fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);

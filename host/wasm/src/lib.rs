@@ -56,7 +56,7 @@ use vnode_protocol::resp::wire::is_code;
 /// Types and traits generated from `wit/`. They are private to this crate.
 #[allow(
     missing_docs,
-    reason = "generated from wit/, which documents every item"
+    reason = "these bindings are generated from wit/, where every item is documented"
 )]
 mod bindings {
     wasmtime::component::bindgen!({
@@ -84,7 +84,7 @@ pub enum GuestError {
     #[error("{0}")]
     TooBig(String),
     /// The guest returned a result that the guest interface does not allow.
-    #[error("guest broke the contract: {0}")]
+    #[error("the guest violated the host interface contract: {0}")]
     Contract(String),
 }
 

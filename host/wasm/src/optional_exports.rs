@@ -3,7 +3,7 @@
 
 #![allow(
     missing_docs,
-    reason = "generated from wit/, which documents every item"
+    reason = "these bindings are generated from wit/, where every item is documented"
 )]
 
 mod batch {

@@ -24,7 +24,7 @@ struct Keys {
 static KEYS: LazyLock<Keys> = LazyLock::new(|| {
     #[allow(
         clippy::disallowed_methods,
-        reason = "system randomness is not used in a simulation"
+        reason = "system randomness is allowed here because a simulation uses a fixed seed instead"
     )]
     let mut source: ChaCha12Rng = match vnode_cluster::simulation::is_active() {
         true => ChaCha12Rng::seed_from_u64(0),

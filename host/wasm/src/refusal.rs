@@ -14,7 +14,7 @@ pub enum Refusal {
     #[error("cannot decode another replica's rows; do both nodes run the same host version?")]
     BadRows,
     /// A key exceeds the size limit.
-    #[error("key of {bytes} bytes, the limit is {max} (key_bytes_max)")]
+    #[error("the key has {bytes} bytes, but the limit is {max} (key_bytes_max)")]
     KeyTooBig {
         /// The key's size in bytes.
         bytes: usize,
@@ -22,7 +22,7 @@ pub enum Refusal {
         max: usize,
     },
     /// A value exceeds the size limit.
-    #[error("value of {bytes} bytes, the limit is {max} (value_bytes_max)")]
+    #[error("the value has {bytes} bytes, but the limit is {max} (value_bytes_max)")]
     ValueTooBig {
         /// The value's size in bytes.
         bytes: usize,
@@ -51,8 +51,8 @@ pub enum Refusal {
     /// The prefix of a range read or delete does not determine one tag, so its keys would not be
     /// stored together.
     #[error(
-        "the prefix {prefix:?} of a range must contain a whole {{tag}}, and the cluster must not \
-         use --hash etf-sha1"
+        "the prefix {prefix:?} of a key range must contain a whole {{tag}}; key ranges are not \
+         supported if the cluster uses --hash etf-sha1"
     )]
     NoTag {
         /// The requested key prefix.
@@ -61,8 +61,8 @@ pub enum Refusal {
     /// Expiry and effects are not available yet, because some cluster member may be too old to read
     /// deadlines or tasks.
     #[error(
-        "expiry and effects are available once the cluster has adopted the service, which needs \
-         host 0.1.1 on every member; see `host cluster status`"
+        "expiry and effects are unavailable until the service is recorded in the cluster map, \
+         which needs host 0.1.1 on every member; see `host cluster status`"
     )]
     ExpiryUnavailable,
     /// The command tried to write, but the descriptor declares it read-only.

@@ -7,7 +7,7 @@
     clippy::expect_used,
     clippy::panic,
     clippy::indexing_slicing,
-    reason = "like the test harness, the runner fails by panicking"
+    reason = "the benchmark runner reports failures by panicking, as tests do"
 )]
 
 mod costs;

@@ -141,7 +141,7 @@ impl Load {
 }
 
 fn open(address: SocketAddr, target: &Target) -> TcpStream {
-    let mut stream = std::net::TcpStream::connect(address).expect("the server accepts connections");
+    let mut stream = std::net::TcpStream::connect(address).expect("connect to the server");
     stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream
         .read_exact(&mut vec![0; target.protocol.greeting_bytes()])
@@ -215,7 +215,7 @@ impl Session {
     /// Sends a pipeline of at most `limit` requests, and returns its length.
     #[expect(
         clippy::cast_possible_truncation,
-        reason = "the random numbers are below collection lengths, which fit in usize"
+        reason = "each random number is less than a collection's length, so it fits in usize"
     )]
     fn send(&mut self, index: usize, limit: u64) -> u64 {
         let connection = &mut self.connections[index];

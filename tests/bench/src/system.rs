@@ -31,7 +31,8 @@ fn field(path: &str, name: &str) -> Option<String> {
 
 /// A number in one of a process's files, such as `VmRSS` in `status`. Sizes are in MiB.
 pub(crate) fn of_process(pid: u32, file: &str, name: &str) -> f64 {
-    let value = field(&format!("/proc/{pid}/{file}"), name).expect("the process is running");
+    let value = field(&format!("/proc/{pid}/{file}"), name)
+        .expect("the measured process should still be running");
     let (number, scale) = value
         .strip_suffix(" kB")
         .map_or((&*value, 1.0), |kib| (kib, 1024.0));

@@ -61,7 +61,7 @@ fn a_restore_that_runs_out_of_memory_frees_the_rows_it_loaded() {
 }
 
 #[test]
-fn a_crash_keeps_the_old_rows_during_a_restore_and_the_restored_rows_after_it() {
+fn a_restore_is_atomic_when_the_node_crashes() {
     let mut cluster = Cluster::of(1, SMALL);
     let folder = tempfile::tempdir().unwrap();
     let at = folder.path().to_str().unwrap();

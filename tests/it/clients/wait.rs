@@ -51,7 +51,7 @@ fn the_wait_command_blocks_until_stopped_replicas_have_the_write() {
 }
 
 #[test]
-fn wait_counts_replicas_after_the_coordinating_replica_dies() {
+fn the_wait_command_counts_replicas_after_the_coordinating_replica_dies() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     let key = key_on(&mut client, "kv", led_by(3));
@@ -69,7 +69,7 @@ fn wait_counts_replicas_after_the_coordinating_replica_dies() {
 }
 
 #[test]
-fn wait_returns_while_other_clients_keep_writing_the_same_key() {
+fn wait_command_returns_even_if_other_clients_keep_writing_the_same_key() {
     let cluster = Cluster::of(3, MEMORY);
     let (mut client, mut other) = (cluster.node(1).client(), cluster.node(2).client());
     let key = key_on(&mut client, "kv", led_by(3));

@@ -67,8 +67,8 @@ fn five_nodes_join_concurrently_and_a_duplicate_join_is_refused() {
     };
     let said = text(refused);
     let already = [
-        "is a member of that cluster already",
-        "is joining a cluster already",
+        "is already a member of the target cluster",
+        "is already joining a cluster",
     ];
     assert!(already.iter().any(|words| said.contains(words)), "{said}");
     cluster.commit();

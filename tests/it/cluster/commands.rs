@@ -128,7 +128,7 @@ fn a_trace_names_the_node_and_the_partition_of_each_step() {
 }
 
 #[test]
-fn any_node_lists_all_vnodes_and_names_the_source_node_of_each_coverage_result() {
+fn any_node_can_list_all_vnodes_and_report_which_node_produced_each_coverage_result() {
     let cluster = Cluster::of(3, MEMORY);
     set_and_get_everywhere(&cluster, "k", 40);
     let owners = cluster.node(1).json("/v1/ring")["owners"].clone();

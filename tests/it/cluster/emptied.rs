@@ -134,7 +134,7 @@ fn a_new_node_can_take_over_a_members_name_only_after_that_member_has_stopped() 
 }
 
 #[test]
-fn a_wiped_node_without_a_join_flag_stops_serving_but_keeps_its_acknowledged_writes() {
+fn a_wiped_node_started_without_join_stops_serving_and_keeps_its_new_writes_on_rejoining() {
     let (mut cluster, seeds) = formed(3);
     set_and_get_everywhere(&cluster, "old", KEYS);
     cluster.replace_machine(3);
@@ -188,7 +188,7 @@ fn a_wiped_node_refuses_commands_while_its_peers_are_down() {
 }
 
 #[test]
-fn a_member_refuses_commands_if_its_restored_data_directory_predates_the_first_join() {
+fn member_refuses_commands_if_restored_from_a_copy_made_before_other_nodes_joined() {
     let mut cluster = Cluster::apart(1, &["--ring-size", "8"]);
     let (data, copy) = (cluster.node(1).data.clone(), cluster.folder().join("copy"));
     cluster.kill(1);
@@ -207,7 +207,7 @@ fn a_member_refuses_commands_if_its_restored_data_directory_predates_the_first_j
 }
 
 #[test]
-fn nodes_on_one_machine_start_afresh_when_all_their_data_directories_are_deleted() {
+fn local_nodes_accept_writes_after_all_their_data_directories_are_deleted() {
     let mut cluster = stopped_members();
     (1..=3).for_each(|number| cluster.wipe(number));
     for number in 1..=3 {
@@ -217,7 +217,7 @@ fn nodes_on_one_machine_start_afresh_when_all_their_data_directories_are_deleted
 }
 
 #[test]
-fn a_member_on_a_new_machine_refuses_commands_and_persists_the_peers_that_contact_it() {
+fn a_wiped_member_contacted_by_its_peers_refuses_commands_even_after_a_restart() {
     let (mut cluster, _) = formed(3);
     cluster.replace_machine(3);
     cluster.restart_with(3, &["--founding-delay", "1h"]);
@@ -262,12 +262,12 @@ fn a_wiped_node_at_a_new_address_is_found_through_the_seeds() {
 }
 
 #[test]
-fn replacing_a_node_that_held_the_only_replica_needs_an_operator() {
+fn a_wiped_node_that_held_the_only_replica_is_not_replaced_automatically() {
     give_up_the_only_copy(&["--n", "1"]);
 }
 
 #[test]
-fn replacing_a_node_needs_an_operator_if_any_service_has_a_single_replica() {
+fn node_replacement_is_not_automatic_if_any_service_has_only_one_replica() {
     let config = tempfile::NamedTempFile::new().expect("a temporary file can be created");
     std::fs::write(&config, "[service.kv]\nn = 1\nr = 1\nw = 1\n")
         .expect("the file can be written");

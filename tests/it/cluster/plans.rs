@@ -133,7 +133,7 @@ fn a_plan_warns_of_down_nodes_that_send_or_receive_partitions() {
 }
 
 #[test]
-fn a_raft_majority_survives_a_node_crash_right_after_a_commit_finishes() {
+fn raft_keeps_its_majority_if_a_node_crashes_right_after_a_join_plan_completes() {
     let mut cluster = Cluster::apart(3, MEMORY);
     cluster.join(2);
     cluster.join(3);

@@ -335,7 +335,7 @@ fn after_a_resize_partition_numbers_refer_to_the_new_ring() {
 }
 
 #[test]
-fn a_node_removed_after_a_resize_restarts_alone_with_the_resized_ring() {
+fn node_removed_after_a_resize_restarts_standalone_with_the_new_ring_size() {
     let mut cluster = Cluster::of(3, FLAGS);
     cluster.seated();
     seed(cluster.node(1));

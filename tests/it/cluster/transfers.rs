@@ -103,7 +103,7 @@ fn a_throttled_transfer_reports_each_phase_and_speeds_up_when_unthrottled() {
         "entered the copying phase",
         "entered the dual phase",
         "entered the flip phase",
-        "finished: the partition has its new owner",
+        "finished: the new owner has taken over the partition",
     ] {
         events.wait_for(phase);
     }

@@ -166,7 +166,7 @@ fn restored_effects_can_start_paused_and_keep_their_idempotency_keys() {
         let restore = ["backup", "restore", backup, "--yes", "--pause-effects"];
         let said = drill.node(1).must(&restore);
         assert!(
-            said.contains("paused: 1 timer, 1 message and 1 request"),
+            said.contains("paused; pending: 1 timer, 1 message and 1 request"),
             "{said}"
         );
 
@@ -184,7 +184,7 @@ fn restored_effects_can_start_paused_and_keep_their_idempotency_keys() {
 }
 
 #[test]
-fn restore_keeps_a_causal_sender_paused_and_preserves_idempotency_keys_of_later_requests() {
+fn restore_keeps_effects_paused_and_resumed_http_requests_keep_their_idempotency_keys() {
     let (url, requests) = endpoint(&["200 OK"; 2]);
     let (live, drill) = (couriers(1, &["--allow-http", &url]), couriers(1, &[]));
     let (node, backup) = (live.node(1), tempfile::tempdir().unwrap());

@@ -32,7 +32,7 @@ fn assert_prints(node: &Node, args: &[&str], words: &str) {
 }
 
 #[test]
-fn paused_effects_survive_a_restart_a_redeploy_and_a_consistency_change_and_run_once() {
+fn paused_effects_are_preserved_across_restarts_and_service_changes() {
     let mut cluster = Cluster::of(1, SMALL);
     deploy(cluster.node(1), "courier", &["--consistency", "causal"]);
     assert_prints(cluster.node(1), &["effects", "pause", "courier"], "paused");

@@ -28,7 +28,7 @@ fn assert_filled(node: &Node) {
 }
 
 #[test]
-fn redis_collections_survive_a_join_a_resize_a_restart_and_a_kill() {
+fn redis_collections_survive_a_node_join_a_ring_resize_a_restart_and_a_crash() {
     for placement in ["single", "sharded"] {
         let mut cluster = serving(Cluster::of_redis(2, placement, SMALL));
         fill(cluster.node(1));

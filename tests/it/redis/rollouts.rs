@@ -70,7 +70,7 @@ fn rollback_with_restore_skips_an_overwritten_collection_whose_rows_were_deleted
 }
 
 #[test]
-fn guarded_rollout_uses_the_old_version_unless_all_commands_in_a_multi_may_diverge() {
+fn guarded_transaction_uses_the_new_version_only_if_all_its_commands_are_allowed_to_diverge() {
     let cluster = single(1);
     let client = &mut cluster.node(1).client();
     upgrade(&cluster, "SET");

@@ -48,7 +48,7 @@ fn concurrent_writes_are_visible_as_siblings_through_every_node() {
 }
 
 #[test]
-fn parallel_writes_without_context_through_all_nodes_all_survive() {
+fn concurrent_writes_without_a_causal_context_are_all_kept_as_siblings() {
     let cluster = Cluster::of(3, MEMORY);
     let nodes: Vec<_> = cluster.nodes().collect();
     std::thread::scope(|scope| {

@@ -136,7 +136,7 @@ fn an_isolated_empty_replica_refuses_reads_instead_of_returning_nil() {
 }
 
 #[test]
-fn a_memory_cluster_becomes_ready_after_all_nodes_restart_empty() {
+fn an_in_memory_cluster_becomes_ready_after_all_nodes_restart_without_data() {
     let mut cluster = filled(MEMORY, KEYS);
     (1..=3).for_each(|number| cluster.kill(number));
     (1..=3).for_each(|number| cluster.restart(number));
@@ -145,7 +145,7 @@ fn a_memory_cluster_becomes_ready_after_all_nodes_restart_empty() {
 }
 
 #[test]
-fn a_node_that_kept_its_disk_is_ready_once_it_has_the_writes_that_it_missed() {
+fn a_node_restarted_with_its_data_is_ready_once_it_has_received_the_writes_it_missed() {
     let mut cluster = Cluster::of(3, &[]);
     pause_transfers(&cluster);
     stop(&mut cluster, 3);

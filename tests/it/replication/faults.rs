@@ -241,7 +241,7 @@ fn killing_a_node_fails_at_most_the_command_in_flight() {
             }
         }
     }
-    let unknown = |(_, text): &(String, String)| text.contains("may have happened");
+    let unknown = |(_, text): &(String, String)| text.contains(" may have ");
     assert!(
         refused.len() <= 1 && refused.iter().all(unknown),
         "{refused:?}"
@@ -492,7 +492,7 @@ fn first_of(client: &mut Client, service: &str, node: &str) -> String {
 }
 
 #[test]
-fn killing_each_node_in_turn_loses_and_duplicates_no_write() {
+fn killing_each_node_in_turn_neither_loses_nor_duplicates_writes() {
     let mut cluster = Cluster::of(3, ALWAYS);
     cluster.seated();
     let addresses = cluster.nodes().map(|node| node.resp).collect();

@@ -39,7 +39,7 @@ fn routine_operations_lose_no_acknowledged_write() {
 
 #[test]
 #[ignore = "soak"]
-fn routine_operations_in_many_orders_lose_no_acknowledged_write() {
+fn routine_admin_operations_in_random_order_lose_no_acknowledged_write() {
     seeds(2..12).for_each(campaign);
 }
 

@@ -17,7 +17,7 @@ fn restart_all(cluster: &mut Cluster, flags: &[&str]) {
 }
 
 #[test]
-fn after_a_change_of_n_the_cluster_settles_only_once_replicas_are_added_or_removed() {
+fn changing_n_adds_or_removes_replicas_before_the_cluster_is_reported_as_settled() {
     for nodes in [1, 3] {
         let mut cluster = Cluster::apart(0, &[]);
         cluster.add(ONE_COPY);

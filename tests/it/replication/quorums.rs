@@ -348,7 +348,7 @@ fn a_write_reported_as_undelivered_is_not_applied() {
         match client.run(&format!("SET early{n} v")) {
             Reply::Error(text) if text.contains("cannot be reached; retry") => refused.push(n),
             Reply::Error(text) => assert!(
-                text.starts_with("TIMEOUT") && text.contains("may have happened"),
+                text.starts_with("TIMEOUT") && text.contains(" may have "),
                 "{text}"
             ),
             reply => assert_eq!(reply, Reply::ok()),

@@ -77,7 +77,7 @@ fn assert_nothing_came_back(node: &Node) {
 }
 
 #[test]
-fn writes_to_a_restored_node_are_kept_even_if_it_starts_before_its_peers() {
+fn writes_to_a_restored_node_are_kept_even_if_the_node_starts_before_its_peers() {
     let mut cluster = Cluster::of(3, &[]);
     let backup = copy_of_third(&mut cluster);
     for count in 1..=3 {
@@ -198,7 +198,7 @@ fn a_node_exits_if_it_is_restored_from_a_backup_of_a_replaced_member() {
 }
 
 #[test]
-fn a_node_restored_from_before_its_join_does_not_resurrect_deleted_keys() {
+fn a_node_restored_from_a_copy_made_before_it_joined_does_not_resurrect_deleted_keys() {
     // If the member was never replaced, the restored copy rejoins with the same member number.
     for was_replaced in [false, true] {
         // Disable retention, because rows that a former owner retains after a handoff would block

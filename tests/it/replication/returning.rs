@@ -27,7 +27,7 @@ fn found_or_refused(client: &mut Client, keys: &[usize]) {
 }
 
 #[test]
-fn a_node_that_restarts_empty_never_answers_from_empty_fallbacks() {
+fn node_restarted_without_data_never_reports_existing_keys_as_missing() {
     let mut cluster = Cluster::of(3, MEMORY);
     let mut client = cluster.node(1).client();
     for n in 0..KEYS {
@@ -85,7 +85,7 @@ fn writes_through_a_just_restarted_node_create_no_hints() {
 /// the restarted owner must supersede those values, although hinted handoff has not delivered them
 /// yet.
 #[test]
-fn a_plain_write_replaces_values_written_while_the_owner_was_down() {
+fn a_write_without_a_context_replaces_values_written_while_the_owner_was_down() {
     let mut cluster = Cluster::of(3, super::ALWAYS);
     cluster.kill(3);
     seen_down(&cluster, &[3]);

@@ -27,7 +27,7 @@ fn behind_on(key: &str) -> Cluster {
 }
 
 #[test]
-fn a_stalled_node_serves_no_stale_value_even_if_its_own_two_replicas_form_a_quorum() {
+fn stalled_node_serves_no_stale_value_even_if_its_local_replicas_form_a_read_quorum() {
     let cluster = behind_on("k#");
     for reply in for_each(cluster.node(2), "GET k#", 0..KEYS) {
         assert!(

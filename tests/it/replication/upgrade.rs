@@ -164,7 +164,7 @@ fn three_nodes_of_the_first_release_are_upgraded_under_load() {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn three_nodes_running_the_second_host_release_are_upgraded_under_load() {
+fn three_node_cluster_upgrades_from_release_0_1_1_under_load() {
     upgrade_one_by_one(&Release::second());
 }
 
@@ -264,8 +264,8 @@ fn nodes_join_under_load_in_a_cluster_that_mixes_the_first_release_and_this_buil
         replies.iter().all(|reply| reply.is_error("ERR")),
         "{replies:?}"
     );
-    let refusal = "expiry and effects are available once the cluster has adopted the service, which \
-                   needs host 0.1.1 on every member";
+    let refusal = "expiry and effects are unavailable until the service is recorded in the cluster \
+                   map, which needs host 0.1.1 on every member";
     assert!(format!("{replies:?}").contains(refusal), "{replies:?}");
 }
 
@@ -292,7 +292,7 @@ fn assert_scan_crosses_versions(nodes: [&Node; 2]) {
 
 #[test]
 #[ignore = "needs the released host: make upgrade-test"]
-fn the_second_release_refuses_to_restore_a_backup_whose_timers_need_feature_level_3() {
+fn release_0_1_1_refuses_to_restore_a_backup_whose_timers_need_feature_level_3() {
     let (release, folder) = (Release::second(), tempfile::tempdir().unwrap());
     let source = crate::effects::couriers(1, &[]);
     let timer = "TIMER k t 3600000 0 TIMER k t 0 0 HOOK k url";

@@ -62,7 +62,7 @@ fn a_node_restarted_at_a_new_address_serves_as_soon_as_its_banner_is_printed() {
 }
 
 #[test]
-fn stale_coordinating_replica_uses_quorum_reads_for_rows_that_the_command_does_not_declare() {
+fn stale_coordinating_replica_reads_undeclared_rows_from_a_quorum() {
     /// The number of writes to each vault. The first vault's rows span several pages.
     const WRITES: [i64; 3] = [2000, 1, 1];
     let cluster = causal_vaults();

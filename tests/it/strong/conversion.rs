@@ -29,7 +29,7 @@ fn assert_filled(node: &Node) {
 }
 
 #[test]
-fn a_converted_service_keeps_its_rows_and_cannot_become_causal_again() {
+fn service_converted_to_strong_keeps_its_rows_and_cannot_become_causal_again() {
     let mut cluster = Cluster::of(4, SMALL);
     cluster.seated();
     fill(&cluster);

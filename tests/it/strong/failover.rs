@@ -110,7 +110,7 @@ fn a_strong_service_stays_linearizable_when_a_node_is_restored_from_an_old_copy(
 }
 
 #[test]
-fn restored_and_lagging_voters_do_not_serve_until_the_up_to_date_voter_restarts() {
+fn strong_service_is_unavailable_while_only_restored_and_lagging_voters_are_up() {
     let mut cluster = vaults(3);
     let mut load = Load::start(cluster.nodes(), true);
     let (data, backup) = (

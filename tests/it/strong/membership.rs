@@ -70,7 +70,7 @@ fn a_strong_write_to_a_joining_node_is_either_refused_or_survives_the_join() {
 }
 
 #[test]
-fn a_joining_nodes_empty_strong_service_adopts_the_clusters_causal_mode() {
+fn an_empty_strong_service_becomes_causal_on_joining_a_cluster_where_it_is_causal() {
     let cluster = Cluster::apart(2, &in_memory());
     deploy(cluster.node(1), "vault", &[]);
     deploy(cluster.node(2), "vault", &["--consistency", "strong"]);

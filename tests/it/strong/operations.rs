@@ -59,5 +59,5 @@ fn host_check_warns_about_lost_updates_only_in_a_causal_guest() {
 #[test]
 fn host_check_warns_when_a_command_uses_a_key_outside_its_tag() {
     let said = text(&tests::run(&["check", arg(&tests::guest("vault-stray"))]));
-    assert!(said.contains("MOVE: uses a key with a different"), "{said}");
+    assert!(said.contains("MOVE: the command uses a key"), "{said}");
 }

@@ -55,7 +55,7 @@ fn a_transaction_over_several_tags_delivers_the_messages_of_every_tag() {
 }
 
 #[test]
-fn watch_covers_all_rows_of_a_tag_and_a_failover_aborts_the_transaction() {
+fn watched_transaction_aborts_after_a_write_to_any_row_of_the_tag_or_after_a_failover() {
     let mut cluster = vaults_with(3, &in_memory());
     let list = cluster
         .node(1)

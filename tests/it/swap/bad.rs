@@ -80,7 +80,7 @@ fn a_version_that_loops_forever_is_rolled_back_in_the_canary_stage() {
 }
 
 #[test]
-fn a_version_that_rejects_valid_commands_is_stopped_at_the_canaries() {
+fn guest_version_that_rejects_valid_commands_is_rolled_back_in_the_canary_stage() {
     let cluster = cluster(3, MEMORY);
     begin(cluster.node(1), "clerk-refuse");
     let why = call_until_rollback(&cluster, |n| format!("ADD k{n} 1"));

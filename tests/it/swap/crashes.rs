@@ -212,7 +212,7 @@ fn rollout_survives_a_crash_before_during_and_after_a_vnode_swap() {
 }
 
 #[test]
-fn rollout_survives_a_crash_before_a_node_reports_its_swap() {
+fn rollout_survives_a_node_crash_between_switching_versions_and_reporting_the_switch() {
     crash_at("swap-done", 1, false);
 }
 

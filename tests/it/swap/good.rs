@@ -36,7 +36,7 @@ fn a_single_node_upgrades_its_guest_while_serving_clients() {
     assert_eq!(node.client().run("WHO x"), "2.0.0".into());
     let plan = node.must(&["guest", "plan", &guest("clerk")]);
     assert!(
-        plan.contains("there is no way back to 1.0.0 afterwards"),
+        plan.contains("you cannot roll back to 1.0.0 afterwards"),
         "{plan}"
     );
     assert_total(&cluster, load_clients);
@@ -115,7 +115,7 @@ fn command_added_by_a_new_version_is_refused_until_all_replicas_run_that_version
     node.must(&["guest", "finalize"]);
     assert_eq!(rollout(node)["state"], "finalized");
     let rollback = ["guest", "rollback", "--service", "clerk"];
-    node.refuses(&rollback, &["no such rollout"]);
+    node.refuses(&rollback, &["no matching rollout"]);
 }
 
 /// Waits until every node runs the versions that the current stage assigns to it.
@@ -135,7 +135,7 @@ fn a_rollout_plan_lists_the_changes_and_marks_those_that_need_the_force_flag() {
         "clerk 1.0.0 -> 2.0.0",
         "added      DOUBLE",
         "canary: 1 partition, wave 25%: 16 partitions",
-        "way back   roll back without data loss",
+        "rollback   roll back without data loss",
     ] {
         assert!(plan.contains(line), "{line}: {plan}");
     }
@@ -149,7 +149,7 @@ fn a_rollout_plan_lists_the_changes_and_marks_those_that_need_the_force_flag() {
     node.refuses(&["guest", "upgrade", &guest("clerk-less")], &words);
     node.refuses(
         &["guest", "upgrade", &guest("clerk-schema")],
-        &["there is no way back"],
+        &["a rollback could not"],
     );
     node.refuses(&["guest", "upgrade", &guest("clerk")], &["already"]);
     node.refuses(

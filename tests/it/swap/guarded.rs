@@ -95,7 +95,7 @@ fn a_guarded_rollout_rolls_back_a_version_with_wrong_writes() {
 }
 
 #[test]
-fn a_guarded_rollout_rolls_back_a_version_with_wrong_writes_on_one_key_in_a_hundred() {
+fn a_guarded_rollout_rolls_back_a_version_that_corrupts_one_percent_of_keys() {
     assert_contains(&rollback_reason("clerk-rare", &[]), "42");
 }
 
@@ -114,7 +114,7 @@ fn a_guarded_rollout_rolls_back_a_version_with_a_faulty_migration() {
 }
 
 #[test]
-fn a_rollout_without_traffic_keeps_comparing_versions_after_all_vnodes_have_switched() {
+fn a_rollout_without_traffic_stays_guarded_after_all_vnodes_have_switched() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     assert_contains(&replace_at_once(node, "clerk-stray", "0s"), "still guarded");
@@ -126,7 +126,7 @@ fn a_rollout_without_traffic_keeps_comparing_versions_after_all_vnodes_have_swit
 }
 
 #[test]
-fn a_guarded_rollout_stops_guarding_once_enough_writes_are_compared() {
+fn guarded_rollout_lifts_its_guard_once_enough_writes_have_been_compared() {
     let cluster = cluster(3, &[MEMORY, &["--rollout-commands-min", "100"]].concat());
     let node = cluster.node(1);
     replace_at_once(node, "clerk-two", "0s");
@@ -194,7 +194,7 @@ fn rollback_with_restore_undoes_the_writes_of_a_command_that_is_allowed_to_diver
 }
 
 #[test]
-fn depending_on_hash_map_order_causes_a_host_check_warning_but_no_rollback() {
+fn guest_that_depends_on_hash_map_order_gets_a_check_warning_but_is_not_rolled_back() {
     let quirks = guest("clerk-quirks");
     let flags = ["--vnode", &quirks, "--rollout-commands-min", "100"];
     let cluster = Cluster::apart(1, &[&flags, MEMORY, NO_LATENCY_GATES].concat());

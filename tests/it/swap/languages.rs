@@ -201,7 +201,7 @@ fn guests_in_three_languages_replace_each_other_under_load() {
 /// a node that is seen as down fail.
 #[test]
 #[ignore = "soak"]
-fn guests_in_three_languages_replace_each_other_on_three_nodes() {
+fn rust_python_and_javascript_guests_can_be_rolled_out_in_turn_on_three_nodes() {
     replace_each_other(3);
 }
 

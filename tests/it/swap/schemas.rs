@@ -49,7 +49,7 @@ fn values_are_migrated_on_read_and_rewritten_once_the_rollout_is_finalized() {
     let plan = node.must(&["guest", "plan", &variant]);
     assert!(plan.contains("schema     1 -> 2"), "{plan}");
     assert!(
-        plan.contains("way back   roll back without data loss"),
+        plan.contains("rollback   roll back without data loss"),
         "{plan}"
     );
     node.must(&["guest", "upgrade", &variant, "--soak", "0s"]);
@@ -79,7 +79,7 @@ fn values_are_migrated_on_read_and_rewritten_once_the_rollout_is_finalized() {
 }
 
 #[test]
-fn a_migration_longer_than_an_executors_time_slice_completes() {
+fn value_migration_completes_even_if_it_takes_longer_than_an_executor_time_slice() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let mut client = node.client();
@@ -224,14 +224,14 @@ fn a_version_that_cannot_migrate_the_stored_values_never_serves_them() {
 }
 
 #[test]
-fn a_one_way_migration_needs_force_and_the_old_version_cannot_read_migrated_values() {
+fn irreversible_schema_migration_requires_force_and_leaves_values_unreadable_on_rollback() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     fill(node, "k");
     let variant = guest("clerk-migrates-one-way");
     let plan = node.must(&["guest", "plan", &variant]);
-    assert!(plan.contains("way back   none"), "{plan}");
-    node.refuses(&["guest", "upgrade", &variant], &["there is no way back"]);
+    assert!(plan.contains("rollback   none"), "{plan}");
+    node.refuses(&["guest", "upgrade", &variant], &["a rollback could not"]);
     node.must(&["guest", "upgrade", &variant, "--soak", "0s", "--force"]);
     done(node);
     let mut client = node.client();

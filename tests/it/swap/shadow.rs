@@ -252,7 +252,7 @@ fn a_shadow_version_returns_the_same_causal_contexts_as_the_serving_version() {
 }
 
 #[test]
-fn shadow_runs_are_validated_and_end_when_they_time_out_or_a_rollout_starts() {
+fn shadow_run_rejects_invalid_requests_and_ends_on_timeout_or_when_a_rollout_starts() {
     let cluster = cluster(1, MEMORY);
     let node = cluster.node(1);
     let two = guest("clerk-two");
@@ -320,7 +320,7 @@ fn canaries_running_an_equivalent_version_report_no_difference_from_the_old_vers
 }
 
 #[test]
-fn a_rollout_with_a_declared_divergence_completes() {
+fn rollout_completes_if_its_differing_replies_were_declared_with_expect_divergence() {
     let cluster = cluster(3, MEMORY);
     let node = cluster.node(1);
     let wrong = guest("clerk-wrong");

@@ -265,7 +265,7 @@ mod tests {
         /// The check passes if the final set has every acknowledged element, and fails if one is
         /// removed.
         #[test]
-        fn a_set_that_drops_an_acknowledged_element_fails_the_check(
+        fn set_checker_fails_if_an_acknowledged_element_is_missing(
             fates in prop::collection::vec((0..4_u8, any::<bool>()), 1..60),
             dropped in any::<prop::sample::Index>(),
         ) {

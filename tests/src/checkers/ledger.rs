@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn command_that_runs_before_and_after_a_guest_upgrade_is_reported_as_a_duplicate() {
+    fn checker_reports_a_duplicate_if_a_command_ran_both_before_and_after_a_guest_upgrade() {
         let verdict = Ledger::check(&[row("kv/3@a", 0xbeef, 1, 1), row("kv/3@a", 0xbeef, 2, 1)]);
         assert_eq!(verdict.judgement(), Judgement::Violated);
         assert_eq!(

@@ -267,7 +267,7 @@ export class TestHost {
           body: show(request.body),
           respond: (status, body = '') => {
             if (status === 408 || status === 429 || status >= 500) {
-              throw new Error(`a host retries status ${status}, and runs no command for it`);
+              throw new Error(`the host retries status ${status} and runs no callback`);
             }
             if (!onResponse) return;
             const args = [...onResponse.args, `${status}`, fromData(body)];

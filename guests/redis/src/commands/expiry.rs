@@ -23,8 +23,10 @@ pub(super) const COMMANDS: &[Definition] = &[
     read("TTL", 2, |c| report(c, Seconds)).doc("key", "Get the seconds left"),
     read("PTTL", 2, |c| report(c, Milliseconds)).doc("key", "Get the milliseconds left"),
     read("EXPIRETIME", 2, |c| report(c, UnixSeconds)).doc("key", "Get the deadline in seconds"),
-    read("PEXPIRETIME", 2, |c| report(c, UnixMilliseconds))
-        .doc("key", "Get the deadline in milliseconds"),
+    read("PEXPIRETIME", 2, |c| report(c, UnixMilliseconds)).doc(
+        "key",
+        "Get a key's expiry time as a Unix timestamp in milliseconds",
+    ),
     write("PERSIST", 2, persist).doc("key", "Remove the deadline"),
 ];
 

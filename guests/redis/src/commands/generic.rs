@@ -23,7 +23,7 @@ pub(super) const COMMANDS: &[Definition] = &[
     write("RENAME", 3, rename).keys(1, 2, 1).doc("key newkey", "Rename a key"),
     write("RENAMENX", 3, renamenx)
         .keys(1, 2, 1)
-        .doc("key newkey", "Rename a key if the new name is free"),
+        .doc("key newkey", "Rename a key if the new key does not exist"),
     write("COPY", -3, copy)
         .keys(1, 2, 1)
         .doc("source destination [DB 0] [REPLACE]", "Copy a value"),
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc("[ASYNC | SYNC]", "Same as FLUSHDB"),
     write("RECLAIM", 3, reclaim::run).doc(
         "key prefix",
-        "Free the pages of a deleted collection; run by timers",
+        "Free the pages of a deleted collection; called internally by a timer",
     ),
 ];
 

@@ -28,7 +28,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc("key [count]", "Remove and get the last elements"),
     write("LMPOP", -4, |c| MULTI_POP.run(c)).counted_keys(1).null_array().doc(
         "numkeys key [key ...] LEFT | RIGHT [COUNT count]",
-        "Pop from the first list that exists",
+        "Pop elements from the first non-empty list",
     ),
     write("LMOVE", 5, |c| transfer(c, ends(c)?)).keys(1, 2, 1).doc(
         "source destination LEFT | RIGHT LEFT | RIGHT",
@@ -47,11 +47,11 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc(BLOCKING_POP, "Pop the last element, or wait for one"),
     write("BLMPOP", -5, |c| MULTI_POP.run_blocking(c)).counted_keys(2).null_array().doc(
         "timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]",
-        "LMPOP that waits for an element",
+        "Pop from the first non-empty list, or wait for an element",
     ),
     write("BLMOVE", 6, |c| blocking_transfer(c, ends(c)?)).keys(1, 2, 1).null_array().doc(
         "source destination LEFT | RIGHT LEFT | RIGHT timeout",
-        "LMOVE that waits for an element",
+        "Like LMOVE, but wait for an element if there is none",
     ),
     write("BRPOPLPUSH", 4, |c| blocking_transfer(c, (Right, Left))).keys(1, 2, 1).null_array().doc(
         "source destination timeout",
@@ -67,7 +67,7 @@ pub(super) const COMMANDS: &[Definition] = &[
     write("LSET", 4, lset).doc("key index element", "Replace an element by index"),
     write("LINSERT", 5, linsert).doc(
         "key BEFORE | AFTER pivot element",
-        "Insert an element beside another",
+        "Insert an element before or after a pivot element",
     ),
     write("LREM", 4, lrem).doc("key count element", "Remove occurrences of an element"),
     write("LTRIM", 4, ltrim).doc("key start stop", "Keep only a range of elements"),

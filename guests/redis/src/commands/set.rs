@@ -42,9 +42,10 @@ pub(super) const COMMANDS: &[Definition] = &[
     write("SINTERSTORE", -3, |c| store(c, intersection))
         .keys(1, -1, 1)
         .doc(STORE, "Store the intersection"),
-    write("SDIFFSTORE", -3, |c| store(c, difference))
-        .keys(1, -1, 1)
-        .doc(STORE, "Store the members that only the first set has"),
+    write("SDIFFSTORE", -3, |c| store(c, difference)).keys(1, -1, 1).doc(
+        STORE,
+        "Store the difference between the first set and the other sets",
+    ),
     read("SINTERCARD", -3, sintercard).counted_keys(1).doc(
         "numkeys key [key ...] [LIMIT limit]",
         "Count the members of the intersection",

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn specific_aws_variable_takes_precedence_over_the_general_one() {
+    fn aws_endpoint_url_s3_and_aws_region_take_precedence_over_their_fallback_variables() {
         let endpoints = [
             ("AWS_ENDPOINT_URL_S3", "http://127.0.0.1:1"),
             ("AWS_ENDPOINT_URL", "http://127.0.0.1:2"),

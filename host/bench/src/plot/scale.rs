@@ -25,7 +25,7 @@ impl Axis {
         let step = step(end / 9.0);
         let ticks = multiples(step, end);
         Self {
-            label: "seconds from the start".into(),
+            label: "seconds since the run started".into(),
             from: 0.0,
             to: end,
             ticks: ticks.map(|tick| (tick, short(tick, 3))).collect(),
@@ -263,7 +263,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn axis_covers_its_value_range_and_preserves_the_order_of_values(low in 1.0..1e7_f64, more in 0.0..1e7_f64, third in 0.0..1.0_f64) {
+        fn plot_axis_covers_its_value_range_and_preserves_the_order_of_values(low in 1.0..1e7_f64, more in 0.0..1e7_f64, third in 0.0..1.0_f64) {
             let high = low + more;
             let middle = low + third * more;
             let axis = Axis::latency(low, high);

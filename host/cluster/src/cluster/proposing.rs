@@ -151,7 +151,7 @@ impl Cluster {
             return too_long(from);
         }
         let Ok(_no_join_in_progress) = self.joining.try_read() else {
-            return Answer::Failed("the contacted node is still joining a cluster itself".into());
+            return Answer::Failed("the contacted node has not finished its own join yet".into());
         };
         match self.commit_proposal(proposal).await {
             Ok(epoch) => Answer::Proposed(Ok(epoch)),

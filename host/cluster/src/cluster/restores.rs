@@ -70,7 +70,7 @@ impl Cluster {
         ) {
             (false, true) => tracing::warn!(
                 "the data directory was restored from an older copy; refusing commands until \
-                 another member answers, see `host status`"
+                 another member is reachable, see `host status`"
             ),
             (true, false) => tracing::info!("this restored node accepts commands again"),
             _ => {}
@@ -141,7 +141,7 @@ impl Cluster {
     /// control runtime, and make the node seem dead.
     #[allow(
         clippy::disallowed_methods,
-        reason = "the blocking pool is not used in the simulator"
+        reason = "`spawn_blocking` is called only outside the simulator"
     )]
     async fn store_marks(&self, record: Record) {
         let (directory, memory) = (self.directory.clone(), Arc::clone(&self.memory));
@@ -174,7 +174,8 @@ impl Cluster {
         if self.update_memory(|memory| memory.hear(peer, report, &own)) {
             tracing::warn!(
                 %peer,
-                "this node was restored from an older copy: a peer has seen newer state from it"
+                "this node was restored from an older copy: a peer has seen a newer Raft state of \
+                 this node"
             );
         }
     }

@@ -93,7 +93,7 @@ async fn old_host_cannot_join_once_level_2_is_prepared_and_cannot_connect_once_i
 }
 
 #[tokio::test]
-async fn node_connects_to_old_hosts_only_while_its_cluster_is_at_feature_level_1() {
+async fn node_connects_to_older_releases_only_while_its_cluster_is_at_feature_level_1() {
     let (new, old) = (node("a", V2, V2), Me::new("b".parse().unwrap(), None, None));
     assert_eq!(agreed_protocol(&new, &old).await, None);
     new.set_cluster(Some(ClusterId([2; 16])));

@@ -21,9 +21,9 @@ use crate::rpc::{Answer, ControlRequest};
 use crate::standing::StandingFile;
 
 const SUFFIX: &str = ".member";
-const HEADER: &str = "# The data directory with the same name as this file belongs to a cluster \
-                      member. If it is emptied,\n# the node refuses commands until it rejoins or \
-                      this file is deleted.\n";
+const HEADER: &str = "# This file records that the data directory of the same name belongs to a \
+                      cluster member.\n# If that directory is emptied, the node refuses commands \
+                      until it rejoins the cluster\n# or this file is deleted.\n";
 /// Size limit of the member file, large enough for the maximum number of members.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// How often a node that has lost its data directory checks whether its old membership has ended,
@@ -111,8 +111,8 @@ impl MemberFile {
         if file.check().is_some() {
             tracing::error!(
                 file = %file.path.display(),
-                "this node was a member of a cluster, but its data directory has no record of \
-                 that; refusing commands, see `host status`"
+                "this node was a member of a cluster, but its data directory has no record of the \
+                 membership; refusing commands, see `host status`"
             );
         }
         file
@@ -162,7 +162,8 @@ impl MemberFile {
 
     #[allow(
         clippy::disallowed_methods,
-        reason = "simulated nodes have no member file"
+        reason = "the simulator never reaches this `spawn_blocking` call, because simulated nodes \
+                  have no member file"
     )]
     async fn store(&self, content: Option<Content>) -> Option<Content> {
         let file = self.clone();

@@ -102,8 +102,8 @@ impl Cluster {
         if self.is_standalone() && !was_removed && self.orphan.note_call(caller) {
             tracing::error!(
                 cluster = %caller,
-                "another cluster counts this node as a member, but the node's data directory has \
-                 no record of that membership; refusing commands, see `host status`"
+                "refusing commands: another cluster lists this node as a member, but the node's \
+                 data directory has no record of that membership; see `host status`"
             );
         }
     }
@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deleting_the_member_file_ends_the_orphan_state_unless_a_member_has_dialled_the_node() {
+    fn deleting_the_member_file_clears_the_lost_membership_flag_only_if_no_peer_has_connected() {
         let state = OrphanState::default();
         let is_orphaned = || state.is_orphaned.load(Ordering::Relaxed);
         for is_lost in [true, false] {

@@ -62,7 +62,7 @@ impl Cluster {
         }
         if view.is_up(node) {
             return Answer::NotYet(format!(
-                "the previous process of {node} is not yet known to be down; try again"
+                "the previous process of {node} has not been detected as down yet; try again"
             ));
         }
         if self.feature_level() < FeatureLevel::V2 {
@@ -118,7 +118,10 @@ impl Cluster {
     pub(crate) async fn drop_lost_voter(self: &Arc<Self>) {
         let lost = self.lost_voter.slot().take();
         if lost.is_some_and(|lost| self.is_only_survivor(lost)) {
-            tracing::info!("the other voter has lost its log; continuing as the only voter");
+            tracing::info!(
+                "the other of the two Raft voters has lost its log; this node \
+                            continues as the only voter"
+            );
             self.recover_while_running().await;
         }
     }
@@ -161,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn survivor_becomes_sole_voter_only_if_the_lost_voter_could_not_commit_without_the_survivor() {
+    fn surviving_voter_takes_over_alone_only_if_every_quorum_included_it() {
         let cases: [(&[&[u64]], bool); 8] = [
             (&[&[1, 2]], true),
             (&[&[1], &[1, 2]], true),

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn swim_incarnation_increment_grows_only_while_peers_remember_a_higher_incarnation() {
+    fn swim_incarnation_step_grows_only_while_peers_keep_reporting_the_node_as_down() {
         assert_eq!(leaps(REMEMBERED_WITHIN, 5), [1; 5]);
         assert_eq!(leaps(REMEMBERED_WITHIN / 2, 5), [1, 16, 256, 4096, 65536]);
         assert_eq!(leaps(Duration::ZERO, 100).last(), Some(&LEAP_MAX));

@@ -159,7 +159,7 @@ fn swim_refutations_are_rate_limited_when_a_node_is_repeatedly_declared_down() {
 }
 
 #[test]
-fn swim_packets_are_ignored_while_the_node_waits_to_refute_being_declared_down() {
+fn swim_packets_are_ignored_while_the_nodes_refutation_is_delayed() {
     let mut a = detector("a");
     assert!(
         refutes_down_verdict(&mut a),

@@ -1,7 +1,7 @@
 //! The part of tokio's TCP API that nodes use, on either the real or the simulated network.
 #![allow(
     missing_docs,
-    reason = "each method mirrors the tokio method of that name"
+    reason = "the methods match tokio's methods of the same name, which are documented there"
 )]
 
 use std::future::{pending, poll_fn};

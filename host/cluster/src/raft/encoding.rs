@@ -28,7 +28,7 @@ pub enum EncodingError {
     },
     /// The bytes do not encode a value of the expected kind, or were written by another host
     /// version.
-    #[error("cannot decode a {what}; do both sides run the same version?")]
+    #[error("cannot decode a {what}; it may have been written by a different host version")]
     Decode {
         /// The expected kind of value.
         what: &'static str,
@@ -37,7 +37,10 @@ pub enum EncodingError {
         source: bincode::error::DecodeError,
     },
     /// Extra bytes follow the value.
-    #[error("{extra} unexpected bytes follow a {what}; do both sides run the same version?")]
+    #[error(
+        "found {extra} unexpected bytes after a {what}; check that both nodes run the same \
+             version"
+    )]
     Trailing {
         /// The expected kind of value.
         what: &'static str,

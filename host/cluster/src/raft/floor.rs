@@ -42,7 +42,7 @@ mod tests {
     use crate::raft::{LogId, Vote};
 
     #[test]
-    fn candidate_is_rejected_if_its_log_is_too_short_for_the_known_committed_epoch() {
+    fn raft_candidate_gets_no_vote_if_its_log_lacks_entries_known_to_be_committed() {
         let floor = Floor::default();
         let is_eligible = |index| {
             let last = LogId::new(CommittedLeaderId::new(1, 1), index);

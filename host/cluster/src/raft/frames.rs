@@ -57,7 +57,7 @@ pub enum FrameError {
         path: PathBuf,
     },
     /// The data exceeds the size limit of a file or frame.
-    #[error("{bytes} bytes exceed the size limit of {}", path.display())]
+    #[error("{bytes} bytes of data exceed the size limit for the file {}", path.display())]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -127,7 +127,7 @@ impl Frames {
                 path = %path.display(),
                 from = found.end,
                 bytes = bytes.len() - found.end,
-                "truncated an append that a crash left unfinished"
+                "truncated an incomplete write that a crash left at the end of the file"
             );
             file.set_len(found.end as u64)
                 .map_err(io_error("shorten", path))?;

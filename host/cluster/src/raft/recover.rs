@@ -18,7 +18,7 @@ pub enum RecoverError {
     #[error("cannot use the Raft log")]
     Log(#[from] LogError),
     /// The snapshots are unusable.
-    #[error("cannot use the snapshots of the cluster map")]
+    #[error("cannot use the Raft snapshots of the cluster map")]
     Snapshots(#[from] SnapshotError),
     /// The directory holds no cluster map.
     #[error("{} holds no cluster map; is it the directory of a node that was part of a cluster?", path.display())]

@@ -28,7 +28,7 @@ pub enum SnapshotError {
     #[error(transparent)]
     Encoding(#[from] EncodingError),
     /// A valid frame does not contain a snapshot.
-    #[error("{} does not hold a snapshot", path.display())]
+    #[error("{} does not contain a Raft snapshot", path.display())]
     Content {
         /// The snapshot file.
         path: PathBuf,
@@ -37,7 +37,7 @@ pub enum SnapshotError {
         source: EncodingError,
     },
     /// A snapshot file does not have exactly one frame.
-    #[error("{} holds {frames} frames instead of one", path.display())]
+    #[error("snapshot file {} has {frames} frames, but must have exactly one", path.display())]
     Frame {
         /// The snapshot file.
         path: PathBuf,
@@ -46,8 +46,8 @@ pub enum SnapshotError {
     },
     /// Entries between the newest readable snapshot and the start of the log are lost.
     #[error(
-        "no snapshot in {} covers the entries up to {purged}, which the log has purged; \
-         restore the directory from a backup, or empty it and let the node join again",
+        "the Raft log was purged up to entry {purged}, but no snapshot in {} covers those \
+         entries; restore the directory from a backup, or empty it and let the node join again",
         directory.display()
     )]
     Unreachable {

@@ -57,7 +57,7 @@ fn new_member_becomes_a_learner_and_then_a_voter() {
 }
 
 #[test]
-fn dead_voter_is_replaced_if_possible_and_otherwise_removed_if_three_voters_remain() {
+fn dead_voter_is_replaced_by_a_learner_or_else_removed_if_at_least_three_voters_remain() {
     let lost = member(MemberStatus::Valid, "", SHORT);
     for (count, voters, learners, expected) in [
         (6, &[1, 2, 3, 4, 5][..], &[6][..], votes(&[1, 3, 4, 5, 6])),
@@ -79,7 +79,7 @@ fn sixth_member_stays_a_raft_learner_when_there_are_five_voters() {
 }
 
 #[test]
-fn a_voter_that_leaves_is_replaced_in_one_change() {
+fn a_leaving_raft_voter_is_replaced_in_a_single_membership_change() {
     for (status, contact) in [
         (MemberStatus::Leaving, Contact::Current),
         (MemberStatus::Exiting, Contact::Current),
@@ -285,11 +285,11 @@ proptest! {
                 }).unwrap();
             }
         }
-        prop_assert_eq!(next_change(&seats, &members), None, "the voters do not converge");
+        prop_assert_eq!(next_change(&seats, &members), None, "the set of voters did not converge");
     }
 
     #[test]
-    fn voters_converge_to_valid_members_spread_over_locations((mut seats, mut members) in any_cluster()) {
+    fn raft_voter_set_converges_to_valid_members_in_different_locations((mut seats, mut members) in any_cluster()) {
         for member in members.values_mut() {
             member.contact = Contact::Current;
         }

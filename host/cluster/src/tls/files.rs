@@ -18,10 +18,10 @@ const OWN_NAMES: Names = [CA_FILE, CERTIFICATE_FILE, KEY_FILE];
 /// The file names in a Kubernetes TLS secret.
 const SECRET_NAMES: Names = ["ca.crt", CLIENT_CERTIFICATE_FILE, CLIENT_KEY_FILE];
 
-pub(super) const CA_NEXT: &str = "put the cluster's CA certificate in that file as PEM; \
-    `host tls dev DIR` creates a test CA";
-pub(super) const CERTIFICATE_NEXT: &str = "put this node's CA-signed certificate in that file as \
-    PEM; `host tls dev DIR` creates a test certificate";
+pub(super) const CA_NEXT: &str = "put the cluster's CA certificate in the file, in PEM format; \
+                                  `host tls dev DIR` creates a test CA";
+pub(super) const CERTIFICATE_NEXT: &str = "put this node's CA-signed certificate in the file, in PEM format; `host tls dev DIR` creates \
+     a test certificate";
 
 /// The names of the three PEM files in a certificate directory.
 #[derive(Clone, Debug)]

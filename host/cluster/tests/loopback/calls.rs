@@ -43,7 +43,7 @@ async fn request_and_reply_of_the_maximum_size_succeed_and_larger_ones_are_refus
 }
 
 #[tokio::test]
-async fn fast_reply_overtakes_a_slow_one_and_a_late_reply_is_dropped() {
+async fn slow_rpc_times_out_without_affecting_other_rpcs_on_the_link() {
     let (a, handler, _served) = pair().await;
     let node = name("b");
     let deadline = Instant::now() + Duration::from_millis(200);

@@ -37,7 +37,7 @@ async fn restarted_peer_is_redialled_even_at_a_new_address() {
 }
 
 #[tokio::test]
-async fn peer_that_closes_a_stable_link_is_reported_as_probably_exited() {
+async fn peer_that_closes_a_long_lived_link_is_reported_as_having_probably_exited() {
     let (a, mut gone) = peers_in(Some(CLUSTER), "a");
     let b = peers("b");
     let handler = MockHandler::new();
@@ -158,7 +158,7 @@ async fn a_dropped_node_closes_its_connections() {
 }
 
 #[tokio::test]
-async fn calls_to_a_peer_that_does_not_read_fail_as_busy() {
+async fn rpcs_fail_with_a_busy_error_if_the_peer_stops_reading() {
     let (a, listener) = a_and_listener().await;
     a.tell(&name("b"), b"hello");
     let _unread = welcome(&listener).await;

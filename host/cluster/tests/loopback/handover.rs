@@ -59,7 +59,7 @@ impl Vnodes for LaggingVnodes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partition_is_served_again_if_it_is_handed_off_and_back_before_the_view_updates() {
+async fn partition_handed_off_and_returned_between_two_view_updates_is_served_again() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = open(directory.path(), "a", "127.0.0.1:1").await;
     let joins = MapEvent::JoinStaged {

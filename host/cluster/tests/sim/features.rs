@@ -20,7 +20,7 @@ fn all_at(world: &World, level: FeatureLevel) -> bool {
 }
 
 #[test]
-fn new_cluster_has_the_latest_feature_level_even_if_only_one_node_restarts() {
+fn new_cluster_keeps_the_latest_feature_level_when_one_node_restarts_without_its_peers() {
     let mut world = World::formed(1, 3);
     assert!(all_at(&world, FeatureLevel::LATEST));
     for node in world.nodes.clone() {
@@ -32,7 +32,7 @@ fn new_cluster_has_the_latest_feature_level_even_if_only_one_node_restarts() {
 }
 
 #[test]
-fn feature_level_does_not_rise_while_a_member_is_down_or_cannot_store_it() {
+fn feature_level_does_not_rise_while_a_member_is_down_or_cannot_persist_the_new_level() {
     let mut world = World::formed(2, 3);
     for node in world.nodes.clone() {
         world.crash(node);

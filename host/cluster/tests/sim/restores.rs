@@ -82,7 +82,7 @@ fn has_committed_change(world: &World, node: &str) -> bool {
 }
 
 #[test]
-fn committed_change_survives_a_voters_data_loss_in_every_start_order() {
+fn committed_change_survives_data_loss_on_one_voter_for_any_node_restart_order() {
     for loss in [Loss::Copied, Loss::RolledBack, Loss::Emptied] {
         for (seed, order) in (1..).zip(ORDERS) {
             let mut world = after(loss, seed);

@@ -220,7 +220,7 @@ fn node_restored_from_an_old_directory_catches_up_without_undoing_changes() {
 }
 
 #[test]
-fn node_that_restarted_and_left_rejoins_and_is_seen_as_up() {
+fn node_that_left_after_several_restarts_can_rejoin_and_is_seen_as_up() {
     for seed in 0..4 {
         let mut world = World::formed(seed, 3);
         for _ in 0..3 {

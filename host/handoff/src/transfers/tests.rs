@@ -109,7 +109,7 @@ fn transfer_resumes_at_its_cursor_unless_the_destination_changes() {
 }
 
 #[test]
-fn obsolete_transfer_is_kept_while_it_holds_a_slot() {
+fn obsolete_transfer_is_not_discarded_while_it_occupies_a_concurrency_slot() {
     let mut all = transfers();
     for partition in [0, 1] {
         begin(&mut all, partition, 0).unwrap();
@@ -128,7 +128,7 @@ fn incoming_transfer_slot_expires_unless_the_sender_renews_it() {
     let mut all = transfers();
     assert_eq!(all.receive(&node("a"), which(0), 0), Ok(()));
     let why = all.receive(&node("b"), which(1), 10).unwrap_err();
-    assert_eq!(why, "1 of 1 incoming slots are in use");
+    assert_eq!(why, "1 of 1 slots for incoming transfers are in use");
     let hint = TransferKey {
         kind: Kind::Hinted,
         ..which(1)
@@ -154,7 +154,7 @@ fn partition_cannot_be_received_while_it_is_being_sent() {
 }
 
 #[test]
-fn transfer_that_reenters_its_current_phase_is_unchanged() {
+fn setting_a_transfer_to_its_current_phase_does_not_reset_the_phase_start_time() {
     let mut all = transfers();
     begin(&mut all, 0, 0).unwrap();
     assert!(all.enter(which(0), Phase::Copying, 1));

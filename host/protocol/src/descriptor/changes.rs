@@ -70,9 +70,10 @@ impl Changes {
             ));
         } else if stores_from > old.schema_writes {
             changes.needs_force.push(format!(
-                "the new version stores schema {stores_from}, but the old version reads only up to \
-                 schema {}, so there is no way back. First roll out a version that reads both \
-                 schemas, or use a version that can convert its writes to the old schema",
+                "the new version stores schema {stores_from}, but the old version reads only up \
+                 to schema {}, so a rollback could not read the stored values. First roll out a \
+                 version that reads both schemas, or use a version that can convert its writes to \
+                 the old schema",
                 old.schema_writes
             ));
         }
@@ -106,8 +107,8 @@ impl Changes {
         let name = &new.name;
         if is_rerouted {
             self.needs_force.push(format!(
-                "command {name} is routed differently; while both versions run, clients see a mix \
-                 of both behaviours"
+                "command {name} is routed differently in the new version; while both versions \
+                 run, clients see a mix of both behaviours"
             ));
         }
         if narrower {

@@ -3,7 +3,10 @@
 //! A name is matched first against the built-ins, then against `SERVICE.COMMAND` names, and then
 //! against the unprefixed command names of each service in order. A catalog is built once for each
 //! set of active guests and is immutable. It does not run commands.
-#![allow(clippy::disallowed_types, reason = "the map is never iterated")]
+#![allow(
+    clippy::disallowed_types,
+    reason = "the HashMap is never iterated, so its order cannot affect behaviour"
+)]
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};

@@ -95,7 +95,7 @@ pub enum ProtocolError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TooBig {
     /// An argument exceeds `arg_bytes_max`.
-    #[error("argument of {bytes} bytes, the limit is {max} (value_bytes_max)")]
+    #[error("an argument is {bytes} bytes long, but the limit is {max} (value_bytes_max)")]
     Argument {
         /// The length of the argument.
         bytes: usize,
@@ -103,7 +103,7 @@ pub enum TooBig {
         max: usize,
     },
     /// The number of arguments exceeds `args_max`.
-    #[error("request of {count} arguments, the limit is {max} (args_max)")]
+    #[error("the request has {count} arguments, but the limit is {max} (args_max)")]
     Arguments {
         /// The number of arguments; for an inline request, the number read before giving up.
         count: usize,
@@ -111,7 +111,7 @@ pub enum TooBig {
         max: usize,
     },
     /// The request exceeds `request_bytes_max`.
-    #[error("request of at least {bytes} bytes, the limit is {max}")]
+    #[error("the request has at least {bytes} bytes, but the limit is {max}")]
     Request {
         /// A lower bound on the request's size.
         bytes: usize,

@@ -179,7 +179,7 @@ fn request_size_limits_are_enforced_before_the_payload_arrives() {
     .reply(&mut out);
     assert_eq!(
         out,
-        b"-TOOBIG argument of 101 bytes, the limit is 100 (value_bytes_max)\r\n"
+        b"-TOOBIG an argument is 101 bytes long, but the limit is 100 (value_bytes_max)\r\n"
     );
 }
 

@@ -6,8 +6,9 @@ use std::ops::RangeInclusive;
 use super::value::Value;
 
 /// The error message for a `CLUSTER` command when the ring does not use hash slots.
-pub const NO_SLOTS: &str = "this node is not a Redis Cluster: any node serves any key; see \
-                            VNODE.RING. Cluster clients need a cluster founded with --hash slots";
+pub const NO_SLOTS: &str = "this node does not emulate Redis Cluster; any node serves any key \
+                            (see VNODE.RING). Redis Cluster clients need a cluster that was \
+                            created with --hash slots";
 
 /// The assignment of all hash slots to members. Each member is presented as a master without
 /// replicas.

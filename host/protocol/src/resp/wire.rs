@@ -57,7 +57,7 @@ pub enum ReplyError {
     #[error("reply has more than {0} values")]
     TooMany(usize),
     /// The reply is longer than `bytes_max`.
-    #[error("reply of {bytes} bytes, the limit is {max}")]
+    #[error("the reply has {bytes} bytes, but the limit is {max}")]
     TooLong {
         /// The length of the reply.
         bytes: usize,
@@ -306,7 +306,7 @@ fn counted<'a>(bytes: &'a [u8], kind: &'static str) -> Result<(&'a [u8], &'a [u8
 /// Parses the length of an aggregate whose members start at `rest`. Fails if `rest` is too short
 /// for that many members, so the result is safe to use as an allocation size.
 fn members(line: &[u8], values: usize, rest: &[u8]) -> Result<usize, ReplyError> {
-    let count = natural(line).ok_or(ReplyError::Malformed("length of an aggregate"))?;
+    let count = natural(line).ok_or(ReplyError::Malformed("length of an array, map or set"))?;
     match count.checked_mul(values * VALUE_MIN) {
         Some(bytes) if bytes <= rest.len() => Ok(count),
         _ => Err(ReplyError::Truncated),

@@ -52,7 +52,7 @@ fn actions() -> [Action; 3] {
 }
 
 #[test]
-fn task_rows_with_and_without_an_identity_match_golden_bytes() {
+fn task_rows_with_and_without_the_identity_field_match_golden_bytes() {
     assert_bytes("row-key", &id(Kind::Message).key());
     for action in actions() {
         let kind = action.kind().name();
@@ -78,7 +78,7 @@ fn task_rows_with_and_without_an_identity_match_golden_bytes() {
 }
 
 #[test]
-fn derived_identities_match_golden_bytes() {
+fn task_ids_derived_from_a_message_match_golden_bytes() {
     let cause = Cause::of_message(1, 2);
     assert_bytes("cause", &cause.0.to_le_bytes());
     let mut descendants = Descendants::new(Some(cause));

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn receiver_runs_only_new_messages_and_retries_of_rejected_messages() {
+    fn message_inbox_runs_new_messages_and_retries_of_rejected_ones_but_not_duplicates() {
         let ticket = |seq, nonce, attempt| Ticket {
             stream: 1,
             seq,

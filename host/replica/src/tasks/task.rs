@@ -153,7 +153,7 @@ pub struct Invocation {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[allow(
     missing_docs,
-    reason = "the fields are the standard parts of an HTTP request"
+    reason = "the fields are the standard parts of an HTTP request and need no documentation"
 )]
 pub struct HttpRequest {
     pub method: String,

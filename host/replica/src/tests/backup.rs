@@ -23,7 +23,7 @@ fn read(from: Vec<u8>, page: u64) -> Read {
 
 proptest! {
     #[test]
-    fn paged_backup_read_during_writes_yields_a_snapshot_as_of_the_last_page(
+    fn paged_backup_under_concurrent_writes_matches_the_state_when_its_last_page_was_read(
         writes in prop::collection::vec(prop::collection::vec((0..ROWS, any::<bool>()), 0..8), 12),
     ) {
         let (mut source, mut copy) = (primary(), BTreeMap::new());
@@ -64,7 +64,7 @@ fn requesting_a_backup_page_twice_ends_change_tracking_for_that_reader() {
 }
 
 #[test]
-fn repeated_restores_of_a_causal_row_each_commit_and_keep_the_newest_value() {
+fn restoring_a_causal_row_repeatedly_commits_each_time_and_keeps_the_newest_value() {
     let (mut replica, [old, new]) = (
         replica(),
         [1, 2].map(|seq| foreign(9, seq, 1, Some(&seq.to_string()))),

@@ -60,7 +60,7 @@ fn freed_expired_key_is_removed_from_the_key_count_and_the_mean_ttl() {
 }
 
 #[test]
-fn key_counter_is_dropped_when_it_is_no_longer_read() {
+fn replica_drops_a_key_counter_that_is_not_read_during_many_writes() {
     let mut replica = replica();
     let counter = Arc::downgrade(&replica.count_keys(range()).unwrap());
     let mut write_many = || (0..40_000).for_each(|_| write(&mut replica, row(1), Some("v")));

@@ -27,7 +27,7 @@ fn objects(replica: &mut Replica) -> Vec<Option<Vec<u8>>> {
 }
 
 #[test]
-fn a_follower_that_installs_the_log_has_the_same_rows_and_position() {
+fn follower_has_the_primarys_rows_and_log_position_after_installing_its_log_entries() {
     let (mut first, mut follower) = (primary(), primary());
     write(&mut first, row(1), Some("kept"));
     write(&mut first, row(2), Some("deleted"));

@@ -65,7 +65,7 @@ fn args(tasks: &[StoredTask]) -> Vec<&[u8]> {
 }
 
 #[test]
-fn only_the_first_task_of_a_queue_is_dispatched_and_is_retried_when_its_lease_expires() {
+fn task_queue_dispatches_only_its_first_task_and_retries_it_when_the_lease_expires() {
     let mut replica = primary();
     defer(
         &mut replica,
@@ -213,7 +213,7 @@ fn repeating_timer_ids_are_unique_per_run_and_stay_the_same_if_runs_are_skipped(
 }
 
 #[test]
-fn timer_identity_is_appended_to_the_stored_task_only_if_the_feature_is_enabled() {
+fn stored_timer_includes_its_id_only_if_timer_ids_are_enabled() {
     for allowed in [false, true] {
         let mut replica = primary();
         replica.indexes().tasks.agenda().allow_identities(allowed);
@@ -228,7 +228,7 @@ fn timer_identity_is_appended_to_the_stored_task_only_if_the_feature_is_enabled(
 }
 
 #[test]
-fn no_task_is_dispatched_before_the_whole_range_is_indexed() {
+fn no_task_is_dispatched_until_all_tasks_of_its_range_are_indexed() {
     let mut replica = primary();
     let many: Vec<_> = (0..3000).map(|nth| message(1, &nth.to_string())).collect();
     defer(&mut replica, &many);
@@ -258,7 +258,7 @@ fn repeating_timer_keeps_its_schedule_after_retries_and_skips_missed_runs() {
 }
 
 #[test]
-fn replacement_timer_survives_when_another_replica_concurrently_completes_the_old_one() {
+fn rescheduled_timer_survives_if_another_replica_concurrently_completes_the_old_timer() {
     let (mut here, mut there) = (replica(), replica());
     there.parts().0.change_actor().unwrap();
     let copy = |from: &Replica, to: &mut Replica| {
@@ -324,7 +324,7 @@ fn expiring_stored_replies_does_not_remove_tasks_or_message_receipts() {
 }
 
 #[test]
-fn the_stored_form_of_a_task_does_not_change() {
+fn encoded_task_matches_golden_bytes() {
     let mut replica = primary();
     defer(&mut replica, &[timer(7, Some(10))]);
     let task = take(&mut replica, Kind::Timer, NOW_MS).remove(0).task;
@@ -335,7 +335,7 @@ fn the_stored_form_of_a_task_does_not_change() {
 }
 
 #[test]
-fn backup_pauses_message_delivery_and_cannot_renew_the_pause_after_delivery_resumed() {
+fn backup_cannot_renew_its_pause_of_message_delivery_once_delivery_has_resumed() {
     let mut replica = primary();
     let hold = |replica: &mut Replica, step, now_ms| {
         let is_done = replica.stage_hold(range(), (7, step), now_ms).unwrap();
@@ -365,7 +365,7 @@ fn backup_pauses_message_delivery_and_cannot_renew_the_pause_after_delivery_resu
 }
 
 #[test]
-fn command_that_runs_twice_sends_messages_with_one_identity_and_different_nonces() {
+fn rerunning_a_command_resends_its_message_with_the_same_identity_but_a_new_nonce() {
     let mut replica = primary();
     replica.indexes().tasks.agenda().allow_identities(true);
     let [first, second] = [(); 2].map(|()| {

@@ -17,7 +17,10 @@ use crate::service::ServiceError;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum MapError {
     /// The event that creates the cluster was repeated, or another event came before it.
-    #[error("the founding event must be the first event of the cluster map, and occur only once")]
+    #[error(
+        "the event that creates the cluster must be the first cluster map event and cannot be \
+             repeated"
+    )]
     NotTheBeginning,
     /// The node is not a member of the cluster.
     #[error("{node} is not a member of the cluster; `host cluster status` lists the members")]
@@ -60,7 +63,7 @@ pub enum MapError {
         hash: HashId,
     },
     /// The node is the only member that may own partitions.
-    #[error("no member except {node} may own partitions; let another node join first")]
+    #[error("{node} is the only member that may own partitions; let another node join first")]
     OnlyMember {
         /// The node.
         node: NodeName,

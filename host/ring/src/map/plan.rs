@@ -321,7 +321,7 @@ mod tests {
 
     /// A Raft log written by a build with a different claim algorithm must replay to the same map.
     #[test]
-    fn commit_uses_the_owners_in_its_event_instead_of_rerunning_the_ring_claim() {
+    fn committing_a_plan_applies_the_recorded_owners_without_rerunning_the_ring_claim() {
         let map = joining();
         let mut owners = map.plan().unwrap().owners;
         owners.reverse();

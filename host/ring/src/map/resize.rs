@@ -125,7 +125,7 @@ pub enum ResizeError {
         found: u16,
     },
     /// The ring already has this size, and there is no resize to abort.
-    #[error("the ring has {from} partitions already")]
+    #[error("the ring already has {from} partitions")]
     Same {
         /// The size of the ring.
         from: RingSize,
@@ -185,15 +185,15 @@ pub enum ResizeError {
     },
     /// The change must wait until every member has cleaned up after the resize.
     #[error(
-        "the last resize is still cleaning up: {left} has not deleted its rows of the unused ring \
-         size; wait until `host transfers` shows no resize"
+        "the last resize is still cleaning up: {left} has not yet deleted the rows of the ring \
+         that is not in use; wait until `host transfers` shows no resize"
     )]
     Cleaning {
         /// A member that has not cleaned up yet.
         left: NodeName,
     },
     /// The event does not match the id or the stage of the resize in progress.
-    #[error("no matching ring resize is under way")]
+    #[error("the event does not match any ring resize in progress")]
     None,
     /// A member has not reported that its rows are copied.
     #[error("{node} has not copied its rows to the resized ring yet")]
@@ -202,7 +202,7 @@ pub enum ResizeError {
         node: NodeName,
     },
     /// A range of a strong service has not yet stopped serving for the resize.
-    #[error("some ranges of strong services have not yet stopped serving for the resize")]
+    #[error("the resize is waiting for some ranges of strong services to stop serving commands")]
     NotSealed,
 }
 

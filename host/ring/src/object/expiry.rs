@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn an_expired_value_hides_older_siblings_unless_they_are_merged() {
+    fn key_is_expired_once_its_newest_sibling_expires_unless_the_service_merges_siblings() {
         let object = siblings(&[None, Some(10)]);
         let life = |now_ms, merges| view(&object, |object| object.life(now_ms, merges));
         assert_eq!(life(9, false), Life::Until(Some(10)));
@@ -227,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn freeing_expired_values_leaves_digests_and_reads_unchanged_and_survives_a_merge(
+        fn freeing_expired_values_changes_no_digest_or_read_and_is_not_undone_by_a_merge(
             deadlines in prop::collection::vec(prop::option::of(0..9_u64), 0..4),
             swept_ms in 0..9_u64,
             later_ms in 0..9_u64,

@@ -36,7 +36,7 @@ fn merged(a: &Object, b: &Object) -> Object {
 }
 
 #[test]
-fn no_update_is_lost_when_two_clients_read_the_same_value() {
+fn concurrent_writes_with_the_same_causal_context_are_both_kept_as_siblings() {
     let mut object = Object::default();
     write(&mut object, &Context::default(), (A, 1), "milk");
     let seen = object.context().clone();
@@ -71,7 +71,7 @@ fn a_write_without_context_on_an_existing_key_makes_a_sibling() {
 }
 
 #[test]
-fn a_deleted_and_recreated_key_does_not_bring_the_old_value_back() {
+fn deleting_and_recreating_a_key_does_not_resurrect_its_old_value() {
     let mut object = Object::default();
     write(&mut object, &Context::default(), (A, 1), "old");
     let hint = object.clone();
@@ -105,7 +105,7 @@ fn a_deletion_concurrent_with_a_write_does_not_hide_the_value() {
 }
 
 #[test]
-fn last_write_wins_merge_keeps_a_value_if_the_key_was_never_deleted() {
+fn last_write_wins_merge_never_loses_all_values_of_a_key_that_was_not_deleted() {
     let alone = |by: (Actor, u64), seen: &Context, stamp: u64, value: &str| {
         let mut object = Object::default();
         let value = (FIRST_SCHEMA, Some(value.as_bytes().to_vec()));
@@ -134,7 +134,7 @@ fn last_write_wins_merge_keeps_a_value_if_the_key_was_never_deleted() {
 }
 
 #[test]
-fn a_vnode_that_lost_its_store_needs_a_new_actor() {
+fn write_after_losing_a_store_survives_a_merge_only_if_it_uses_a_new_actor_id() {
     let mut here = Object::default();
     write(&mut here, &Context::default(), (A, 1), "one");
     let seen = here.context().clone();

@@ -140,7 +140,7 @@ impl Findings {
             let first = self.failure.as_deref().unwrap_or_default();
             return Some(format!(
                 "{failed} of {commands} commands trapped or ran out of time in the new version \
-                 only ({first})"
+                 but not in the old version ({first})"
             ));
         }
         let tolerated = match tolerance.divergence_per_mille {

@@ -21,7 +21,10 @@ pub enum RolloutError {
         stage: String,
     },
     /// The service has no rollout in progress, or its rollout has a different id.
-    #[error("{service} has no such rollout under way; `host guest show` shows its current version")]
+    #[error(
+        "{service} has no matching rollout in progress; `host guest show` shows its current \
+             version"
+    )]
     None {
         /// The service.
         service: String,
@@ -92,7 +95,7 @@ pub enum RolloutError {
         read: u32,
     },
     /// The event refers to a rollout step that is not the current step.
-    #[error("the rollout is at step {current}, not {found}")]
+    #[error("the request is for rollout step {found}, but the rollout is at step {current}")]
     Stale {
         /// The rollout step that the event refers to.
         found: u32,
@@ -112,10 +115,7 @@ pub enum RolloutError {
         why: String,
     },
     /// The rollout cannot be finalized until all partitions run the new version.
-    #[error(
-        "the rollout is not done ({stage}): it can be finalized only when all partitions run the \
-         new version"
-    )]
+    #[error("cannot finalize the rollout ({stage}) until all partitions run the new version")]
     NotDone {
         /// The current stage, as text.
         stage: String,

@@ -55,8 +55,8 @@ pub enum ServiceError {
     RollingOut(String),
     /// The cluster has reached its limit of services or names.
     #[error(
-        "a cluster has at most {SERVICES_MAX} services, removed ones included, and remembers at \
-         most {NAMES_MAX} names; purge a service or reuse a name"
+        "a cluster can have at most {SERVICES_MAX} services (including removed ones) and \
+         {NAMES_MAX} service names (including purged ones); purge a service or reuse a name"
     )]
     TooMany,
     /// A restore is loading the service's rows, or was interrupted doing so.

@@ -225,7 +225,7 @@ impl Settings {
         for (name, count, least) in counts {
             if !(least..=n).contains(&count) {
                 return Err(format!(
-                    "{name}={count}: the value must be from {least} to n={n}"
+                    "{name}={count} is out of range: the value must be from {least} to n={n}"
                 ));
             }
         }

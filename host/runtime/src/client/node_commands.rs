@@ -79,7 +79,7 @@ pub(crate) fn run(
         | NodeCommand::Replicas
         | NodeCommand::Subscription
         | NodeCommand::Watch => Err(Failure::Usage(
-            "this command cannot run in this context".into(),
+            "this built-in command is not allowed in this context".into(),
         )),
         NodeCommand::Publish => {
             let receivers = runtime.pubsub.publish_one(words.get(1), words.get(2));

@@ -219,14 +219,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_starts_with_a_wrong_clock_takes_the_time_of_the_majority() {
+    fn a_node_that_starts_with_a_wrong_clock_adopts_the_majoritys_time() {
         for systems in [[YEAR, 0, 0], [0, 0, -YEAR]] {
             assert_eq!(Cluster::start(&systems).run(&systems, 1000), [0; 3]);
         }
     }
 
     #[test]
-    fn without_a_clock_majority_a_new_node_adopts_a_peers_time_or_waits() {
+    fn new_node_uses_a_peers_verified_time_or_waits_if_no_majority_of_clocks_agrees() {
         let mut node = Discipline::default();
         let peer = |time| [Sample { system: YEAR, time }];
         node.update(1000, 0, &peer(None), 2);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn isolated_node_keeps_an_unverified_time_until_a_peer_reports_a_verified_one() {
+    fn node_with_an_unverified_clock_adopts_the_verified_time_of_a_peer() {
         let mut node = Discipline::default();
         node.update(0, 0, &[], 2);
         node.update(10 * PROBATION_MS, 0, &[], 2);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn jump_of_all_system_clocks_is_adopted_after_a_delay_and_a_jump_back_immediately() {
+    fn clock_jump_on_all_nodes_is_adopted_after_a_delay_but_its_reversal_is_adopted_at_once() {
         for (count, step) in [(1, YEAR), (1, -YEAR), (3, YEAR), (3, -YEAR)] {
             let (right, wrong) = (vec![0; count], vec![step; count]);
             let mut cluster = Cluster::start(&right);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn node_catches_up_immediately_after_its_monotonic_clock_was_paused() {
+    fn node_time_is_corrected_immediately_after_its_monotonic_clock_was_paused() {
         let mut cluster = Cluster::start(&[0; 3]);
         cluster.run(&[0; 3], HOUR_MS);
         cluster.nodes[0].time = -60_000;
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn machine_suspend_that_is_reported_twice_is_added_to_the_time_once() {
+    fn clock_advances_only_once_if_the_same_machine_suspend_is_reported_twice() {
         let mut node = Discipline::default();
         for _ in 0..2 {
             node.note_sleep(60_000, 60_000);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn small_clock_jumps_are_applied_but_cannot_add_up_to_a_large_error() {
+    fn repeated_small_clock_jumps_cannot_accumulate_into_a_large_clock_error() {
         let mut cluster = Cluster::start(&[0; 3]);
         assert_eq!(cluster.run(&[1500, 0, 0], 1000), [1500, 0, 0]);
         for system in (3000..60_000).step_by(1500) {

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn command_waits_for_earlier_ones_on_its_key_if_exclusive_or_if_quorum_or_route_differs() {
+    fn command_waits_for_earlier_conflicting_commands_on_the_same_key() {
         let using = |is_exclusive, read_quorum| KeyUse {
             is_exclusive,
             read_quorum,

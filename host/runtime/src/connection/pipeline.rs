@@ -20,7 +20,7 @@ const HOLD_MAX: Duration = Duration::from_secs(1);
 
 /// The prefix that turns a retryable error into one that clients do not retry.
 pub(crate) const UNSAFE_TO_RESEND: &[u8] =
-    b"TIMEOUT later writes of this pipeline may have happened; this command was refused: ";
+    b"TIMEOUT later writes in this pipeline may have been applied; this command was refused: ";
 
 #[derive(Default)]
 pub(crate) struct Pipeline {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn first_error_of_a_pipeline_becomes_timeout_if_the_other_commands_take_too_long() {
+    fn delayed_pipeline_error_is_sent_as_a_timeout_if_the_other_commands_take_too_long() {
         let (mut pipeline, now) = (Pipeline::default(), Instant::now());
         assert_eq!(pipeline.judge(REFUSED, false, || now), Hold);
         let verdict = pipeline.judge(REFUSED, false, || now + HOLD_MAX);

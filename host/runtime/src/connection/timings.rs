@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_pipelined_commands_answered_after_the_threshold_are_reported_as_slow() {
+    fn pipelined_command_is_reported_as_slow_only_if_its_own_latency_reaches_the_threshold() {
         let (mut timings, start) = (Timings::default(), Instant::now());
         let read = Bytes::from_static(b"get a b c");
         // The sequence numbers wrap around. Number 0 is skipped, as if a built-in command had used

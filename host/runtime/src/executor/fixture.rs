@@ -57,7 +57,7 @@ impl TestNode {
 
     pub(crate) fn on_disk() -> TestNode {
         TestNode::start(|path| {
-            Engine::disk(path, DiskSettings::default()).expect("open the disk store")
+            Engine::disk(path, DiskSettings::default()).expect("the disk store should open")
         })
     }
 
@@ -75,7 +75,9 @@ impl TestNode {
         let acknowledge = engine.acknowledge();
         let runtime = Runtime::new(
             vec![service],
-            cluster.first_view().expect("get the cluster's first view"),
+            cluster
+                .first_view()
+                .expect("the cluster should have an initial view"),
             EXECUTORS,
             Limits::from(&config),
             Stamps {
@@ -104,7 +106,9 @@ impl TestNode {
         inbox.send(Message::Inspect(Box::new(move |executor| {
             drop(sender.send(inspect(executor)));
         })));
-        result.recv().expect("the executor should return a result")
+        result
+            .recv()
+            .expect("the executor should send back the result of the inspection closure")
     }
 
     /// Connects a client to the first executor.
@@ -123,7 +127,7 @@ impl TestNode {
         let request = Box::new(Request {
             command: service
                 .command_number("INCR")
-                .expect("the guest should have INCR"),
+                .expect("the test guest should define the INCR command"),
             partition: range,
             range,
             hash,
@@ -160,7 +164,7 @@ pub(crate) fn socket_pair() -> (TcpStream, TcpStream) {
     let client = client.expect("connect to the listener");
     client
         .set_read_timeout(Some(WITHIN))
-        .expect("set the read timeout");
+        .expect("setting the socket's read timeout should succeed");
     let (accepted, _) = listener.accept().expect("accept the connection");
     accepted.set_nonblocking(true).expect("set a socket option");
     accepted.set_nodelay(true).expect("set a socket option");
@@ -196,7 +200,11 @@ static COUNTER: LazyLock<Arc<Guest>> = LazyLock::new(|| {
     let engine =
         vnode_wasm::Engine::new(limits, RingSize::MAX as usize).expect("create the Wasm engine");
     let components = ComponentStore::new(engine, PathBuf::new(), None, BTreeSet::new());
-    with_guest_stack(|| components.load(&bytes).expect("load the counter guest"))
+    with_guest_stack(|| {
+        components
+            .load(&bytes)
+            .expect("the counter guest should load")
+    })
 });
 
 fn counter_service(config: &Config) -> Service {
@@ -250,7 +258,7 @@ fn create_vnodes(runtime: &Runtime) {
 
 #[allow(clippy::disallowed_methods, reason = "not simulated")]
 fn spawn_executors(runtime: &Arc<Runtime>) -> Vec<JoinHandle<()>> {
-    let pool = BlockingPool::with_stack(1, stack_bytes()).expect("start the blocking pool");
+    let pool = BlockingPool::with_stack(1, stack_bytes()).expect("the blocking pool should start");
     let greeter = Arc::new(DataLinkDialer::new(&runtime.cluster));
     let server = Arc::new(TestServer {
         runtime: Arc::clone(runtime),

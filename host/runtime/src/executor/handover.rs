@@ -161,7 +161,9 @@ pub async fn check_links(runtime: Arc<Runtime>) {
         } else if !runtime.handover.is_linked() {
             let both = async { tokio::join!(await_links(&runtime), await_own_links(&runtime)) };
             if timeout(LINKS_WITHIN, both).await.is_err() {
-                tracing::warn!("timed out opening the data links with a peer; serving anyway");
+                tracing::warn!(
+                    "timed out opening the data links to a peer; serving commands anyway"
+                );
             }
             is_linked.store(state.is_ready(), Ordering::Release);
         }
@@ -238,8 +240,8 @@ pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let finished = async { tokio::join!(paused, drained) };
     if timeout(hold_for(runtime), finished).await.is_err() {
         tracing::warn!(
-            "handing ranges over to other replicas while commands are still running; in causal \
-             services, their writes may conflict with later writes"
+            "handing ranges over to other replicas before all running commands have finished; in \
+             causal services, those commands' writes may conflict with later writes"
         );
     }
     runtime.handover.has_stopped.store(true, Ordering::Release);

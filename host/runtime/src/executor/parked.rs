@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parked_replies_keep_their_bytes_and_order_when_others_are_released_between_them() {
+    fn releasing_durable_replies_keeps_the_other_waiting_replies_intact_and_in_order() {
         // An unused store never syncs, so only commit 0, which precedes its first commit, counts as
         // durable.
         let folder = tempfile::tempdir().unwrap();

@@ -142,7 +142,10 @@ impl BlockingPool {
 }
 
 impl ThreadGroup {
-    #[allow(clippy::disallowed_methods, reason = "the simulator starts no threads")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the simulator never calls this function, so it may start real threads"
+    )]
     fn start(name: &str, threads: usize, stack_bytes: usize) -> std::io::Result<ThreadGroup> {
         let open = ThreadGroup(Arc::new(Shared {
             queues: Mutex::default(),

@@ -253,7 +253,7 @@ fn quorum_read_shared_by_several_commands_uses_the_latest_of_their_deadlines() {
 }
 
 #[test]
-fn batched_writes_are_replicated_with_the_latest_of_their_deadlines() {
+fn batched_write_does_not_time_out_at_the_deadline_of_an_earlier_write_in_its_batch() {
     let node = TestNode::in_memory();
     let runtime = &node.runtime;
     let (request, answer) = node.incr("k");

@@ -410,7 +410,7 @@ pub(crate) fn id(place: usize, nth: u32, waiting: usize, patient: bool) -> u64 {
 /// The slot and the sequence number in a command id.
 #[allow(
     clippy::cast_possible_truncation,
-    reason = "the truncated bits hold other fields of the command id"
+    reason = "the cast drops only bits that belong to other fields of the command id"
 )]
 pub(crate) fn place(id: u64) -> (usize, u32) {
     ((id & 0xffff) as usize, (id >> 16) as u32)

@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn peer_link_at_its_backlog_limit_resumes_reading_after_a_command_ends_without_a_reply() {
+    async fn command_that_ends_without_a_reply_frees_a_slot_in_a_full_peer_link_backlog() {
         let mut links = InboundLinks::default();
         let (link, _there) = link(&mut links).await;
         link.in_flight.set(COMMANDS_MAX);

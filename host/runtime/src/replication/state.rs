@@ -100,7 +100,7 @@ impl ReplicaState {
         let file = engine.directory().map(RecordFile::in_directory);
         let found = file.as_ref().map_or(Ok(None), RecordFile::read);
         let found = found.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read which replicas are complete; verifying them all");
+            tracing::warn!(%error, "cannot read the record of complete replicas; verifying all replicas");
             Some(Record::default())
         });
         let reopened = !engine.partitions().is_empty();
@@ -335,7 +335,8 @@ impl ReplicaState {
             state.distrust();
             if state.reopened {
                 tracing::warn!(
-                    "a peer has seen a newer state of this data directory; refilling replicas"
+                    "this data directory is older than a state that a peer has already seen; \
+                     refilling this node's replicas"
                 );
                 if let Loss::Deletes { before_ms } = loss {
                     state.record.suspect_before_ms = Some(before_ms.min(started_ms));

@@ -22,7 +22,7 @@ impl Rate {
     /// Records `bytes` sent at the time `now`, in milliseconds.
     #[allow(
         clippy::cast_precision_loss,
-        reason = "a moving average need not be exact"
+        reason = "the precision lost in the cast to f64 is negligible for a moving average"
     )]
     pub fn add(&mut self, bytes: u64, now: u64) {
         self.weight = self.weight * decay(now.saturating_sub(self.last_ms)) + bytes as f64;
@@ -45,7 +45,7 @@ impl Rate {
 
 #[allow(
     clippy::cast_precision_loss,
-    reason = "a moving average need not be exact"
+    reason = "the precision lost in the cast to f64 is negligible for a moving average"
 )]
 fn decay(ms: u64) -> f64 {
     (-(ms as f64) / TIME_CONSTANT_MS).exp()
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn background_work_pauses_are_coalesced_and_add_up_to_the_time_spent_working() {
+    fn background_throttle_coalesces_pauses_and_pauses_for_as_long_as_the_work_took() {
         let mut turns = Turns::default();
         let steps = [Duration::from_millis(1); 100];
         let pauses: Vec<_> = steps.iter().filter_map(|step| turns.due(*step)).collect();

@@ -89,7 +89,7 @@ impl<'a> Aggregation<'a> {
                 Ok(())
             }
             (Aggregate::Sum | Aggregate::Concat, _) => Err(Failure::Usage(format!(
-                "a reply does not fit the aggregate {:?} that the guest declared",
+                "a reply cannot be combined using the aggregate {:?} that the guest declared",
                 self.aggregate
             ))),
         }

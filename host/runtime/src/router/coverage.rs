@@ -661,7 +661,7 @@ mod tests {
     }
 
     #[test]
-    fn resize_restarts_coverage_reads_but_never_coverage_writes() {
+    fn ring_resize_retries_coverage_reads_but_never_coverage_writes() {
         let moving = || {
             let partition = PartitionId::from_id(1);
             Err(Failure::Moving { partition })

@@ -146,7 +146,7 @@ pub fn parse(runtime: &Runtime, words: &CommandArgs) -> Result<WithOptions, Fail
     match parse_with_token(runtime, words)? {
         (command, None) => Ok(command),
         _ => Err(Failure::Usage(
-            "an idempotency token is not accepted here".into(),
+            "this request must not include an idempotency token".into(),
         )),
     }
 }

@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replicated_rows_are_split_by_range_after_a_resize_only_if_their_checksum_matches() {
+    fn replication_batch_is_split_for_a_resized_ring_only_if_its_checksum_is_valid() {
         let mut batch = Batch::default();
         for hash in [0, u64::MAX] {
             batch.pass_on(RowKey { hash, key: b"k" }, b"object");

@@ -68,7 +68,7 @@ mod tests {
     use CommandKind::{CoverageWrite, Each, Read, Write};
 
     #[test]
-    fn error_keeps_its_code_if_the_command_certainly_wrote_nothing() {
+    fn retryable_error_is_not_turned_into_a_timeout_if_the_command_certainly_wrote_nothing() {
         for (kind, error) in [
             (Read, "-NOREPLICAS no answer in 9ms\r\n"),
             (Write, "-NOREPLICAS wanted r=2, got 1 in 9ms\r\n"),
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn error_of_a_write_that_may_have_been_applied_becomes_timeout() {
+    fn error_is_rewritten_to_timeout_if_the_write_may_have_been_applied() {
         for (kind, word, cause, advice) in [
             (Write, "NOREPLICAS", "wanted w=2, got 1 in 9ms", ""),
             (Write, "NOREPLICAS", "no answer in 9ms", ""),

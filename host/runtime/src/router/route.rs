@@ -149,7 +149,7 @@ pub(crate) fn check_key(guest_version: &GuestVersion, key: &[u8]) -> Result<(), 
     let (bytes, max) = (key.len(), guest_version.guest.limits().key_bytes_max);
     if bytes > max {
         return Err(Failure::TooBig(format!(
-            "key of {bytes} bytes, the limit is {max} (key_bytes_max)"
+            "the key has {bytes} bytes, but the limit is {max} (key_bytes_max)"
         )));
     }
     match is_private(key) {
@@ -169,8 +169,8 @@ pub(crate) fn cross_slot(of: &str) -> Failure {
     Failure::Refused {
         code: "CROSSSLOT".into(),
         message: format!(
-            "keys of {of} have different tags; give them one {{tag}}, or deploy the service with \
-             placement = \"single\""
+            "the keys of {of} have different tags; use the same {{tag}} in all keys, or deploy \
+             the service with placement = \"single\""
         ),
     }
 }

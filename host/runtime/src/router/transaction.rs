@@ -54,7 +54,7 @@ pub(crate) fn check(service: &Service, spec: &CommandSpec) -> Result<(), Failure
     }
     match spec.covers() {
         true => Err(Failure::Usage(format!(
-            "not run: '{}' covers the whole ring and cannot be part of a transaction; send it \
+            "not run: '{}' runs on the whole ring, so it cannot be part of a transaction; send it \
              without MULTI",
             spec.name.to_ascii_lowercase()
         ))),
@@ -85,7 +85,7 @@ pub(super) fn plan(
     let mut specs = Vec::with_capacity(commands.len());
     for (target, words) in commands {
         if target.service != lead.service {
-            let message = "a transaction can only have commands of one service".into();
+            let message = "all commands in a transaction must belong to the same service".into();
             let code = "CROSSSLOT".into();
             return Err(Failure::Refused { code, message });
         }

@@ -189,7 +189,7 @@ pub(crate) fn underloaded_executor(inboxes: &[Arc<Inbox>], but: usize) -> Option
 #[allow(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "the result is between 0 and about 1000"
+    reason = "the ratio in thousandths is between 0 and about 1000, so it fits in a u32"
 )]
 fn thousandths(part: Duration, whole: Duration) -> u32 {
     (part.as_secs_f64() / whole.as_secs_f64() * 1000.0) as u32
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn unused_executor_gets_no_clients_when_no_core_is_idle() {
+    fn new_clients_go_to_already_busy_executors_when_no_cpu_core_is_idle() {
         let full = |clients| {
             let inbox = inbox(clients, 0);
             inbox.load.set(990, false, monotonic_now());
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn saturated_executor_moves_links_first_only_if_it_has_clients_and_several_links() {
+    fn overloaded_executor_with_several_data_links_offloads_links_before_clients() {
         let gives = |saturated_samples, clients, links| {
             let rebalance = Rebalance::of(saturated_samples, clients, links);
             (rebalance.clients, rebalance.links)
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_move_only_to_an_executor_below_half_load() {
+    fn client_connections_move_only_to_an_executor_whose_load_is_below_50_percent() {
         let all = [inbox(9, 990), inbox(0, 400), inbox(0, 300)];
         assert_eq!(underloaded_executor(&all, 0), Some(2));
         assert_eq!(underloaded_executor(&all[..1], 0), None);

@@ -21,7 +21,7 @@ const SIMULATED_LOAD: Duration = Duration::from_millis(1);
 /// them.
 #[allow(
     clippy::disallowed_methods,
-    reason = "the simulator never spawns a thread"
+    reason = "`spawn_blocking` is called only outside the simulator"
 )]
 pub(crate) fn start(runtime: &Arc<Runtime>, (executor, cell): (usize, usize), load: Load) {
     let runtime = Arc::clone(runtime);

@@ -144,7 +144,9 @@ pub fn came_with_other_versions(
 pub fn lacks_version(runtime: &Runtime, partition: PartitionId) -> Option<String> {
     let view = runtime.view();
     if let Some(name) = runtime.registry.pending(view.map()).first() {
-        return Some(format!("the receiver does not run {name} yet"));
+        return Some(format!(
+            "the receiving node does not run service {name} yet"
+        ));
     }
     let lacking = runtime.services().find(|service| {
         let versions = view.map().versions().get(service.name());

@@ -213,8 +213,8 @@ impl DiskWatch {
         if is_unhealthy != runtime.strong.state.lock().is_unhealthy {
             if is_unhealthy {
                 tracing::warn!(
-                    "the store is slow, full or failing; leaving the in-sync sets of strong \
-                     services"
+                    "the store is slow, full or failing, so this node is leaving the in-sync sets \
+                     of strong services"
                 );
             }
             update(runtime, |state| state.is_unhealthy = is_unhealthy);
@@ -283,11 +283,9 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
     }
     // Return an error if the proposal changed nothing, so that it is not repeated in a tight loop.
     let has_changed = !is_registered || epoch > view.map().epoch();
-    Some(
-        has_changed
-            .then_some(())
-            .ok_or_else(|| "the proposals did not change the cluster map".into()),
-    )
+    Some(has_changed.then_some(()).ok_or_else(|| {
+        "the proposals to reconfigure strong ranges did not change the cluster map".into()
+    }))
 }
 
 fn proposals(runtime: &Runtime) -> Vec<Proposal> {

@@ -215,7 +215,7 @@ async fn invoke(
         Err(failure) if !matches!(failure, Failure::Usage(_) | Failure::TooBig(_)) => {
             return Err(failure.into());
         }
-        _ => return Err(reject("has keys outside the task's tag")),
+        _ => return Err(reject("uses keys whose tag differs from the task's tag")),
     };
     let submission = Submission {
         service: target.service,

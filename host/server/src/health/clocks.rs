@@ -78,7 +78,8 @@ impl PeerClocks {
             Problem::new(
                 "clock_skew",
                 format!("the clock of {node} is {} this node's", distance(skew_ms)),
-                "synchronize the clocks with NTP; until then nodes use the time of the majority",
+                "synchronize the clocks with NTP; until then, each node uses the time on which a \
+                 majority of the nodes agree",
             )
             .about(node.as_str())
         })
@@ -92,8 +93,8 @@ impl PeerClocks {
         (!clock.is_verified() && is_lasting()).then(|| {
             Problem::new(
                 "clock_unverified",
-                "no majority of the members' clocks agrees on the time, so this node frees no \
-                 expired rows and no tombstones",
+                "the time is not confirmed by a majority of the members' clocks, so this node \
+                 does not remove expired rows or tombstones",
                 "synchronize the clocks with NTP and start the members that are down, until more \
                  than half of all members agree within 2 s",
             )
@@ -111,8 +112,8 @@ pub(super) fn own_problem(runtime: &Runtime) -> Option<Problem> {
             "the system clock is {distance} the time that this node uses, so the node ignores \
             the system clock"
         ),
-        "correct this clock; if it is already right, correct the clocks of most other members and \
-         wait up to 5 minutes",
+        "correct this node's system clock; if that clock is right, correct the clocks of a \
+         majority of the members and wait up to 5 minutes",
     ))
 }
 

@@ -57,12 +57,12 @@ pub(crate) fn replica_problem(state: &ReplicaState) -> Option<Problem> {
         (0, None) => return None,
         (0, Some(peer)) => (
             "replicas_incomplete",
-            format!("{peer} still holds writes that this node missed"),
+            format!("{peer} still has writes that this node has not received"),
         ),
         (count, _) => (
             "replicas_incomplete",
             format!(
-                "{} incomplete until refilled from other replicas",
+                "{} incomplete and must be refilled from other replicas",
                 count_is(count, "partition")
             ),
         ),
@@ -86,7 +86,7 @@ pub(crate) fn handover_problem(runtime: &Runtime) -> Option<Problem> {
             commands to other nodes"
         ),
         format!(
-            "check that {peer} can reach this node's peer address; run `host status` on that node"
+            "run `host status` on {peer}, and check that it can reach this node's peer address"
         ),
     ))
 }

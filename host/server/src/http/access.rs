@@ -207,6 +207,9 @@ impl From<Forbidden> for Problem {
     fn from(forbidden: Forbidden) -> Problem {
         Problem::new(StatusCode::FORBIDDEN, forbidden.to_string())
             .code("NOPERM")
-            .hint("use another user, or ask an admin to run `host user set`")
+            .hint(
+                "log in as a user with the required permission, or ask an admin to grant it \
+                   with `host user set`",
+            )
     }
 }

@@ -45,7 +45,7 @@ const DONE: Json<StepDone> = Json(StepDone { done: true });
     tag = "backups",
     responses(
         (status = 200, description = "The services and their definitions", body = Catalog),
-        (status = 409, description = "Not all members have been upgraded"),
+        (status = 409, description = "At least one member has not been upgraded"),
     ),
 )]
 pub(super) async fn backup_catalog(State(node): Node) -> Result<Json<Catalog>, Problem> {
@@ -155,8 +155,8 @@ fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Optio
             && !node.runtime().replica_state.has_caught_up_with(name)
     })?;
     Some(format!(
-        "{name} is down and may have writes that {} has not received since starting; if {name} has \
-         no unreplicated writes, run `host cluster down {name}`",
+        "{name} is down and may have writes that {} missed before it started; if {name} has no \
+         unreplicated writes, run `host cluster down {name}`",
         view.me()
     ))
 }
@@ -168,7 +168,7 @@ fn unreplicated_writes(node: &Shared, view: &View, settings: &Settings) -> Optio
     tag = "backups",
     params(("service" = String, Path, description = "The name of the service")),
     responses(
-        (status = 200, description = "The current version of the component", body = Binary,
+        (status = 200, description = "The WebAssembly component of the service's current guest version", body = Binary,
             content_type = "application/octet-stream"),
         (status = 404, description = "The service does not exist"),
     ),
@@ -198,7 +198,7 @@ pub(super) async fn backup_component(
     params(("service" = String, Path, description = "The name of the service"), ReadQuery),
     request_body(content = Binary, content_type = "application/octet-stream"),
     responses(
-        (status = 200, description = "A page in the backup format", body = Binary,
+        (status = 200, description = "A page of the service's rows, in the backup format", body = Binary,
             content_type = "application/octet-stream"),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "The read must restart from the beginning of the service's rows"),
@@ -231,9 +231,9 @@ pub(super) async fn read_rows(
         ReadError::Unavailable(why) => unavailable(why),
         ReadError::Interrupted => Problem::new(StatusCode::CONFLICT, error.to_string())
             .code(INTERRUPTED)
-            .hint("read the service again from its start"),
+            .hint("restart the read from the beginning of the service's rows"),
         ReadError::Damaged(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
-            .hint("check the disks of the nodes"),
+            .hint("check each node's disk for errors"),
     })?;
     let next = page.next.map(|next| next.to_bytes()).unwrap_or_default();
     let page = vnode_backup::format::Page {
@@ -251,8 +251,8 @@ pub(super) async fn read_rows(
     tag = "backups",
     request_body = HoldRequest,
     responses(
-        (status = 200, description = "Every range has paused or resumed delivery", body = StepDone),
-        (status = 409, description = "The pause was interrupted, or too many backups are running"),
+        (status = 200, description = "Message delivery was paused or resumed in every range", body = StepDone),
+        (status = 409, description = "The pause of message delivery was interrupted, or too many backups are running"),
         (status = 503, description = "A range is unavailable"),
     ),
 )]
@@ -287,7 +287,10 @@ async fn hold_all(
             let name = service.name();
             let detail = match step {
                 HoldStep::Begin => {
-                    format!("too many backups are pausing the message delivery of {name}")
+                    format!(
+                        "too many concurrent backups have paused message delivery for service \
+                             {name}"
+                    )
                 }
                 _ => format!(
                     "the message delivery of {name} did not stay paused for the whole backup"
@@ -316,7 +319,7 @@ fn hosted(node: &Shared, name: &str) -> Result<Arc<Service>, Problem> {
 
 fn unavailable(why: impl ToString) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string())
-        .hint("try again; `host status` shows what is down")
+        .hint("try again; `host status` shows which nodes are down")
 }
 
 fn invalid(why: impl Into<String>) -> Problem {

@@ -88,7 +88,7 @@ async fn apply(node: &Shared, request: ChangeRequest) -> Result<ChangeOutcome, P
             n: common_replica_count(node)?,
         },
         ChangeAction::Other(action) => {
-            let detail = format!("there is no action {action:?}");
+            let detail = format!("unknown cluster change action {action:?}");
             return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail).hint(ACTIONS));
         }
     };
@@ -152,8 +152,10 @@ async fn abandon_join(node: &Shared) -> Result<ChangeOutcome, Problem> {
     let cluster = Arc::clone(&node.cluster);
     let given_up = uncancellable(async move { cluster.give_up_joining().await }).await?;
     let withdrawn = given_up.ok_or_else(|| {
-        let detail =
-            format!("the cluster has admitted {name}, but this node has no cluster map yet");
+        let detail = format!(
+            "the cluster has admitted {name}, but this node has not received the cluster \
+                     map yet"
+        );
         Problem::new(StatusCode::CONFLICT, detail).hint(format!(
             "run `host cluster leave {name} --endpoint URL` against another member; if no member \
              can reach {name}, use force-remove instead"
@@ -281,7 +283,7 @@ pub(super) fn refused(error: MapError) -> Problem {
         _ => StatusCode::CONFLICT,
     };
     let hint = match error {
-        MapError::NothingStaged => "`host cluster --help` lists the changes",
+        MapError::NothingStaged => "`host cluster --help` lists the commands that stage a change",
         MapError::Service(_) => "nothing was changed; see `host service --help`",
         MapError::Rollout(_) => "`host guest show` shows the running version and rollout progress",
         _ => "see `host cluster status` for members, `host cluster plan` for staged changes",

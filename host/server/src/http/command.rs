@@ -59,14 +59,15 @@ const STREAM_PARTS: usize = 4;
             "Idempotency-Key" = Option<String>,
             Header,
             nullable = false,
-            description = "In a strong service, a repeated request gets the first reply and is applied once",
+            description = "Makes retries safe in a strong service: requests with the same key are \
+                           applied once, and all get the first request's reply",
         ),
     ),
     request_body = CommandRequest,
     responses(
         (
             status = 200,
-            description = "The reply; with `stream`, one JSON object per line",
+            description = "The command's reply, or one JSON object per line if `stream` is set",
             content((CommandReply = "application/json"), (StreamLine = "application/jsonl")),
         ),
         (status = 400, description = "The arguments are wrong, or the guest returned an error"),

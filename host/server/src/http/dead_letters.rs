@@ -55,7 +55,7 @@ pub(super) async fn list_dead_letters(
     responses(
         (status = 200, description = "The task is pending again", body = Settled),
         (status = 404, description = "The service or the dead letter does not exist"),
-        (status = 503, description = "The dead letter's range is unavailable"),
+        (status = 503, description = "The range that stores the dead letter is unavailable"),
     ),
 )]
 pub(super) async fn retry_dead_letter(
@@ -77,7 +77,7 @@ pub(super) async fn retry_dead_letter(
     responses(
         (status = 200, description = "The dead letter was deleted", body = Settled),
         (status = 404, description = "The service or the dead letter does not exist"),
-        (status = 503, description = "The dead letter's range is unavailable"),
+        (status = 503, description = "The range that stores the dead letter is unavailable"),
     ),
 )]
 pub(super) async fn delete_dead_letter(

@@ -231,7 +231,7 @@ pub(super) async fn change_service(
         RemoveQuery,
     ),
     responses(
-        (status = 200, description = "No live node serves the service any more", body = Removed),
+        (status = 200, description = "The service was removed from every live node", body = Removed),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "A rollout, a restore or an import is under way"),
     ),
@@ -366,7 +366,9 @@ pub(super) fn refused(error: DeployError) -> Problem {
         ),
         DeployError::Store(_) => Problem::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
             .hint("check the disk of this node"),
-        DeployError::Behind { .. } => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail)
-            .hint("that node keeps trying to apply the change; `host status` shows its problems"),
+        DeployError::Behind { .. } => Problem::new(StatusCode::GATEWAY_TIMEOUT, detail).hint(
+            "the lagging node keeps trying to apply the change; run `host status` on it to \
+                   see its problems",
+        ),
     }
 }

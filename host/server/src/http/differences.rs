@@ -16,7 +16,7 @@ use super::{Node, rollouts, services};
     tag = "rollouts",
     params(("service" = String, Path, description = "The name of the service")),
     responses(
-        (status = 200, description = "The difference counts and an example difference for each command", body = Differences),
+        (status = 200, description = "For each command, how often the two guest versions differed, with one example", body = Differences),
         (status = 404, description = "The service does not exist or has had no rollout"),
     ),
 )]

@@ -76,7 +76,7 @@ mod tests {
     const GET: &str = "/v1/services/kv/commands/get";
 
     #[test]
-    fn direct_dispatch_matches_only_the_paths_of_the_command_route() {
+    fn http_fast_path_matches_only_command_urls() {
         let names = |path| small_command(&Method::POST, path, Some(0));
         let path = command::ROUTE.replace("{service}", "a");
         let path = path.replace("{command}", "b");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn direct_http_path_accepts_only_bodies_that_are_known_to_be_small() {
+    fn http_fast_path_accepts_only_bodies_with_a_known_small_length() {
         let takes = |length| small_command(&Method::POST, GET, length).is_some();
         let limit = command::SMALL_BYTES_MAX as u64;
         assert!(takes(Some(limit)));

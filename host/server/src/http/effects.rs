@@ -45,7 +45,7 @@ pub(super) async fn list_effects(State(node): Node) -> Json<AllEffects> {
     responses(
         (status = 200, description = "The effects are paused; no live node starts a new delivery attempt", body = Effects),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "Some member has not been upgraded"),
+        (status = 409, description = "At least one member has not been upgraded"),
     ),
 )]
 pub(super) async fn pause_effects(
@@ -62,9 +62,9 @@ pub(super) async fn pause_effects(
     tag = "services",
     params(("service" = String, Path, description = "Name of the service")),
     responses(
-        (status = 200, description = "The effects are resumed, and those that are due start to run", body = Effects),
+        (status = 200, description = "The service's effects were resumed; any that are due start running", body = Effects),
         (status = 404, description = "The service does not exist"),
-        (status = 409, description = "Some member has not been upgraded"),
+        (status = 409, description = "At least one member has not been upgraded"),
     ),
 )]
 pub(super) async fn resume_effects(

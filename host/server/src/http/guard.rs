@@ -82,7 +82,7 @@ fn check<B>(
     if is_same || allowed.has_origin(origin) {
         Ok(())
     } else {
-        Err("the request comes from another site")
+        Err("the request's Origin header names another site")
     }
 }
 
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn http_origin_is_refused_on_a_tls_connection() {
+    fn request_over_tls_is_refused_if_its_origin_header_has_the_http_scheme() {
         let mut request = request("/", Some("localhost"), Some("http://localhost"));
         request.extensions_mut().insert(OverTls);
         assert!(!passes(&request));

@@ -101,7 +101,7 @@ pub(super) async fn metrics(State(node): Node, headers: HeaderMap) -> Result<Res
     get,
     path = "/v1/status",
     tag = "monitoring",
-    responses((status = 200, description = "The health verdict and problems that this node reports", body = Status)),
+    responses((status = 200, description = "This node's overall health and its current problems", body = Status)),
 )]
 pub(super) async fn status(State(node): Node) -> Json<Status> {
     let problems = node.health().problems();

@@ -68,7 +68,7 @@ fn limit(requested: Option<u32>) -> u32 {
     path = "/v1/hot-keys",
     tag = "monitoring",
     params(LimitQuery),
-    responses((status = 200, description = "The most used keys, with their rates", body = HotKeys)),
+    responses((status = 200, description = "The most frequently accessed keys, with their access rates", body = HotKeys)),
 )]
 pub(super) async fn hot_keys(State(node): Node, Query(query): Query<LimitQuery>) -> Json<HotKeys> {
     Json(observe::hot_keys::of_cluster(node.runtime(), limit(query.limit)).await)
@@ -116,7 +116,8 @@ pub(super) async fn log_level(State(node): Node) -> Json<LogLevel> {
     request_body = SetLogLevel,
     responses(
         (status = 200, description = "The filter in effect", body = LogLevel),
-        (status = 409, description = "The node does not control the logging of its process"),
+        (status = 409, description = "The node cannot set its log filter, because it is still \
+                                      starting or is embedded in another program"),
         (status = 422, description = "The filter is invalid; nothing has changed"),
     ),
 )]
@@ -126,7 +127,7 @@ pub(super) async fn set_log_level(
 ) -> Result<Json<LogLevel>, Problem> {
     let JsonBody(wanted) = body.map_err(|problem| problem.hint(r#"send {"level": "debug"}"#))?;
     let control = node.coordinator.observer.log_level.get().ok_or_else(|| {
-        let detail = "this node does not control the logging of its process";
+        let detail = "this node cannot change the log level of its process";
         Problem::new(StatusCode::CONFLICT, detail).hint(
             "retry if the node has just started; if the node is embedded in another program, \
              configure that program's logging",

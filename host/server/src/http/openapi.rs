@@ -85,7 +85,7 @@ fn add_problems(operation: &mut Value) {
     let Some(Value::Object(responses)) = operation.get_mut("responses") else {
         return;
     };
-    let any_error = json!({ "description": "What went wrong and what to do next" });
+    let any_error = json!({ "description": "An error, with its cause and a suggested next step" });
     responses.insert("default".into(), any_error);
     let body = json!({
         (problem::MEDIA_TYPE): { "schema": { "$ref": "#/components/schemas/Problem" } }

@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_fill_one_executor_before_they_use_the_next() {
+    fn http_connections_are_assigned_to_executors_in_fixed_size_groups() {
         let executors = Executors::new(&[Arc::default(), Arc::default()]);
         let choose = || executors.choose().unwrap();
         let mut held: Vec<_> = std::iter::repeat_with(choose)

@@ -34,7 +34,7 @@ const RATE_BYTES_PER_SECOND: u64 = 25_000_000;
     tag = "cluster",
     responses(
         (status = 200, description = "What a commit would do", body = api::Plan),
-        (status = 409, description = "Nothing is staged, or the changes cannot be planned"),
+        (status = 409, description = "No changes are staged, or no plan can be computed for the staged changes"),
     ),
 )]
 pub(super) async fn plan(State(node): Node) -> Result<Json<api::Plan>, Problem> {
@@ -117,8 +117,8 @@ fn warnings(view: &View, plan: &Plan) -> Vec<String> {
             _ => format!("receives {gets} and sends {gives}"),
         };
         Some(format!(
-            "{node} is not up, but {does} partitions in this plan; those transfers wait \
-            until the node is back or is force-removed"
+            "{node} is not up, but {does} partitions in this plan; those transfers will wait \
+             until the node is up again or is force-removed"
         ))
     });
     let moving = view.map().versions().iter();
@@ -298,7 +298,7 @@ fn cure(cure: &Cure, located: bool) -> String {
     post,
     path = "/v1/plan/{id}/commit",
     tag = "cluster",
-    params(("id" = String, Path, description = "A plan id, or `shown` for the plan that this node returned last")),
+    params(("id" = String, Path, description = "A plan id, or `shown` for the plan that this node returned most recently")),
     responses(
         (status = 200, description = "The plan is committed", body = Committed),
         (status = 409, description = "The cluster has changed since the plan was made"),
@@ -319,7 +319,7 @@ pub(super) async fn commit_plan(
         }
         (text, _) => text.parse().map_err(|error: vnode_ring::NotPlanId| {
             Problem::new(StatusCode::UNPROCESSABLE_ENTITY, error.to_string())
-                .hint("`host cluster plan` shows the id")
+                .hint("`host cluster plan` shows the plan id")
         })?,
     };
     let plan = plan_with_id(&node, id).await?;

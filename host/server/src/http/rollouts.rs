@@ -51,9 +51,9 @@ const CANARY_PERCENT: u8 = 5;
     ),
     request_body(content = inline(Component), content_type = "application/wasm"),
     responses(
-        (status = 200, description = "With `plan`: what the rollout would do", body = RolloutPlan),
+        (status = 200, description = "The rollout's plan, if `plan` is set; no rollout is started", body = RolloutPlan),
         (status = 202, description = "The rollout has begun", body = api::Rollout),
-        (status = 409, description = "The rollout needs `force`, or another is in progress"),
+        (status = 409, description = "The rollout requires the `force` option, or another rollout is in progress"),
         (status = 422, description = "The component or an option is invalid"),
     ),
 )]
@@ -110,7 +110,7 @@ pub(super) async fn start_rollout(
         let why = changes.needs_force.join("; ");
         return Err(Problem::new(
             StatusCode::CONFLICT,
-            format!("the rollout is refused unless it is forced: {why}"),
+            format!("the rollout was refused because these changes must be forced: {why}"),
         )
         .hint("`host guest plan FILE` shows all changes; --force accepts them"));
     }
@@ -260,7 +260,7 @@ pub(super) async fn current_rollout(
         ActionQuery,
     ),
     responses(
-        (status = 200, description = "The rollout after the action", body = api::Rollout),
+        (status = 200, description = "The state of the rollout after the action was applied", body = api::Rollout),
         (status = 404, description = "There is no such service, rollout or action"),
         (status = 409, description = "The state of the rollout does not allow the action"),
     ),
@@ -301,7 +301,7 @@ pub(super) async fn control_rollout(
         RolloutAction::Other(other) => {
             let detail = format!("there is no rollout action {other:?}");
             return Err(Problem::new(StatusCode::NOT_FOUND, detail)
-                .hint("the actions are advance, pause, finalize and rollback"));
+                .hint("the valid rollout actions are advance, pause, finalize and rollback"));
         }
     };
     if !(restore && rollout.stage == Stage::RolledBack) {

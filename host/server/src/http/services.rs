@@ -193,7 +193,7 @@ fn in_sync_sets(view: &View, service: &Service) -> Vec<api::InSyncSet> {
     responses(
         (status = 200, description = "The vnodes", body = Vnodes),
         (status = 404, description = "The node is not a member"),
-        (status = 503, description = "The node does not answer"),
+        (status = 503, description = "The requested node did not respond"),
     ),
 )]
 pub(super) async fn list_vnodes(

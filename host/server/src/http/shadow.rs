@@ -61,8 +61,10 @@ pub(super) async fn start_shadow(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<(StatusCode, Json<ShadowReport>), Problem> {
     let Query(query) = query.map_err(|rejection| {
-        Problem::new(rejection.status(), rejection.body_text())
-            .hint("the parameters are partitions=3,7 or share=PERCENT, and for_ms=N")
+        Problem::new(rejection.status(), rejection.body_text()).hint(
+            "the valid query parameters are partitions=LIST (such as 3,7) or share=PERCENT, \
+                   and for_ms=N",
+        )
     })?;
     let body = super::deploys::component(body)?;
     let service = services::find(&node, &service)?;
@@ -81,13 +83,13 @@ pub(super) async fn start_shadow(
             guest.descriptor().version
         );
         return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
-            "use a version that reads the stored schema; an upgrade to this version would \
-                also be refused",
+            "use a guest version that can read the stored schema; the given version would also be \
+             refused as an upgrade",
         ));
     }
     let within = query.for_ms.map_or(DEFAULT_DURATION, Duration::from_millis);
     if within.is_zero() || within > DURATION_MAX {
-        let detail = "for_ms: must be more than 0 and at most one day";
+        let detail = "for_ms: must be greater than 0 and at most one day";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail));
     }
     let partitions = chosen(&view, &query)?;
@@ -210,7 +212,8 @@ fn current_report(node: &Shared, service: &Service) -> Result<ShadowReport, Prob
             "no shadow version of {} has been run on this node",
             service.name()
         );
-        Problem::new(StatusCode::NOT_FOUND, detail).hint("`host guest shadow FILE` starts a shadow")
+        Problem::new(StatusCode::NOT_FOUND, detail)
+            .hint("start a shadow run with `host guest shadow FILE`")
     })?;
     Ok(body(node, service, &asked))
 }
@@ -282,7 +285,7 @@ fn not_compared(asked: &ShadowRun, service: &Service) -> Vec<SkippedCommand> {
     for (number, known) in (0..).zip(service.commands()) {
         let why = match (running.command(number), tried.command(number)) {
             (Some(own), Some(_)) if own.covers() => {
-                "the command is a coverage command, which runs on the whole ring"
+                "the command is a coverage command, so it runs on the whole ring"
             }
             (Some(own), Some(others)) if own.behaves_like(others) => continue,
             (Some(_), Some(_)) => "the two versions declare the command differently",

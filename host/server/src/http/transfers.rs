@@ -130,7 +130,7 @@ fn body<T>(body: Body<T>) -> Result<T, Problem> {
     tag = "transfers",
     request_body = LimitRequest,
     responses(
-        (status = 200, description = "The limits now in effect", body = LimitsChanged),
+        (status = 200, description = "The transfer limits that are now in effect", body = LimitsChanged),
         (status = 422, description = "A limit is invalid"),
     ),
 )]
@@ -140,7 +140,7 @@ pub(super) async fn limit_transfers(
 ) -> Result<Json<LimitsChanged>, Problem> {
     let request = body(request)?;
     if request.out == Some(0) || request.r#in == Some(0) {
-        let detail = "with a limit of 0 no transfer would finish; transfers can be paused instead";
+        let detail = "a transfer limit of 0 would block all transfers; pause the transfers instead";
         return Err(Problem::new(StatusCode::UNPROCESSABLE_ENTITY, detail)
             .hint("`host transfers pause` suspends transfers until `host transfers resume`"));
     }
@@ -158,7 +158,7 @@ pub(super) async fn limit_transfers(
     path = "/v1/transfers/pause",
     tag = "transfers",
     request_body = PauseRequest,
-    responses((status = 200, description = "The limits now in effect", body = LimitsChanged)),
+    responses((status = 200, description = "The transfer limits that are now in effect", body = LimitsChanged)),
 )]
 pub(super) async fn pause_transfers(
     State(node): Node,
@@ -173,7 +173,7 @@ pub(super) async fn pause_transfers(
     path = "/v1/transfers/resume",
     tag = "transfers",
     request_body = PauseRequest,
-    responses((status = 200, description = "The limits now in effect", body = LimitsChanged)),
+    responses((status = 200, description = "The transfer limits that are now in effect", body = LimitsChanged)),
 )]
 pub(super) async fn resume_transfers(
     State(node): Node,
@@ -229,7 +229,9 @@ pub(super) async fn repair_partition(
             partition: partition.number(),
             node: owner.into(),
         })),
-        Err(why) => Err(Problem::new(StatusCode::CONFLICT, why)
-            .hint("see `host transfers` for transfers, `host ring partition` for the owner")),
+        Err(why) => Err(Problem::new(StatusCode::CONFLICT, why).hint(
+            "`host transfers` lists the current transfers, and `host ring partition` shows \
+                   a partition's owner",
+        )),
     }
 }

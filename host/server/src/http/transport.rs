@@ -129,7 +129,7 @@ impl Transport {
 
     fn refuse_plaintext(&self) -> Response {
         let problem = Problem::new(StatusCode::BAD_REQUEST, "this port requires TLS")
-            .hint("use https://, and name the CA with --ca-cert or VNODE_CA_CERT");
+            .hint("use https://, and specify the CA certificate with --ca-cert or VNODE_CA_CERT");
         ([(PEER_HEADER, self.peer_address.clone())], problem).into_response()
     }
 }

@@ -62,7 +62,7 @@ pub(super) async fn list_users(State(node): Node) -> Json<api::Users> {
     request_body = UserRequest,
     responses(
         (status = 200, description = "The user exists", body = UserChanged),
-        (status = 409, description = "The name is taken, or not every member is upgraded"),
+        (status = 409, description = "The user name is already in use, or not all members have been upgraded"),
         (status = 422, description = "A field is missing or invalid"),
     ),
 )]

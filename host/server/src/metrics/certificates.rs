@@ -13,7 +13,7 @@ pub(super) fn encode(health: &HealthReport, encoder: &mut DescriptorEncoder<'_>)
         return Ok(());
     };
     let name = "tls_certificate_expiry_timestamp_seconds";
-    let help = "When a certificate in use expires, in seconds since 1970";
+    let help = "Expiry time of each TLS certificate in use, in seconds since 1970";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for expiry in expiries {
         let labels = [("certificate", expiry.certificate)];

@@ -30,7 +30,7 @@ fn members(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>)
         .map(|(status, n)| ([("status", &**status)], *n));
     gauges(encoder, "members", "Members of the cluster", series)?;
 
-    let help = "1 while this node sees the member as up";
+    let help = "1 if this node considers the member up, otherwise 0";
     let peers = members.keys().filter(|peer| *peer != view.me());
     let series = peers.map(|peer| ([("peer", peer.as_str())], i64::from(view.is_seen(peer))));
     gauges(encoder, "peer_up", help, series)?;
@@ -63,7 +63,8 @@ fn ring(node: &Coordinator, view: &View, encoder: &mut DescriptorEncoder<'_>) ->
         && map.resize().is_none()
         && view.claimant().is_some()
         && view.ring().owners().iter().all(|owner| view.is_seen(owner));
-    let help = "1 while all owners are up, a claimant is known and no partition is changing owner";
+    let help = "1 if all owners are up, a claimant is known and no partition is changing owner, \
+                otherwise 0";
     gauge(encoder, "ring_ready", help, i64::from(is_ready))?;
     let help = "Number of changes of partition owners that this node has seen";
     counter(encoder, "ring_changes", help, node.observer.ring_changes())?;
@@ -95,7 +96,7 @@ fn replication(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> fmt::R
             ([("kind", role.word()), ("outcome", label)], count)
         })
     });
-    let help = "Number of quorum reads and writes of causal services, one per replica";
+    let help = "Number of requests to replicas for quorum reads and writes of causal services";
     counters(
         encoder,
         "replica_requests",

@@ -19,7 +19,7 @@ pub(super) fn encode(engine: &Engine, encoder: &mut DescriptorEncoder<'_>) -> fm
         let bytes = |blocks: u64| int(blocks.saturating_mul(disk.f_frsize));
         let help = "Space that the node can still use on the file system of its store";
         gauge(encoder, "disk_free_bytes", help, bytes(disk.f_bavail))?;
-        let help = "Size of the file system of the store";
+        let help = "Size of the file system that holds the store";
         gauge(encoder, "disk_size_bytes", help, bytes(disk.f_blocks))?;
     }
     Ok(())

@@ -30,7 +30,8 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
             family.encode_family(&labels)?.encode_gauge(&gauge(count))?;
         }
     }
-    let help = "Number of dead letters in the ranges that this node leads";
+    let help = "Number of dead letters in the ranges that this node is the primary or \
+                coordinating replica of";
     let mut family = encoder.encode_descriptor("dead_letters", help, None, MetricType::Gauge)?;
     for (service, backlog) in &services {
         let labels = [("service", service.name())];
@@ -38,7 +39,7 @@ pub(super) fn encode(runtime: &Runtime, encoder: &mut DescriptorEncoder<'_>) -> 
             .encode_family(&labels)?
             .encode_gauge(&gauge(backlog.dead))?;
     }
-    let help = "1 while an operator has paused the service's effects";
+    let help = "1 if an operator has paused the service's effects, otherwise 0";
     let series = services.iter().map(|(service, _)| {
         let is_paused = view.map().has_paused_effects(service.name());
         ([("service", service.name())], i64::from(is_paused))

@@ -13,7 +13,7 @@ type Gauge = (&'static str, &'static str, fn(&RangeCounts) -> usize);
 const GAUGES: [Gauge; 4] = [
     (
         "strong_ranges_unavailable",
-        "Number of ranges with too few in-sync copies up",
+        "Number of ranges that are unavailable because too few of their in-sync copies are up",
         |counts| counts.unavailable,
     ),
     (

@@ -70,7 +70,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         if shared.runtime().registry.service(name).is_none() {
             writeln!(
                 out,
-                "          note: [service.{name}] configures a guest that is not served here"
+                "          note: [service.{name}] configures a guest that this node does not serve"
             )?;
         }
     }
@@ -122,7 +122,7 @@ fn write(out: &mut String, node: &Node, shared: &super::Shared) -> std::fmt::Res
         own,
         node.started_in().as_millis(),
         if down > 0 {
-            "   note: some vnodes failed to start; `host status` says why"
+            "   note: some vnodes failed to start; run `host status` for the cause"
         } else {
             ""
         }

@@ -59,8 +59,7 @@ pub enum GuestError {
     },
     /// The component failed validation or compilation.
     #[error(
-        "{source}\n  in: {from}\n  next: `host new NAME` makes a project whose component loads; \
-         guest-sdk/README.md and wit/ describe the requirements"
+        "{source}\n  in: {from}\n  next: create a working guest project with `host new NAME`, or see guest-sdk/README.md and wit/ for what a component must provide"
     )]
     Load {
         /// The component's file path or built-in name.

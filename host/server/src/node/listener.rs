@@ -85,11 +85,16 @@ pub(super) async fn negotiate(socket: TcpStream, tls: &ListenerTls) -> io::Resul
         return Ok(PeerStream::plain(socket));
     }
     timeout(tls.handshake_timeout, require_tls(socket)).await??;
-    Err(io::Error::other("the client does not use TLS"))
+    Err(io::Error::other(
+        "the client did not use TLS, which this port requires",
+    ))
 }
 
 /// Waits for the first byte, and returns whether it begins a TLS handshake.
-#[allow(unused_mut, reason = "the simulator's socket needs `mut` to peek")]
+#[allow(
+    unused_mut,
+    reason = "`peek` takes `&mut self` on the simulator's socket type"
+)]
 async fn sniff(mut socket: TcpStream) -> io::Result<(TcpStream, bool)> {
     let mut first = [0];
     socket.peek(&mut first).await?;

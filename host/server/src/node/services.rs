@@ -99,7 +99,9 @@ pub(super) fn at_start(
         let versions = map.versions().get(name).filter(|_| !is_named(name));
         match versions.map(|versions| components.open(&versions.current().digest)) {
             Some(Ok(guest)) => add(name, &guest, None),
-            Some(Err(error)) => tracing::info!(%error, "{name} will be fetched from another node"),
+            Some(Err(error)) => {
+                tracing::info!(%error, "the guest of service {name} will be fetched from another node")
+            }
             None => {}
         }
     }

@@ -59,7 +59,7 @@ pub async fn run(setup: Setup, ready: impl FnOnce(&Arc<Shared>)) -> Result<(), N
 /// As for [`run`].
 #[allow(
     clippy::disallowed_methods,
-    reason = "the real clock is used only to display uptime"
+    reason = "this function uses the real clock only to display the node's uptime"
 )]
 pub async fn run_with(
     setup: Setup,

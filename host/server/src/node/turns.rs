@@ -32,7 +32,10 @@ pub(super) fn request_short_time_slice() {}
 
 /// The scheduling attributes of the calling thread.
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "neither std nor rustix wraps this system call")]
+#[expect(
+    unsafe_code,
+    reason = "neither std nor rustix has a safe wrapper for this system call"
+)]
 fn attributes() -> Option<libc::sched_attr> {
     let mut attributes = libc::sched_attr {
         size: 0,
@@ -52,7 +55,10 @@ fn attributes() -> Option<libc::sched_attr> {
 }
 
 #[cfg(target_os = "linux")]
-#[expect(unsafe_code, reason = "neither std nor rustix wraps this system call")]
+#[expect(
+    unsafe_code,
+    reason = "neither std nor rustix has a safe wrapper for this system call"
+)]
 fn set(attributes: &libc::sched_attr) -> bool {
     // SAFETY: the kernel only reads `attributes`, whose `size` field gives the struct's size. Pid 0
     // is this thread.

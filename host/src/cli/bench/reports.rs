@@ -28,7 +28,8 @@ impl Folder {
     /// Fails if the directory already has a report or cannot be created.
     pub(super) fn new(path: PathBuf) -> anyhow::Result<Self> {
         if path.join(REPORT).exists() {
-            let failure = Failure::refused("the folder already has a report").place(path.display());
+            let failure =
+                Failure::refused("the output folder already has a report").place(path.display());
             return Err(failure
                 .next("choose another folder with --out, or remove the existing folder")
                 .into());

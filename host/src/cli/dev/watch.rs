@@ -56,7 +56,9 @@ impl Source {
                      pyproject.toml or package.json",
             )
             .place(path.display())
-            .next("go to a guest's directory, or make one with `host new NAME`")),
+            .next(
+                "change to a guest's project directory, or create a project with `host new NAME`",
+            )),
         }
     }
 
@@ -248,11 +250,11 @@ mod tests {
     }
 
     #[test]
-    fn project_scan_finds_only_the_manifest_and_sources() {
+    fn file_watcher_scans_only_the_manifest_and_source_files_of_a_project() {
         let folder = tempfile::tempdir().unwrap();
         let missing = Source::of(folder.path()).err().unwrap().to_string();
         assert!(
-            missing.contains("next: go to a guest's directory"),
+            missing.contains("next: change to a guest's project directory"),
             "{missing}"
         );
         let root = folder.path().canonicalize().unwrap();

@@ -328,7 +328,7 @@ impl Copier {
 
 fn fits(what: &str, bytes: usize, limit: usize) -> Result<(), Skip> {
     if bytes > limit {
-        let detail = format!("{what} of {bytes} bytes; the limit is {limit}");
+        let detail = format!("{what} is {bytes} bytes long, but the limit is {limit}");
         return Err(Reason::TooLarge.because(detail));
     }
     Ok(())

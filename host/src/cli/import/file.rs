@@ -97,7 +97,7 @@ fn write(
     let mut store = |rows: &Batch| {
         send(rows, false).with_context(|| {
             let done = count(done, "row");
-            format!("the import stopped after {done}; add --replace when you run it again")
+            format!("the import stopped after {done}; run the import again with --replace")
         })?;
         done += rows.len();
         bar.count(done, counts.total, "rows");
@@ -163,8 +163,8 @@ fn check(
             let why = "to import a guest's private rows, the service must have the same name, placement \
                  and key hash as the exported service";
             return Err(lines.bad(why).next(
-                "nothing was imported; deploy the service with the name and settings that it \
-                     had when it was exported",
+                "nothing was imported; deploy the service with the same name and settings as the \
+                 exported service",
             ));
         }
         let versions = ObjectRef::parse(&object)

@@ -50,7 +50,8 @@ impl SourceUrl {
         if matches!(scheme, Some("rediss" | "valkeys")) {
             return Err(
                 Failure::usage("importing from a Redis server over TLS is not supported").next(
-                    "import from a local port that forwards to the source, such as with stunnel",
+                    "forward a local port to the source server with a TLS proxy such as stunnel, \
+                     and import from that port",
                 ),
             );
         }
@@ -120,7 +121,8 @@ impl Reader {
     /// Consumes the reply to [`Self::command`]. Returns its elements and whether this is the last
     /// page.
     fn advance(&mut self, reply: Value) -> Result<(Vec<Vec<u8>>, bool), Skip> {
-        let malformed = || Reason::Refused.because("the source sent an unexpected reply");
+        let malformed =
+            || Reason::Refused.because("the source Redis server sent an unexpected reply");
         match (self.entry.kind, reply) {
             (Kind::String, Value::BulkString(value)) => Ok((vec![value], true)),
             (Kind::String, _) => Err(Reason::Vanished.into()),
@@ -288,7 +290,7 @@ impl Source {
     fn query(&mut self, commands: &[Cmd]) -> Result<Vec<Value>, Failure> {
         self.exchange(commands).map_err(|error| {
             let failure = match error.kind() {
-                ErrorKind::Parse => Failure::new("the source does not speak RESP")
+                ErrorKind::Parse => Failure::new("the source server's reply is not valid RESP")
                     .next("specify the source's Redis client port; it must not use TLS"),
                 _ => Failure::new(format!("the source server does not respond: {error}"))
                     .next(RUN_AGAIN),
@@ -390,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn overlapping_list_pages_detect_a_list_that_changed_during_the_import() {
+    fn import_detects_that_a_list_changed_between_two_page_reads() {
         let reader = || {
             Reader::new(Entry {
                 key: b"list".into(),

@@ -40,9 +40,12 @@ impl Reason {
         match self {
             Self::UnsupportedType => "unsupported type",
             Self::TooLarge => "too large",
-            Self::Exists => "already in the service (--replace overwrites)",
-            Self::Vanished => "expired or deleted during the import",
-            Self::Changed => "changed during the import (stop the writers and import again)",
+            Self::Exists => "already in the service (use --replace to overwrite)",
+            Self::Vanished => "the source key expired or was deleted during the import",
+            Self::Changed => {
+                "the source key changed during the import (stop writes to the source \
+                              and import again)"
+            }
             Self::Refused => "refused",
         }
     }
@@ -230,7 +233,8 @@ impl fmt::Display for Summary {
         }
         for (database, count) in &self.other_databases {
             let why = format!(
-                "in database {database} (append /{database} to the URL to import that database)"
+                "stored in database {database}, which was not selected (append /{database} to the \
+                 URL to import it)"
             );
             writeln!(f, "skipped {}: {why}", keys(*count))?;
         }
@@ -238,7 +242,8 @@ impl fmt::Display for Summary {
             let hashes = keys(self.hashes_with_field_ttls);
             writeln!(
                 f,
-                "skipped the TTLs of hash fields in {hashes}: these fields do not expire"
+                "skipped the TTLs of hash fields in {hashes}: the imported fields will never \
+                 expire"
             )?;
         }
         let why = "do not use these keys; the next import deletes them and copies them again";

@@ -172,8 +172,8 @@ impl Target {
             .filter(|limits| limits.words >= least)
             .ok_or_else(|| {
                 Failure::new(format!(
-                    "the node does not accept commands with {least} arguments, which the import \
-                     needs"
+                    "the import needs commands with {least} arguments, but the node's limit is \
+                     lower"
                 ))
                 .next("raise its limits.args_max")
             })
@@ -301,7 +301,7 @@ impl Target {
             self.service,
             wire::describe(reply)
         ))
-        .next(format!("fix this error, then {RUN_AGAIN}"))
+        .next(format!("fix the reported error, then {RUN_AGAIN}"))
     }
 }
 

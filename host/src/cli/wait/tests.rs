@@ -102,14 +102,14 @@ fn cluster_wait_blocks_while_a_node_does_not_report_its_transfers() {
 }
 
 #[test]
-fn cluster_wait_lists_the_members_that_have_not_been_heard_from_yet() {
+fn cluster_wait_lists_the_members_that_have_not_sent_any_message_yet() {
     let view = |heard: bool| {
         let member = json!({"name": "b", "status": "valid", "up": heard, "heard": heard});
         json!({"ready": heard, "members": [member]})
     };
     let node = FakeNode::with(&[view(false), moves(&[]), view(true), moves(&[])]);
     let (_, output, _) = node.run("host cluster wait");
-    assert_eq!(output, "b has not been heard from yet\nsettled\n");
+    assert_eq!(output, "no message has been received from b yet\nsettled\n");
 }
 
 #[test]

@@ -138,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn row_sketches_of_keys_with_the_same_tag_compare_in_key_order(
+        fn comparing_abbreviated_keys_with_the_same_tag_gives_the_order_of_the_full_keys(
             ends in prop::array::uniform2(prop::collection::vec(0_u8..3, 0..12)),
         ) {
             let [one, other] = ends.map(|end| [b"{tag}", &end[..]].concat());

@@ -105,7 +105,10 @@ impl Blocks {
 /// Falls back to a blocking read if the file system does not support `RWF_NOWAIT`, or on any other
 /// error.
 #[cfg(target_os = "linux")]
-#[allow(unsafe_code, reason = "std has no preadv2")]
+#[allow(
+    unsafe_code,
+    reason = "the standard library has no safe wrapper for the preadv2 system call"
+)]
 fn read_cached_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<()> {
     use std::os::fd::AsRawFd;
 

@@ -306,7 +306,7 @@ fn recovery_succeeds_if_the_last_journal_segment_has_an_incomplete_header() {
 /// Cleanup finds leftover rows through the catalog's list of partitions, so a partition that was
 /// removed from the list must have no rows, even after a crash.
 #[test]
-fn partition_leaves_the_catalog_only_after_its_row_removals_are_durable() {
+fn partition_is_removed_from_the_store_catalog_only_after_its_row_deletions_are_durable() {
     let directory = tempfile::tempdir().unwrap();
     let (path, crashed) = (
         directory.path().join("data"),

@@ -15,7 +15,7 @@ impl Vnode for Kv {
         read("GET").arity(2).key(1).syntax("key").summary("The value of a key"),
         write("SET").arity(3).key(1).syntax("key value").summary("Store a value"),
         write("DEL").arity(-2).keys(1, -1, 1).sum().syntax("key [key ...]").summary("Delete keys"),
-        coverage("KEYS").arity(1).concat().summary("All keys of the cluster"),
+        coverage("KEYS").arity(1).concat().summary("List all keys in the cluster"),
     ];
 
     fn handle(&mut self, command: &Command) -> Result<Reply> {

@@ -25,7 +25,7 @@ impl Vnode for Ping {
         let place = command.context();
         match command.name() {
             "PING" => {
-                log::debug!("ping at partition {}", place.partition);
+                log::debug!("received PING on partition {}", place.partition);
                 let pong = Reply::simple("pong");
                 let partition = place.partition.into();
                 Ok(Reply::array([pong, partition, place.node.into()]))

@@ -118,7 +118,7 @@ impl Call {
                     ))),
                     Err(error) => Some(Failure::Trap {
                         partition: site.partition,
-                        why: format!("guest broke the contract: {error}"),
+                        why: format!("the guest violated the host interface contract: {error}"),
                     }),
                     Ok(()) if effects.is_empty() => None,
                     Ok(()) => {
@@ -170,7 +170,8 @@ fn stage_effects(
     };
     for effect in effects {
         let Some(key) = key_of(&effect) else {
-            let why = "guest broke the contract: write to a key that the command does not declare";
+            let why =
+                "guest broke the contract: it wrote to a key that the command does not declare";
             return Ok(Some(Failure::Trap {
                 partition,
                 why: why.into(),

@@ -317,7 +317,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_identity_is_appended_so_that_older_releases_can_decode_the_origin() {
+    fn encoded_message_origin_stays_backward_compatible_when_a_message_id_is_appended() {
         let (origin, words) = (
             Origin::Message(None),
             Origin::Message(None).caused_words(Cause(7), [].into_iter()),
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn work_kind_predicates_match_the_operation_decoded_from_the_request() {
+    fn predicates_on_a_requests_work_type_agree_with_its_decoded_operation() {
         for work in (0..=u8::MAX)
             .filter_map(Work::from_wire)
             .chain([Work::Notify])

@@ -325,7 +325,7 @@ fn examine(
 }
 
 fn rerun() -> GuestError {
-    GuestError::Contract("the guest versions cannot be compared in a batch".into())
+    GuestError::Contract("the old and new guest versions cannot be compared in a batch call".into())
 }
 
 /// A command's number, name and first key.

@@ -106,7 +106,7 @@ impl Shadow {
             Some(command) => format!("{command}: {error}"),
             None => error.to_string(),
         };
-        tracing::debug!(target: "vnode::shadow", partition = %self.partition, why, "the shadow of a vnode failed");
+        tracing::debug!(target: "vnode::shadow", partition = %self.partition, why, "the shadow guest version failed on a vnode");
         self.set_standing(match self.patience.is_over() {
             true => Standing::GivenUp(why),
             false => Standing::Ended(Some(why)),

@@ -260,7 +260,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn commands_share_one_commit_and_a_refused_command_undoes_only_its_own_writes() {
+async fn refused_command_in_a_shared_commit_undoes_only_its_own_writes() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
     // `SAVE a 9` writes the savings row before it finds that the balance is too low, so that write
     // must be undone.
@@ -326,7 +326,7 @@ async fn turn_takes_no_further_command_while_the_store_is_nearly_full() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn causal_writes_of_one_turn_share_one_replication_request_that_carries_their_replies() {
+async fn batched_causal_writes_and_their_pending_replies_share_one_replication_request() {
     let mut fixture = Fixture::new(Mode::Causal, 3);
     fixture.run(&["DEPOSIT a 1", "BALANCE a", "DEPOSIT a 1"]);
     assert_eq!(fixture.replies.written.len(), 1);
@@ -341,7 +341,7 @@ async fn causal_writes_of_one_turn_share_one_replication_request_that_carries_th
 }
 
 #[tokio::test(start_paused = true)]
-async fn read_does_not_overtake_a_write_that_the_store_has_refused() {
+async fn read_waits_behind_an_earlier_write_to_its_key_that_the_store_refused() {
     let mut fixture = Fixture::new(Mode::Causal, 3);
     fixture.run(&["DEPOSIT full 1", "BALANCE full", "BALANCE a"]);
     assert_eq!(fixture.answers(), ["*2:0:0"]);
@@ -352,7 +352,7 @@ async fn read_does_not_overtake_a_write_that_the_store_has_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_confirms_only_the_current_term_and_no_term_once_the_service_is_purged() {
+async fn strong_service_confirms_only_its_current_term_and_stops_confirming_after_a_purge() {
     let mut fixture = Fixture::new(Mode::Strong, 2);
     let (service, range) = (
         Arc::clone(fixture.vnode.service()),
@@ -367,7 +367,7 @@ async fn node_confirms_only_the_current_term_and_no_term_once_the_service_is_pur
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_of_strong_commands_is_one_log_entry_and_is_answered_after_the_follower_acks() {
+async fn strong_command_batch_forms_one_log_entry_and_is_answered_after_the_follower_acks() {
     let mut fixture = Fixture::new(Mode::Strong, 2);
     fixture.lead();
     assert_eq!(

@@ -55,8 +55,8 @@ pub enum EffectError {
     TooBig(&'static str, usize),
     /// The queue to the receiver is full.
     #[error(
-        "the queue from this key's tag to the receiver already has {QUEUE_MAX} undelivered \
-         messages; retry with backoff, and see `host service dead-letters`"
+        "the message queue from this key's tag to the receiver is full ({QUEUE_MAX} undelivered \
+         messages); retry with backoff, and see `host service dead-letters`"
     )]
     Backlog,
     /// The operator has not allowed the HTTP endpoint.
@@ -207,7 +207,8 @@ impl VnodeState {
             .map_err(|error| EffectError::Invalid(error.to_string()))?;
         let refuse = |why| EffectError::Invocation(run.command.clone(), why);
         let key = run.args.first();
-        let key = key.ok_or_else(|| refuse("the first argument must be the receiver's key"))?;
+        let key = key
+            .ok_or_else(|| refuse("the first argument of a message must be the receiver's key"))?;
         check_size("the receiver's key", key.len(), self.limits().key_bytes_max)?;
         if service.eq_ignore_ascii_case(own) && self.tag_of(&run, 0)? != self.placement.hash_of(key)
         {
@@ -352,7 +353,10 @@ impl VnodeState {
         first
             .filter(|_| hashes.all(|other| other == first))
             .ok_or_else(|| {
-                refuse("the command must be of kind write, and its keys must share one {tag}")
+                refuse(
+                    "the command must be a write command, and all its keys must have the same \
+                        {tag}",
+                )
             })
     }
 
@@ -381,7 +385,7 @@ impl VnodeState {
             return Err(Refusal::ExpiryUnavailable);
         }
         let count = self.deferrals.pending.len() + 1;
-        check_size("the number of a command's effects", count, EFFECTS_MAX)?;
+        check_size("the number of effects in one command", count, EFFECTS_MAX)?;
         let max = self.limits().value_bytes_max;
         check_size("an effect's size (value_bytes_max)", bytes, max)?;
         self.count_written(bytes)?;

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn rollback_restores_the_writes_before_the_savepoint() {
+    fn rollback_to_a_savepoint_keeps_only_the_writes_made_before_it() {
         let mut writes = Writes::default();
         put(&mut writes, b"a", b"kept", false);
         writes.set_savepoint();

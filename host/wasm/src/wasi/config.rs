@@ -15,7 +15,7 @@ enum ConfigError {
     #[component(name = "io")]
     #[allow(
         dead_code,
-        reason = "never constructed, but the WIT type has this case"
+        reason = "the host never constructs this variant, but the enum must match the WIT type"
     )]
     Io(String),
 }
@@ -31,7 +31,8 @@ pub(super) fn add_to_linker<T: WasiState>(linker: &mut Linker<T>, version: &str)
 }
 
 fn of(state: &impl WasiState) -> Result<&BTreeMap<String, String>, ConfigError> {
-    let why = "the configuration is not available in describe, merge or migrate";
+    let why = "the configuration is not available in the guest's `describe`, `merge` or `migrate` \
+               function";
     state
         .config()
         .ok_or_else(|| ConfigError::Upstream(why.into()))

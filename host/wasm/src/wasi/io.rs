@@ -17,7 +17,7 @@ enum StreamError {
     #[component(name = "last-operation-failed")]
     #[allow(
         dead_code,
-        reason = "never constructed, but the WIT type has this case"
+        reason = "the host never constructs this variant, but the enum must match the WIT type"
     )]
     LastOperationFailed(Handle),
     #[component(name = "closed")]

@@ -30,7 +30,7 @@ pub(super) fn add_to_linker<T: WasiState>(linker: &mut Linker<T>, version: &str)
 
 fn bytes(state: &mut impl WasiState, count: usize) -> Result<Vec<u8>> {
     if count > BYTES_MAX {
-        return Err(Error::msg("guest asked for too many random bytes"));
+        return Err(Error::msg("the guest requested too many random bytes"));
     }
     let words = std::iter::repeat_with(|| state.random().to_le_bytes());
     Ok(words.flatten().take(count).collect())

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn profile_totals_count_only_the_work_of_executors() {
+    fn cpu_profile_totals_count_only_executor_threads() {
         let tasks = "cfn=tokio::runtime::task::raw::poll\ncalls=3 0\n0 700\n";
         let executor = format!(
             "events: Ir\nfn=drive\n0 55\ncfn={PASS}\ncalls=2 0\n0 1000\n\

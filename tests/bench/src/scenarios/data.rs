@@ -103,8 +103,8 @@ pub(super) fn large(bench: &Bench) {
                 "bytes written per byte of data",
                 of_process(nodes[0].pid(), "io", "write_bytes") / data,
             ),
-            ("on disk per byte of data", nodes.disk() * MIB / data),
-            ("start after kill -9, ms", nodes.restart("KILL")),
+            ("bytes on disk per byte of data", nodes.disk() * MIB / data),
+            ("startup time after kill -9, ms", nodes.restart("KILL")),
             ("start after a stop, ms", nodes.restart("TERM")),
         ];
         let flags = format!(
@@ -182,7 +182,11 @@ pub(super) fn ranges(bench: &Bench) {
             let (before, nodes) = (nodes.memory("VmRSS"), nodes.grown_to(3));
             let seconds = begun.elapsed().as_secs_f64();
             let last = nodes[2].client().run(&format!("LIST large 0 {rows} -1"));
-            assert_eq!(last.items().len(), 1, "the tag is empty after the joins");
+            assert_eq!(
+                last.items().len(),
+                1,
+                "the rows of the tag `large` are missing after two nodes joined"
+            );
             vec![
                 ("seconds", seconds),
                 ("resident MiB before", before),
@@ -256,8 +260,8 @@ pub(super) fn timers(bench: &Bench) {
         });
         let restart = nodes.restart("TERM") + time(|| await_pending(&nodes, "timer", tags * 1000));
         vec![
-            ("% of a core with no timers", idle),
-            ("% of a core with timers", pending),
+            ("CPU use without timers, % of a core", idle),
+            ("CPU use with pending timers, % of a core", pending),
             ("resident MiB", resident),
             ("lateness: p50, ms", median(lateness.clone())),
             ("lateness: p99, ms", percentile(lateness, 99)),

@@ -108,7 +108,10 @@ pub(super) fn rollouts(bench: &Bench) {
         });
         let pauses = vec![
             ("one rollout, ms", median(times)),
-            ("upper bound on p99 of pauses, ms", pause_bound(&nodes)),
+            (
+                "p99 guest swap pause (upper bound), ms",
+                pause_bound(&nodes),
+            ),
         ];
         [
             puts("puts per second without rollouts", rest),

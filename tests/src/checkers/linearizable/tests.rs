@@ -269,7 +269,7 @@ fn zones_allow(operations: &[Operation]) -> bool {
 
 proptest! {
     #[test]
-    fn single_copy_register_is_always_linearizable(plan in plan(1..120), slack in 0..60_u64) {
+    fn linearizability_checker_accepts_every_history_of_an_unreplicated_register(plan in plan(1..120), slack in 0..60_u64) {
         let verdict = judged(played(&plan, slack));
         prop_assert!(verdict.violations.is_empty(), "{}", verdict.explanation());
         prop_assert!(verdict.undecided.is_empty());

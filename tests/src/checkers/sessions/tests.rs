@@ -16,7 +16,7 @@ fn figures(operations: impl IntoIterator<Item = Operation>) -> (usize, usize) {
 }
 
 #[test]
-fn set_read_must_include_own_adds_and_previously_read_elements() {
+fn session_checker_requires_set_reads_to_include_elements_the_client_added_or_read() {
     let good = [
         done(1, add(1), 0..2),
         read(1, &[1], 3..4),
@@ -70,7 +70,7 @@ fn a_causal_read_must_return_the_clients_own_write_or_a_descendant_of_it() {
 }
 
 #[test]
-fn session_checker_allows_a_register_read_to_return_any_value_that_may_be_newer() {
+fn session_checker_accepts_a_read_of_any_value_that_may_be_newer_than_the_clients_write() {
     let own = done(1, write(1), 10..20);
     let older = done(2, write(2), 0..5);
     let perhaps = done(2, write(3), 15..30);

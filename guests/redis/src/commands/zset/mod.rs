@@ -132,7 +132,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc(COMBINE, "Get the intersection"),
     read("ZDIFF", -3, |c| combine::get(c, Difference)).counted_keys(1).flat_pairs().doc(
         "numkeys key [key ...] [WITHSCORES]",
-        "Get the members that only the first key has",
+        "Get the members of the first sorted set that are in none of the others",
     ),
     write("ZUNIONSTORE", -4, |c| combine::store(c, Union))
         .counted_sources(2)
@@ -142,7 +142,7 @@ pub(super) const COMMANDS: &[Definition] = &[
         .doc(COMBINE_STORE, "Store the intersection"),
     write("ZDIFFSTORE", -4, |c| combine::store(c, Difference)).counted_sources(2).doc(
         "destination numkeys key [key ...]",
-        "Store the members that only the first key has",
+        "Store the difference between the first sorted set and the others",
     ),
     read("ZINTERCARD", -3, combine::count).counted_keys(1).doc(
         "numkeys key [key ...] [LIMIT limit]",

@@ -115,7 +115,7 @@ fn node_with_a_fixed_ring_size_is_chosen_to_create_the_cluster() {
 }
 
 #[test]
-fn connection_from_a_former_cluster_delays_the_creation_of_a_new_cluster() {
+fn node_delays_creating_a_cluster_after_a_member_of_its_former_cluster_connects() {
     let (node, start) = (node(0, &[0], false), Instant::now());
     let founds_after = |periods| {
         let decision = node.decide(Survey::default(), start + QUIET_PERIOD * periods);

@@ -37,7 +37,7 @@ fn advance(memory: &mut Memory) -> Record {
 }
 
 #[test]
-fn restore_is_detected_when_a_peer_has_seen_a_higher_progress_counter() {
+fn node_detects_it_was_restored_when_a_peer_remembers_a_higher_progress_counter_for_it() {
     let (raft, mut node, mut peer) = (state(3, 1, 1), member(2, false), member(3, false));
     let (copy, latest) = (advance(&mut node), advance(&mut node));
     peer.hear(&name(2), node.report(raft.clone()), &raft);
@@ -80,7 +80,7 @@ fn restored_node_waits_for_reports_from_the_voters_listed_in_the_longest_raft_lo
 }
 
 #[test]
-fn copied_or_damaged_marks_file_is_detected_as_a_restore_but_a_moved_file_is_not() {
+fn restore_is_detected_if_the_marks_file_was_copied_or_damaged_but_not_if_it_was_moved() {
     let [original, copy, moved] = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let marks = |directory: &tempfile::TempDir| directory.path().join("marks");
     assert!(!file::read(original.path(), 2).log_is_restored);

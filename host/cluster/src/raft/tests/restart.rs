@@ -67,7 +67,7 @@ async fn map_is_rebuilt_from_the_newest_snapshot_and_later_entries() {
 }
 
 #[tokio::test]
-async fn node_does_not_start_if_no_snapshot_covers_the_purged_entries() {
+async fn node_does_not_start_if_no_valid_snapshot_covers_the_purged_raft_log_entries() {
     let directory = tempdir().unwrap();
     written(directory.path()).await;
     for path in snapshots(directory.path()) {

@@ -213,7 +213,7 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
             "    Return information about client connections. Options: TYPE <type>, ID <id> [<id> \
              ...].",
             "NO-EVICT (ON|OFF)",
-            "    Has no effect, because connections are never evicted.",
+            "    Do nothing; the node never evicts connections.",
             "NO-TOUCH (ON|OFF)",
             "    Has no effect, because keys have no LRU age.",
             "REPLY (ON|OFF|SKIP)",

@@ -120,9 +120,9 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
             "INFO [<command-name> ...]",
             "    Return details about multiple commands, or about all.",
             "DOCS [<command-name> ...]",
-            "    Return documentation of multiple commands, or of all.",
+            "    Return documentation for the given commands, or for all commands.",
             "GETKEYS <full-command>",
-            "    Return the keys from a full command.",
+            "    Return the keys in the given command and its arguments.",
         ],
     )
 }

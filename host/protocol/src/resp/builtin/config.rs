@@ -36,8 +36,8 @@ pub(super) fn get(call: &mut Call<'_>) -> After {
 
 pub(super) fn refuse(call: &mut Call<'_>) -> After {
     call.err(
-        "settings are fixed when the node starts: as a flag, as VNODE_* in the environment or in the --config file; \
-         'host config show' lists them",
+        "settings are fixed when the node starts; set them with flags, VNODE_* environment \
+         variables or the --config file, and list them with 'host config show'",
     )
 }
 

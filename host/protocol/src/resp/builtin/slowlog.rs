@@ -8,8 +8,8 @@ pub(super) fn help(call: &mut Call<'_>) -> After {
         &[
             "GET [<count>]",
             "    List this node's newest <count> slow commands: 10 by default, all for -1.",
-            "    Each has an id, a timestamp, its duration in microseconds, its arguments,",
-            "    and the address and name of its client.",
+            "    Each entry has an id, a timestamp, a duration in microseconds, the arguments,",
+            "    and the client's address and name.",
             "LEN",
             "    Count the entries.",
             "RESET",

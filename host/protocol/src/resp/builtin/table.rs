@@ -94,7 +94,7 @@ static CLIENT: &[Builtin] = &[
     Builtin { name: "client|info", arity: 2, summary: "Describe this connection", run: Run::Local(client::info), ..BASE },
     Builtin { name: "client|list", arity: -2, syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]", summary: "List all connections", run: Run::Local(client::list), ..BASE },
     Builtin { name: "client|kill", arity: -3, syntax: "<ip:port | [ID client-id] [ADDR ip:port] [LADDR ip:port] [USER username] [TYPE type] [SKIPME yes/no]>", summary: "Close connections", run: Run::Local(client::kill), ..BASE },
-    Builtin { name: "client|no-evict", arity: 3, syntax: "<ON | OFF>", summary: "Has no effect, because connections are never evicted", run: Run::Local(client::no_evict), ..BASE },
+    Builtin { name: "client|no-evict", arity: 3, syntax: "<ON | OFF>", summary: "Do nothing; the node never evicts connections", run: Run::Local(client::no_evict), ..BASE },
     Builtin { name: "client|no-touch", arity: 3, syntax: "<ON | OFF>", summary: "Has no effect, because keys have no LRU age", run: Run::Local(client::no_touch), ..BASE },
     Builtin { name: "client|reply", arity: 3, syntax: "<ON | OFF | SKIP>", summary: "Turn replies on or off for this connection, or skip the next reply", run: Run::Local(client::reply), ..BASE },
     Builtin { name: "client|help", arity: 2, summary: "Show the subcommands", run: Run::Local(client::help), ..BASE },

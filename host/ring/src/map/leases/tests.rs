@@ -208,7 +208,7 @@ fn admin_operations_on_the_same_service_cannot_overlap() {
 }
 
 #[test]
-fn a_restore_and_a_resize_exclude_each_other() {
+fn restore_and_ring_resize_cannot_run_at_the_same_time() {
     let resize = |map: &mut ClusterMap| {
         let change = RingChange::Resize {
             partitions: 16,
@@ -255,7 +255,7 @@ proptest! {
 }
 
 #[test]
-fn paused_effects_flag_is_kept_or_set_by_a_restore_and_cleared_by_a_purge() {
+fn paused_effects_stay_paused_after_a_restore_but_not_after_a_purge() {
     let pause = || MapEvent::from(Extension::EffectsPaused("a".into(), true));
     let paused = |map: &ClusterMap| ["a", "b"].map(|name| map.has_paused_effects(name));
     let begun = || restore(7, &["a", "b"], true);

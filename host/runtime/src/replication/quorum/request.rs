@@ -442,7 +442,7 @@ impl QuorumRequest {
         let silent = self.replicas.iter().filter(|one| one.answered.is_none());
         match silent.count() {
             0 => certain,
-            silent => format!("{certain}, and possibly on {silent} more"),
+            silent => format!("{certain}, and may also be stored on {silent} more"),
         }
     }
 }

@@ -198,7 +198,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_peer_detects_a_store_restored_from_before_tombstone_gc(
+        fn every_peer_detects_a_store_restored_from_a_copy_older_than_the_last_tombstone_gc(
             before in steps(),
             after in steps(),
             reaper in 0..NODES,
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn restored_store_that_missed_no_tombstone_gc_is_reported_as_missing_writes_but_no_deletes() {
+    fn restored_store_reports_only_lost_writes_if_no_tombstone_gc_ran_after_its_copy() {
         let mut cluster = Cluster::new();
         cluster.reap(1);
         let copy = cluster.nodes[0].clone();

@@ -154,9 +154,9 @@ impl Survey {
                 // keys would then be replicated to it.
                 None => "that node is down; start it, or force-remove it",
                 _ if state != Primary::Complete || node == self.view.me() => continue,
-                Some(None) => "that node runs an older release; upgrade it",
+                Some(None) => "the replica's node runs an older release; upgrade the node",
                 Some(Some(report)) if report.reaped_before_ms < before_ms => {
-                    "that node does not know of the latest tombstone GC yet"
+                    "that node has not yet learned of the latest tombstone GC"
                 }
                 Some(Some(_)) => return Ok(Some((node, partition))),
             };

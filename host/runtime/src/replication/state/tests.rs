@@ -69,7 +69,7 @@ fn all_complete(view: &View, n: u16) -> Completeness {
 }
 
 #[test]
-fn replica_is_incomplete_after_it_moves_away_from_a_node_and_back() {
+fn replica_is_marked_incomplete_after_it_is_reassigned_to_another_node_and_back() {
     let of = |id, size, nodes: &[&str]| view(&cluster(id, size, nodes), &name("a"));
     let alone = of(1, eight(), &["a"]);
     for (what, between, services, gaps) in [
@@ -236,7 +236,7 @@ fn replica_is_not_refilled_from_an_old_release_node_that_does_not_run_the_servic
 }
 
 #[test]
-fn restored_store_waits_for_any_member_that_could_verify_its_rows() {
+fn restored_store_waits_for_unavailable_peers_unless_a_complete_peer_can_verify_its_rows() {
     use Peer::*;
     for (peers, expected) in [
         ([Away, Complete], Some(true)),
@@ -254,10 +254,10 @@ fn restored_store_waits_for_any_member_that_could_verify_its_rows() {
 }
 
 #[test]
-fn restored_store_waits_if_the_only_complete_peer_cannot_tell_which_keys_were_deleted() {
+fn restored_node_waits_if_no_peer_can_report_which_keys_were_deleted() {
     for (peer, advice) in [
-        (Peer::OldRelease, "upgrade it"),
-        (Peer::Complete, "does not know of the latest tombstone GC"),
+        (Peer::OldRelease, "upgrade the node"),
+        (Peer::Complete, "not yet learned of the latest tombstone GC"),
     ] {
         let survey = survey([peer, Peer::Empty]);
         let why = survey.witness(("kv", 3), eight().at(0), 1).unwrap_err();
@@ -266,7 +266,7 @@ fn restored_store_waits_if_the_only_complete_peer_cannot_tell_which_keys_were_de
 }
 
 #[test]
-fn node_waits_for_hints_from_late_peers_if_it_became_ready_with_no_peer_up() {
+fn node_that_became_ready_alone_waits_for_hints_from_peers_that_start_later() {
     let map = Arc::new(cluster(1, eight(), &["a", "b", "c"]));
     let seeing = |up: &[&str]| {
         let up = up.iter().copied().map(name).collect();
@@ -293,7 +293,7 @@ fn node_waits_for_hints_from_late_peers_if_it_became_ready_with_no_peer_up() {
 }
 
 #[test]
-fn replica_is_refilled_only_if_one_source_is_complete_or_all_owners_are_available() {
+fn replica_refill_requires_one_complete_source_or_all_owners_to_be_available() {
     use Peer::*;
     for (peers, expected) in [
         ([Complete, Complete], Some(2)),

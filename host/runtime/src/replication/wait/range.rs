@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn wait_command_uses_live_owners_as_sources_only_if_one_of_them_must_have_the_write() {
+    fn wait_command_copies_from_live_owners_only_if_at_least_one_is_sure_to_have_the_write() {
         let [a, b, c] = owners([0, 1, 2]);
         let mut writes = RangeWrites::default();
         writes.add(Origin::Owner(a.partition), 2);

@@ -147,7 +147,7 @@ fn causal_request_is_routed_to_the_first_reachable_replica_unless_it_names_a_rep
 
 #[test]
 #[rustfmt::skip]
-fn forwarded_request_runs_only_if_its_epoch_is_known_and_its_vnode_is_here() {
+fn forwarded_request_runs_only_if_the_node_has_reached_its_epoch_and_hosts_its_vnode() {
     let cluster = Cluster::new();
     let epoch = cluster.view.map().epoch();
     let sent = Case { link: Some(0), ..CAUSAL };
@@ -168,7 +168,7 @@ fn forwarded_request_runs_only_if_its_epoch_is_known_and_its_vnode_is_here() {
 
 #[test]
 #[rustfmt::skip]
-fn strong_command_is_routed_to_its_primary_or_delayed_or_rejected_as_misrouted() {
+fn strong_command_routing_depends_on_the_location_and_availability_of_the_primary() {
     let cluster = Cluster::new();
     for source in [Source::Here, Source::Peer(cluster.view.map().epoch())] {
         let peer = || Decision::Peer(Peer::Primary(cluster.holders[1].node));

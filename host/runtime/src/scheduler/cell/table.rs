@@ -360,7 +360,7 @@ mod tests {
     use crate::scheduler::cell::Location;
 
     #[test]
-    fn finishing_a_handoff_fails_while_the_vnode_is_in_use_unless_the_node_regained_ownership() {
+    fn handoff_cannot_finish_while_the_vnode_is_in_use_unless_the_node_owns_it_again() {
         let size = RingSize::new(16).unwrap();
         let cells = VnodeTable::new(1, size);
         let number = cells.number(0, size.at(3));
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn cell_table_refuses_a_new_ring_after_too_many_resizes() {
+    fn vnode_table_refuses_a_new_ring_once_the_resize_limit_is_reached() {
         let mut size = RingSize::new(8).unwrap();
         let cells = VnodeTable::new(1, size);
         cells.retire(size);

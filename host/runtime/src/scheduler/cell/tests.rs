@@ -164,7 +164,7 @@ fn commands_stay_in_the_mailbox_while_the_vnode_is_absent_from_its_cell() {
 }
 
 #[test]
-fn vnode_cell_accepts_only_fallback_commands_after_the_node_loses_ownership() {
+fn vnode_accepts_only_fallback_commands_after_its_node_loses_the_partition() {
     let mut cell = cell();
     cell.enqueue_commands(&mut VecDeque::from([request(1)]), 10);
     let fallback = |id| {
@@ -200,7 +200,7 @@ fn vnode_cell_closed_by_a_resize_rejects_all_queued_and_new_commands() {
 }
 
 #[test]
-fn cell_does_not_drop_rows_if_the_node_owns_the_partition_or_a_write_arrives_after_handoff() {
+fn rows_are_droppable_only_after_handoff_and_only_if_no_later_write_arrived() {
     let of = |work| {
         Box::new(Request {
             work,

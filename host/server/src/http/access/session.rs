@@ -77,7 +77,7 @@ pub(in crate::http) async fn log_in(
     delete,
     path = "/v1/session",
     tag = "users",
-    responses((status = 200, description = "The cookie is no longer valid", body = Session)),
+    responses((status = 200, description = "The session cookie has been invalidated", body = Session)),
 )]
 pub(in crate::http) async fn log_out(State(node): Node, headers: HeaderMap) -> impl IntoResponse {
     if let Some(id) = id(&node, &headers) {

@@ -33,7 +33,7 @@ pub(in crate::http) async fn step_lease(
     let (rollouts, id) = (node.rollouts(), request.id);
     let taken = match request.step {
         LeaseStep::Import { .. } if !rollouts.has_leases() => {
-            let detail = "leases need feature level 3";
+            let detail = "import leases need cluster feature level 3";
             return Err(Problem::new(StatusCode::NOT_IMPLEMENTED, detail)
                 .hint("finish upgrading all nodes, or import without a lease"));
         }
@@ -63,7 +63,7 @@ pub(in crate::http) async fn require_unleased(
     let free = node.rollouts().await_unleased(service).await;
     free.map_err(|error| {
         Problem::new(StatusCode::CONFLICT, error.to_string())
-            .hint("nothing was changed; run the command again after that operation ends")
+            .hint("nothing was changed; run the command again after the restore or import ends")
     })
 }
 

@@ -114,8 +114,10 @@ pub(in crate::http) async fn begin_restore(
 fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<(), Problem> {
     if request.hash != view.ring().hash() {
         let detail = "the backup comes from a cluster that hashes keys differently";
-        return Err(Problem::new(StatusCode::CONFLICT, detail)
-            .hint("nothing was changed; start the new cluster with the --hash of the old one"));
+        return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+            "nothing was changed; start the new cluster with the same --hash as the cluster \
+                   that was backed up",
+        ));
     }
     let is_strong = |service: &ServiceDefinition| service.settings.mode == Mode::Strong;
     if request.services.iter().any(is_strong)
@@ -140,8 +142,10 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
         }
         if !request.replace && known.is_some_and(|one| one.restore.is_none()) {
             let detail = format!("the cluster already has a service named {name}");
-            return Err(Problem::new(StatusCode::CONFLICT, detail)
-                .hint("nothing was changed; add --yes to replace it and delete its rows"));
+            return Err(Problem::new(StatusCode::CONFLICT, detail).hint(
+                "nothing was changed; add --yes to replace the existing service and delete \
+                       its rows",
+            ));
         }
         names.insert(name);
     }
@@ -159,7 +163,7 @@ fn check_target(node: &Shared, view: &View, request: &RestoreRequest) -> Result<
     request_body(content = Binary, content_type = "application/octet-stream"),
     responses(
         (status = 200, description = "All replicas have the rows on disk", body = StepDone),
-        (status = 409, description = "This restore is not under way"),
+        (status = 409, description = "The specified restore is not in progress"),
         (status = 422, description = "The rows are invalid"),
         (status = 503, description = "A range is unavailable; the request can be repeated"),
     ),
@@ -207,8 +211,8 @@ fn loading(node: &Shared, name: &str, id: u64) -> Result<Arc<Service>, Problem> 
     params(RestoreQuery),
     request_body = RestoreRequest,
     responses(
-        (status = 200, description = "The restored services are serving", body = StepDone),
-        (status = 409, description = "This restore is not under way"),
+        (status = 200, description = "The restore is finished, and the restored services accept commands", body = StepDone),
+        (status = 409, description = "The specified restore is not in progress"),
     ),
 )]
 pub(in crate::http) async fn finish_restore(
@@ -238,7 +242,7 @@ pub(in crate::http) async fn finish_restore(
         (status = 200, description = "All replicas have the rows on disk", body = StepDone),
         (status = 404, description = "The service does not exist"),
         (status = 409, description = "The lease has ended, or belongs to another operation"),
-        (status = 422, description = "The rows are invalid, and none was written"),
+        (status = 422, description = "The request contains invalid rows; no rows were written"),
         (status = 503, description = "A range is unavailable; the request can be repeated"),
     ),
 )]
@@ -289,7 +293,7 @@ fn check_imported(service: &Service, change: &Change<'_>) -> Result<(), String> 
         }
         if !schemas.contains(&content.schema) {
             return Err(format!(
-                "has schema {}, which the guest does not read",
+                "has a value in schema {}, which the guest cannot read",
                 content.schema
             ));
         }

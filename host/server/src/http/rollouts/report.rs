@@ -52,13 +52,13 @@ pub(super) fn plan(
     {
         let (from, to) = (&before.from.version, &before.to.version);
         warnings.push(format!(
-            "this finalizes the rollout from {from} to {to}: there is no way back to {from} \
-             afterwards"
+            "this also finalizes the earlier rollout from {from} to {to}; you cannot roll back to \
+             {from} afterwards"
         ));
         if view.map().guarding(service.name()) == Guarding::On {
             warnings.push(format!(
-                "version {to} is still guarded (checked against the previous version), and this \
-                 rollout ends those checks; if in doubt, roll {to} back first"
+                "version {to} is still guarded (checked against the previous version), and \
+                 starting a new rollout ends those checks; if in doubt, roll {to} back first"
             ));
         }
     }

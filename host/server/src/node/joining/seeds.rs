@@ -92,7 +92,7 @@ impl Seeds {
     async fn resolve(&self, name: &str) -> Result<Vec<SocketAddr>, JoinError> {
         let resolved = lookup_host(name).await.map_err(|error| JoinError::Failed {
             address: name.to_owned(),
-            why: format!("the name does not resolve ({error})"),
+            why: format!("cannot resolve the host name ({error})"),
         })?;
         let (same, other): (Vec<_>, Vec<_>) =
             resolved.partition(|address| address.is_ipv4() == self.listeners.peer.is_ipv4());

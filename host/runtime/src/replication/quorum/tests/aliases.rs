@@ -43,7 +43,7 @@ fn write_is_acknowledged_once_locally_durable_if_all_other_replicas_are_aliases(
 }
 
 #[test]
-fn alias_replica_counts_towards_the_write_quorum_but_a_second_node_must_still_respond() {
+fn alias_counts_towards_the_write_quorum_but_the_write_still_waits_for_a_second_node() {
     for w in [2, 3] {
         let mut port = port(2, AliasState::Idle);
         set(&mut port, |command| command.consistency.w = w);
@@ -93,7 +93,7 @@ fn alias_redirects_requests_to_its_backing_replica_unless_they_target_its_own_ro
 }
 
 #[test]
-fn remote_alias_shares_its_backing_replicas_result_when_a_command_runs_on_all_replicas() {
+fn remote_alias_is_counted_with_the_command_result_of_its_backing_replica() {
     for (result, reply) in [(":1\r\n", ":1\r\n"), ("-ERR no\r\n", "-NOREPLICAS")] {
         let mut port = TestPort::of(2, 1);
         port.commands[usize::from(SET)].kind = CommandKind::Each;
@@ -119,7 +119,7 @@ fn read_waits_for_a_second_node_even_if_two_local_replicas_have_responded() {
 }
 
 #[test]
-fn two_local_replicas_form_a_read_quorum_if_a_peer_fails_except_after_a_local_stall() {
+fn two_local_replicas_satisfy_a_read_quorum_unless_the_local_node_has_stalled() {
     for has_stalled in [false, true] {
         let mut port = port(2, AliasState::Idle);
         port.replicator.set_stalled(has_stalled);

@@ -12,7 +12,7 @@ fn set(port: &mut TestPort, duty: Duty) {
 }
 
 #[test]
-fn restarted_node_tracks_a_forwarded_command_until_it_is_answered() {
+fn restarted_node_tracks_a_command_that_it_forwarded_until_the_reply_arrives() {
     let mut port = TestPort::new();
     set(&mut port, Duty::Deferring);
     set(&mut port, Duty::Resuming);
@@ -24,7 +24,7 @@ fn restarted_node_tracks_a_forwarded_command_until_it_is_answered() {
 }
 
 #[test]
-fn restarted_node_coordinates_commands_at_once_if_no_substitute_replica_is_reachable() {
+fn restarted_node_runs_commands_itself_if_it_cannot_forward_them_to_another_replica() {
     for duty in [Duty::Deferring, Duty::Resuming] {
         let mut port = TestPort::new();
         port.broken_links = port.holders[1..].to_vec();
@@ -44,7 +44,7 @@ fn causal_service_rejects_a_command_with_an_idempotency_token() {
 }
 
 #[test]
-fn command_waits_for_fallbacks_only_if_stopped_nodes_leave_too_few_replicas_for_a_quorum() {
+fn command_waits_for_fallbacks_only_if_too_few_replicas_are_running_to_form_a_quorum() {
     let mut port = TestPort::new();
     for stopped in [1, 2] {
         port.stopping.push(port.holders[stopped]);
@@ -63,7 +63,7 @@ fn restarted_node_delays_a_command_instead_of_forwarding_it_to_a_stopping_replic
 }
 
 #[test]
-fn restarted_node_delays_a_forwarded_command_only_if_the_quorum_needs_its_own_replica() {
+fn restarted_node_delays_a_command_only_if_its_local_replica_is_needed_for_the_quorum() {
     let mut port = TestPort::new();
     set(&mut port, Duty::Returning);
     port.take_sent(1);

@@ -31,7 +31,7 @@ fn queried(port: &TestPort) -> Vec<usize> {
 }
 
 #[test]
-fn quorum_read_queries_only_the_replica_that_responded_first_to_an_earlier_read() {
+fn quorum_read_queries_only_the_replica_that_was_fastest_in_an_earlier_read() {
     for fastest in [1, 2] {
         let mut port = after_sample(fastest);
         get(&mut port, Some(1));
@@ -126,7 +126,7 @@ fn incomplete_replica_does_a_quorum_read_even_if_the_forwarding_nodes_digest_mat
 }
 
 #[test]
-fn a_sample_of_reads_queries_all_replicas_even_if_the_forwarding_nodes_digest_matches() {
+fn sampled_reads_query_all_replicas_even_if_the_forwarded_digest_matches() {
     let mut port = after_sample(1);
     port.digest = Some(7);
     let commands = (0..SAMPLE_EVERY).map(|_| witnessed(&mut port, 7));

@@ -173,7 +173,7 @@ fn read_local_object(port: &mut TestPort) {
 }
 
 #[test]
-fn read_repair_updates_a_replica_that_stays_stale() {
+fn read_repair_updates_a_replica_that_is_still_stale_when_rechecked() {
     let mut port = second_round();
     port.answer(2, &has(1));
     read_local_object(&mut port);
@@ -250,7 +250,7 @@ fn read_succeeds_on_incomplete_replicas_if_one_of_them_has_the_key() {
 }
 
 #[test]
-fn a_key_is_absent_if_all_replicas_lack_it_even_if_all_are_incomplete() {
+fn quorum_read_treats_a_key_as_absent_if_no_replica_has_it_even_if_all_are_incomplete() {
     let mut port = two_incomplete_replicas(None);
     port.answer(1, &answer(INCOMPLETE, Fetched::Nothing));
     assert_eq!(take_queued(&mut port), [Work::Command]);
@@ -299,7 +299,7 @@ fn read_fetches_no_tag_rows_if_the_remote_digest_is_equal_empty_or_missing() {
 }
 
 #[test]
-fn read_fetches_tag_rows_only_once_if_the_remote_digest_differs() {
+fn tag_rows_fetched_after_a_digest_mismatch_are_not_fetched_again_by_the_next_read() {
     let mut port = TestPort::new();
     get_with_tag(&mut port, &[200]);
     for hashes in [&[TAG.hash][..], &[TAG.hash, TAG.hash + 1]] {

@@ -102,7 +102,7 @@ fn write_fails_as_soon_as_the_write_quorum_becomes_impossible() {
     for part in [
         "wanted w=3, got 1",
         "@test ERR, ",
-        "@test waiting; the write is stored on 1 replica, and possibly on 1 more",
+        "@test waiting; the write is stored on 1 replica, and may also be stored on 1 more",
     ] {
         assert!(error.contains(part), "{error}");
     }
@@ -213,7 +213,7 @@ fn read_only_node_forwards_commands_to_the_next_reachable_owner() {
 }
 
 #[test]
-fn last_replica_in_the_preference_list_returns_its_store_error_instead_of_failing_over() {
+fn store_error_on_the_last_replica_in_the_preference_list_is_returned_without_failover() {
     let mut port = TestPort::at(2);
     let command = port.command(SET);
     Replicator::on_store_refused(&mut port, command, FULL);
@@ -222,7 +222,7 @@ fn last_replica_in_the_preference_list_returns_its_store_error_instead_of_failin
 }
 
 #[test]
-fn command_run_on_every_replica_returns_the_first_success_once_the_write_quorum_is_met() {
+fn command_of_kind_each_returns_the_first_successful_reply_once_the_write_quorum_is_met() {
     let mut port = TestPort::new();
     port.commands[usize::from(SET)].kind = CommandKind::Each;
     let command = port.command(SET);
@@ -248,7 +248,7 @@ fn replica_write_split_among_several_vnodes_is_answered_only_after_all_parts_fin
 }
 
 #[test]
-fn coordinator_delegates_the_client_reply_to_the_replica_that_forwarded_the_write() {
+fn coordinating_replica_lets_the_replica_that_forwarded_a_write_reply_to_the_client() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     let (delegate, other) = (port.take_sent(1), port.take_sent(2));
@@ -262,7 +262,7 @@ fn coordinator_delegates_the_client_reply_to_the_replica_that_forwarded_the_writ
 }
 
 #[test]
-fn coordinator_also_sends_a_delegated_reply_if_another_replica_responds_first() {
+fn coordinator_replies_itself_despite_delegation_if_another_replica_acknowledges_first() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     port.answer(2, DONE);
@@ -273,7 +273,7 @@ fn coordinator_also_sends_a_delegated_reply_if_another_replica_responds_first() 
 }
 
 #[test]
-fn coordinator_replies_itself_if_the_write_to_the_forwarding_replica_is_rerouted() {
+fn coordinator_sends_the_reply_if_its_write_to_the_forwarding_replica_is_rerouted() {
     let mut port = TestPort::new();
     set(&mut port, forwarded);
     let copy = port.take_sent(1).request;
@@ -284,7 +284,7 @@ fn coordinator_replies_itself_if_the_write_to_the_forwarding_replica_is_rerouted
 }
 
 #[test]
-fn reply_is_delegated_to_the_forwarding_replica_only_if_it_completes_the_quorum() {
+fn coordinator_delegates_the_reply_only_if_the_forwarding_replica_completes_the_quorum() {
     for (w, durability) in [(3, Verdict::Now), (2, Verdict::Wait)] {
         let mut port = TestPort::new();
         port.durability = durability;
