@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
 use serde_json::Value;
-use tests::resp::{Client, Reply};
+use tests::resp::{Client, Reply, encode};
 use tests::{Cluster, Node, Starter, arg, eventually, tool};
 
 use crate::strong::retry;
@@ -97,6 +97,17 @@ fn await_room(node: &Node, keys: usize) {
             (reply == Reply::ok()).then_some(())
         });
     }
+}
+
+/// Waits until the node on the small disk has joined the cluster of `first` and owns partitions.
+fn await_share(first: &Node) {
+    eventually("the small node to own its share", || {
+        let view = first.json("/v1/cluster");
+        let mut members = view["members"].as_array()?.iter();
+        let owns = |member: &Value| member["name"] == "a@test" && member["partitions"] != 0;
+        members.any(owns).then_some(())
+    });
+    first.must(&["cluster", "wait"]);
 }
 
 fn is_full(node: &Node) -> bool {
@@ -254,13 +265,7 @@ fn peers_take_over_writes_from_a_node_with_a_full_disk_and_report_the_problem() 
     let guests = ["--vnode", "kv", "--vnode", "ping", "--vnode", "counter"];
     let joins = ["--sync", "always", "--join", &address, "--auto-commit"];
     let small = disk.node(&[&guests[..], &joins].concat()).start();
-    eventually("the small node to own its share", || {
-        let view = first.json("/v1/cluster");
-        let mut members = view["members"].as_array()?.iter();
-        let owns = |member: &Value| member["name"] == "a@test" && member["partitions"] != 0;
-        members.any(owns).then_some(())
-    });
-    first.must(&["cluster", "wait"]);
+    await_share(first);
     let (mut client, value) = (first.client(), noise());
     for n in 0.. {
         assert!(n < 1000, "the disk did not fill up");
@@ -309,5 +314,50 @@ fn peers_take_over_writes_from_a_node_with_a_full_disk_and_report_the_problem() 
             .iter()
             .all(is_healthy)
             .then_some(())
+    });
+}
+
+#[test]
+fn pipelined_commands_keep_their_order_while_a_disk_fills_up() {
+    const CLIENTS: usize = 6;
+    let Some(disk) = SmallDisk::mount() else {
+        return;
+    };
+    let cluster = Cluster::of(2, &["--storage", "memory", "--ring-size", "8"]);
+    let address = cluster.node(1).http.to_string();
+    let guests = ["--vnode", "kv", "--vnode", "ping", "--vnode", "counter"];
+    let joins = ["--executors", "3", "--join", &address, "--auto-commit"];
+    let small = disk.node(&[&guests[..], &joins].concat()).start();
+    await_share(cluster.node(1));
+    let (nodes, noise) = ([cluster.node(1), cluster.node(2), &small], noise());
+    let run = |number: usize, round: usize, client: &mut Client| {
+        // The clients share a tag, so that executors run each other's commands.
+        let key = format!("{{{round}}}{number}");
+        let values = Vec::from_iter((1..=20).map(|nth| &noise[round..round + 1000 * nth]));
+        let pair = |value: &&str| [encode(&["SET", &key, value]), encode(&["GET", &key])];
+        let mut commands = Vec::from_iter(values.iter().flat_map(pair));
+        commands.extend(values.iter().map(|value| encode(&["SET", &key, value])));
+        let replies = client.pipeline(&commands);
+        for (replies, value) in replies.chunks(2).zip(&values) {
+            assert_eq!(replies[0], Reply::ok(), "{key}");
+            assert_eq!(replies[1].text().len(), value.len(), "{key}");
+        }
+        assert_eq!(client.call(&["GET", &key]).text().len(), 20_000, "{key}");
+    };
+    std::thread::scope(|scope| {
+        for number in 0..CLIENTS {
+            let (run, small, mut client) = (&run, &small, nodes[number % 3].client());
+            scope.spawn(move || {
+                let mut rounds_when_full = 0;
+                for round in 0.. {
+                    assert!(round < 2000, "the disk did not fill up");
+                    run(number, round, &mut client);
+                    rounds_when_full += usize::from(rounds_when_full > 0 || is_full(small));
+                    if rounds_when_full == 8 {
+                        break;
+                    }
+                }
+            });
+        }
     });
 }

@@ -201,6 +201,12 @@ impl Connections {
             .filter(|connection| connection.id == id)
     }
 
+    /// The number of a connection's commands that have no reply yet; 0 if it is closed.
+    pub(crate) fn unanswered(&self, id: u64) -> usize {
+        let connection = self.get(id);
+        connection.map_or(0, |connection| connection.state.borrow().unanswered())
+    }
+
     /// Stores a reply in its slot, if its connection is still open.
     pub(crate) fn deliver(&mut self, id: u64, seq: u32, reply: &[u8]) {
         let Some(connection) = self.get(id).cloned() else {

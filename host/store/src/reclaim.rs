@@ -32,8 +32,7 @@ const GARBAGE_PERCENT: u64 = 25;
 /// The percentage of garbage at which space is reclaimed under heavy writes. It is higher because
 /// leveled compaction then removes garbage anyway.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
-/// The number of garbage estimation intervals for which the write load still counts as heavy, after
-/// writes have filled the write buffer or grown the journal quickly.
+/// The number of garbage estimates for which a sign of heavy writes is remembered.
 const BUSY_ESTIMATES: u32 = 3;
 /// The journal counts as growing quickly if it would reach its limit within this many garbage
 /// estimation intervals.
@@ -79,10 +78,10 @@ impl Threshold {
 }
 
 impl Usage {
-    /// The usage to assume under heavy writes. It omits the garbage that only a flush can reclaim,
-    /// because heavy writes soon trigger a flush anyway. Counting that garbage would cause a flush
-    /// and a compaction at every estimate when a few keys are overwritten constantly.
-    fn while_busy(self) -> Usage {
+    /// The usage without the garbage that only a flush can reclaim. It applies while the writers
+    /// are about to trigger a flush themselves. Otherwise a small set of keys that is overwritten
+    /// constantly would be flushed and compacted at every estimate.
+    fn before_due_flush(self) -> Usage {
         Usage {
             superseded: 0,
             journal: self.unflushed,
@@ -127,6 +126,8 @@ pub(super) struct Reclaimer {
     flushes: u64,
     /// The number of upcoming garbage estimates for which the write load still counts as heavy.
     busy_for: u32,
+    /// The number of upcoming garbage estimates for which the journal counts as growing quickly.
+    growing_for: u32,
     /// The size of the journal at the last estimate.
     journal: u64,
 }
@@ -140,6 +141,7 @@ impl Reclaimer {
             due: Instant::now() + INTERVAL,
             flushes: 0,
             busy_for: 0,
+            growing_for: 0,
             journal: 0,
         }
     }
@@ -207,13 +209,19 @@ impl Reclaimer {
         let growth = usage.journal.saturating_sub(self.journal);
         self.journal = usage.journal;
         let grows_quickly = growth > shared.settings.journal_bytes / BUSY_JOURNAL_INTERVALS;
-        self.busy_for = match grows_quickly || flushes > self.flushes {
+        let renewed = |left: u32, is_seen| match is_seen {
             true => BUSY_ESTIMATES,
-            false => self.busy_for.saturating_sub(1),
+            false => left.saturating_sub(1),
         };
-        let (usage, percent) = match self.busy_for {
-            0 => (usage, GARBAGE_PERCENT),
-            _ => (usage.while_busy(), GARBAGE_PERCENT_BUSY),
+        self.growing_for = renewed(self.growing_for, grows_quickly);
+        self.busy_for = renewed(self.busy_for, flushes > self.flushes);
+        let usage = match self.growing_for {
+            0 => usage,
+            _ => usage.before_due_flush(),
+        };
+        let percent = match self.busy_for {
+            0 => GARBAGE_PERCENT,
+            _ => GARBAGE_PERCENT_BUSY,
         };
         let bytes = shared.settings.table_bytes / 64;
         let step = usage.next_step(self.last, Threshold { percent, bytes });
@@ -277,8 +285,8 @@ mod tests {
             (Usage { garbage: 250, superseded: 100, ..clean }, Flush, Compact),
             (Usage { journal: 500, unflushed: 500, ..clean }, Wait, Wait),
             (Usage { journal: 500, unflushed: 10, ..clean }, Wait, Flush),
-            (Usage { journal: 5000, superseded: 1000, ..clean }.while_busy(), Wait, Wait),
-            (Usage { garbage: 800, superseded: 200, ..clean }.while_busy(), Wait, Compact),
+            (Usage { journal: 5000, superseded: 1000, ..clean }.before_due_flush(), Wait, Wait),
+            (Usage { garbage: 800, superseded: 200, ..clean }.before_due_flush(), Wait, Compact),
             (Usage { garbage: 500, free: 100, ..clean }, Wait, Thin),
             (Usage { garbage: 990, free: 100, ..clean }, Thin, Compact),
         ];

@@ -6,7 +6,7 @@ use vnode_store::Commit;
 
 use crate::failure::Failure;
 use crate::guest_version::GuestVersion;
-use crate::order::{Order, SetAside};
+use crate::order::{Earlier, Order};
 use crate::replication::{Answered, Replication};
 use crate::request::{Replies, Request};
 use crate::runner::GuestRunner;
@@ -54,8 +54,8 @@ impl Outbox<'_> {
     pub(crate) fn in_order(&mut self, mut request: Box<Request>) -> Option<Box<Request>> {
         match self.order.enter(&mut request) {
             Ok(()) => return Some(request),
-            Err(SetAside::Postponed(token)) => self.replies.postponed.push(request, token),
-            Err(SetAside::Diverted(how)) => self.replies.diverted.push((request, how)),
+            Err(Earlier::Away(token)) => self.replies.postponed.push(request, token),
+            Err(Earlier::Unstored) => self.replies.behind_unstored.push(request),
         }
         None
     }

@@ -1,46 +1,61 @@
-//! Preserves the order of commands with the same sender and tag while some of them are *away*: out
-//! of the mailbox, and not answered yet.
+//! Preserves the order of commands with the same sender and tag while some of them wait for a read
+//! quorum.
 //!
-//! A command is away while it waits for a read quorum. Commands return in any order and through any
+//! A command that waits for a quorum is *away*: it leaves the mailbox, and returns when its
+//! replicas have replied and their rows are merged. Commands return in any order and through any
 //! executor, so the vnode restores the order. A command that returns before an earlier command goes
 //! back to its executor as [`Postponed`].
 //!
-//! A command is also away while another replica runs it, because the local store refuses writes.
-//! Later commands wait for its reply: each executor has its own peer links, so two forwarded
-//! commands could overtake each other. They then go through admission again, because a quorum read
-//! that began earlier may have missed the forwarded write.
+//! A write that the local store has refused is away too, while another replica runs it. Later
+//! commands must then run there as well, because the local replica lacks that write. The vnode
+//! returns them, and their executor forwards them in order.
 //!
 //! A command that is away carries a token in its reply address. Many code paths can fail or reroute
 //! the command. All of them drop the token, so none has to notify the vnode.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::Excluded;
 use std::sync::{Arc, LazyLock, Weak};
 
 use tokio::time::Instant;
 
-pub use crate::request::replies::{Diversion, Postponed};
-use crate::request::{ReplyTo, Request, Work};
+pub use crate::request::replies::Postponed;
+use crate::request::{ReplyTo, Request};
 
 /// The minimum size at which the table of waiting commands is swept to remove dropped commands.
 const SWEEP_MIN: usize = 64;
 
-/// The marker that [`forward_in_order`] attaches to a command that must be forwarded.
-static FORWARD: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+/// The token that [`mark_unstored`] puts on a command.
+static UNSTORED: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
-/// Marks a command that another replica must run. The local vnode waits until all earlier commands
-/// with the same sender and tag are answered, and then returns the command as
-/// [`Diversion::Forward`].
+/// Marks a command that cannot run locally, because the store has refused the rows that its quorum
+/// read fetched. Its vnode then treats it like a command that follows a refused write. Returns
+/// false, and does not mark the command, if no other command has to follow it.
 #[doc(hidden)]
-pub fn forward_in_order(request: &mut Request) {
-    request.begin_detour(Arc::clone(&FORWARD));
+pub fn mark_unstored(request: &mut Request) -> bool {
+    let is_ordered = place(request).is_some();
+    if is_ordered {
+        request.begin_detour(Arc::clone(&UNSTORED));
+    }
+    is_ordered
 }
 
-/// The commands that must run in order: those with the same tag and sender.
+/// A group of commands that must run in order: those with the same tag, sender and read quorum.
+/// Separating the quorums keeps a read that waits for a stalled replica from delaying reads that do
+/// not need that replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Lane {
     hash: u64,
     sender: Sender,
+    /// The read quorum; `None` for the lane of writes that the local store has refused. Later
+    /// commands must follow those writes, whatever their own quorum.
+    quorum: Option<u8>,
+}
+
+impl Lane {
+    fn unstored(self) -> Lane {
+        let quorum = None;
+        Lane { quorum, ..self }
+    }
 }
 
 /// The client connection or peer link that sent a command, identified by its executor and its id on
@@ -55,8 +70,7 @@ enum Sender {
 /// id.
 type Rank = (Instant, u64);
 
-/// The map key of a command in [`Order::away`]. A rank of `None` sorts before every command with
-/// the same tag and sender.
+/// A command's key in [`Order::away`]. A rank of `None` sorts before every command of the lane.
 type Place = (Lane, Option<Rank>);
 
 /// A command's position in its lane. Returns `None` for a command from an internal task: such a
@@ -71,17 +85,25 @@ fn place(request: &Request) -> Option<Place> {
         ReplyTo::Peer { executor, link, .. } => Sender::Link(executor, link),
         _ => return None,
     };
-    let hash = request.hash;
+    let lane = Lane {
+        hash: request.hash,
+        sender,
+        quorum: Some(request.consistency.read_quorum()),
+    };
     let is_command = request.work.is_named();
-    is_command.then_some((Lane { hash, sender }, Some(request.rank())))
+    is_command.then_some((lane, Some(request.rank())))
 }
 
-fn carries(request: &Request, token: *const ()) -> bool {
-    matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token)
+fn is_alive(token: &Weak<()>) -> bool {
+    token.strong_count() > 0
+}
+
+fn carries(request: &Request, token: &Weak<()>) -> bool {
+    matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token.as_ptr())
 }
 
 /// Removes `token` from a request's reply address. Returns whether the request carried it.
-fn take_token(request: &mut Request, token: *const ()) -> bool {
+fn take_token(request: &mut Request, token: &Weak<()>) -> bool {
     let is_carried = carries(request, token);
     if is_carried && let ReplyTo::Detour(own) = &mut request.reply_to {
         request.reply_to = std::mem::replace(&mut own.to, ReplyTo::Nobody);
@@ -89,180 +111,112 @@ fn take_token(request: &mut Request, token: *const ()) -> bool {
     is_carried
 }
 
-/// Why a command has left the mailbox without having been answered.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Reason {
-    /// The command waits for a read quorum of this size, or for an earlier command. It delays only
-    /// commands with the same read quorum, so that a stalled replica does not delay reads that do
-    /// not need that replica.
-    Waiting(u8),
-    /// The command waits for its turn to be forwarded.
-    ToForward,
-    /// The command has reached its turn, and its executor is forwarding it or readmitting it.
-    Diverted,
+/// The state of an earlier command that blocks a later command from running.
+pub(crate) enum Earlier {
+    /// The earlier command is waiting for its read quorum, and holds this token.
+    Away(Weak<()>),
+    /// The earlier command is a write that the local store refused, or was forwarded to another
+    /// replica after such a write.
+    Unstored,
 }
 
-struct Away {
-    token: Weak<()>,
-    reason: Reason,
-}
-
-impl Away {
-    fn is_alive(&self) -> bool {
-        self.token.strong_count() > 0
-    }
-}
-
-/// How a command that cannot run yet is postponed or diverted.
-pub(crate) enum SetAside {
-    /// The command is postponed until an earlier command drops this token.
-    Postponed(Weak<()>),
-    Diverted(Diversion),
-}
-
-/// Tracks one vnode's commands that have left the mailbox but are not answered yet, so that later
-/// commands do not overtake them.
+/// The commands of one vnode that are waiting for a quorum read.
 #[derive(Default)]
 pub(crate) struct Order {
-    away: BTreeMap<Place, Away>,
-    /// The last time at which a command that another replica ran was found to be answered. Commands
-    /// that arrived before this time may have missed its write.
-    diverted_until: Option<Instant>,
+    away: BTreeMap<Place, Weak<()>>,
     sweep_at: usize,
 }
 
 impl Order {
-    /// Reserves a command's place in the execution order when it leaves the vnode for a quorum
-    /// read.
+    /// Reserves a command's place in the execution order when it leaves the vnode without having
+    /// run, for example for a quorum read.
     pub(crate) fn leave(&mut self, request: &mut Request) {
         if let Some(place) = place(request) {
-            let reason = self.reason(place, request);
-            self.reserve(place, request, reason);
+            self.reserve(place, request);
         }
     }
 
-    /// Makes the later commands of the same sender and tag wait for a write that the local store
-    /// has refused, until another replica has answered it.
+    /// Records that the local store has refused this write. Until another replica has answered the
+    /// write, later commands with the same sender and tag are forwarded too.
     pub(crate) fn leave_unstored(&mut self, request: &mut Request) {
-        if let Some(place) = place(request) {
-            self.reserve(place, request, Reason::Diverted);
+        if let Some(place @ (lane, rank)) = place(request) {
+            // Wakes the commands that are postponed behind this one, so that they follow it.
+            self.release(place, request);
+            self.reserve((lane.unstored(), rank), request);
         }
     }
 
-    /// Returns `Ok` if a command may run now. Otherwise reserves the command's place in the
-    /// execution order, and returns whether it is postponed or diverted.
+    fn reserve(&mut self, place: Place, request: &mut Request) {
+        if self.away.len() >= self.sweep_at {
+            self.away.retain(|_, token| is_alive(token));
+            self.sweep_at = SWEEP_MIN.max(2 * self.away.len());
+        }
+        let entry = self.away.entry(place).or_default();
+        if !carries(request, entry) {
+            let token = Arc::new(());
+            *entry = Arc::downgrade(&token);
+            request.begin_detour(token);
+        }
+    }
+
+    /// Returns `Ok` if a command may run now. Otherwise returns why it must wait for an earlier
+    /// command, and reserves its place in the execution order.
     #[inline]
-    pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), SetAside> {
-        let has_token = matches!(request.reply_to, ReplyTo::Detour(_));
-        match self.away.is_empty() && !has_token && !self.may_be_stale(request) {
+    pub(crate) fn enter(&mut self, request: &mut Request) -> Result<(), Earlier> {
+        match self.away.is_empty() {
             true => Ok(()),
             false => self.enter_lane(request),
         }
     }
 
-    fn enter_lane(&mut self, request: &mut Request) -> Result<(), SetAside> {
-        let Some(place) = place(request) else {
-            return match take_token(request, Arc::as_ptr(&FORWARD)) {
-                true => Err(SetAside::Diverted(Diversion::Forward)),
-                false => Ok(()),
-            };
+    fn enter_lane(&mut self, request: &mut Request) -> Result<(), Earlier> {
+        let Some(place @ (lane, rank)) = place(request) else {
+            return Ok(());
         };
-        let reason = self.reason(place, request);
-        if let Some(earlier) = self.earlier(place, reason) {
-            self.reserve(place, request, reason);
-            return Err(SetAside::Postponed(earlier));
+        if take_token(request, &Arc::downgrade(&UNSTORED)) {
+            self.leave_unstored(request);
+            return Err(Earlier::Unstored);
         }
-        let diversion = match reason {
-            Reason::ToForward => Diversion::Forward,
-            Reason::Waiting(_) if self.may_be_stale(request) => Diversion::Readmit,
-            Reason::Waiting(_) | Reason::Diverted => {
-                if let Some(away) = self.away.remove(&place) {
-                    take_token(request, away.token.as_ptr());
-                }
-                return Ok(());
+        let unstored = lane.unstored();
+        while let Some((&last, token)) = self
+            .away
+            .range((unstored, None)..(unstored, rank))
+            .next_back()
+        {
+            if is_alive(token) {
+                self.leave_unstored(request);
+                return Err(Earlier::Unstored);
             }
-        };
-        self.reserve(place, request, Reason::Diverted);
-        Err(SetAside::Diverted(diversion))
-    }
-
-    #[inline]
-    fn may_be_stale(&self, request: &Request) -> bool {
-        (self.diverted_until).is_some_and(|until| request.arrived <= until)
-            && request.work == Work::Command
-    }
-
-    /// Returns the reason to record for a command that waits outside its vnode's mailbox. Removes
-    /// the command's [`FORWARD`] token, if it has one.
-    fn reason(&self, place: Place, request: &mut Request) -> Reason {
-        if take_token(request, Arc::as_ptr(&FORWARD)) {
-            return Reason::ToForward;
+            self.away.remove(&last);
         }
-        match self.away.get(&place) {
-            Some(away) if away.is_alive() => away.reason,
-            _ => Reason::Waiting(request.consistency.read_quorum()),
-        }
-    }
-
-    /// The token of an earlier command that the command at `place` has to wait for.
-    fn earlier(&mut self, place @ (lane, _): Place, reason: Reason) -> Option<Weak<()>> {
-        let mut before = (Excluded((lane, None)), Excluded(place));
-        while let Some((&first, away)) = self.away.range(before).next() {
-            if !away.is_alive() {
-                if away.reason == Reason::Diverted {
-                    self.diverted_until = Some(Instant::now());
-                }
-                self.away.remove(&first);
-                continue;
+        // This command may itself have been sent after a refused write, and returned because no
+        // other replica could run it. Release the place that it reserved then.
+        self.release((unstored, rank), request);
+        while let Some((&first, token)) = self.away.range((lane, None)..=place).next() {
+            if first != place && is_alive(token) {
+                let token = Weak::clone(token);
+                self.leave(request);
+                return Err(Earlier::Away(token));
             }
-            let token = match (away.reason, reason) {
-                (Reason::Waiting(theirs), Reason::Waiting(ours)) if theirs != ours => {
-                    before.0 = Excluded(first);
-                    continue;
-                }
-                // Commands that wait for the same read quorum run together, so wait only for the
-                // first of them.
-                (Reason::Waiting(_), Reason::Waiting(_)) => &away.token,
-                // These commands run one at a time, so each waits for the one directly before it.
-                _ => {
-                    let all = self.away.range(before).map(|(_, away)| away);
-                    &all.rev().find(|away| away.is_alive())?.token
-                }
-            };
-            return Some(Weak::clone(token));
+            self.release(first, request);
+            if first == place {
+                break;
+            }
         }
-        None
+        Ok(())
     }
 
-    fn reserve(&mut self, place: Place, request: &mut Request, reason: Reason) {
-        if self.away.len() >= self.sweep_at {
-            self.sweep();
+    /// Removes the reservation for `place`. If `request` holds that reservation's token, removes
+    /// the token from it.
+    fn release(&mut self, place: Place, request: &mut Request) {
+        if let Some(token) = self.away.remove(&place) {
+            take_token(request, &token);
         }
-        let token = Weak::new();
-        let away = self.away.entry(place).or_insert(Away { token, reason });
-        away.reason = reason;
-        if !carries(request, away.token.as_ptr()) {
-            let token = Arc::new(());
-            away.token = Arc::downgrade(&token);
-            request.begin_detour(token);
-        }
-    }
-
-    fn sweep(&mut self) {
-        let dropped = self.away.extract_if(.., |_, away| !away.is_alive());
-        let diverted = dropped.filter(|(_, away)| away.reason == Reason::Diverted);
-        if diverted.count() > 0 {
-            self.diverted_until = Some(Instant::now());
-        }
-        self.sweep_at = SWEEP_MIN.max(2 * self.away.len());
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
-    use std::time::Duration;
-
     use proptest::prelude::*;
 
     use super::*;
@@ -284,7 +238,7 @@ mod tests {
     struct Fixture {
         order: Order,
         postponed: Postponed,
-        diverted: Vec<(Box<Request>, Diversion)>,
+        forwarded: Vec<Box<Request>>,
         ran: Vec<u64>,
     }
 
@@ -295,8 +249,8 @@ mod tests {
                     assert!(matches!(request.reply_to, ReplyTo::Peer { .. }));
                     self.ran.push(request.id);
                 }
-                Err(SetAside::Postponed(token)) => self.postponed.push(request, token),
-                Err(SetAside::Diverted(how)) => self.diverted.push((request, how)),
+                Err(Earlier::Away(token)) => self.postponed.push(request, token),
+                Err(Earlier::Unstored) => self.forwarded.push(request),
             }
         }
 
@@ -358,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_read_does_not_delay_commands_that_differ_in_tag_or_sender_or_quorum_size() {
+    fn quorum_read_does_not_delay_commands_with_another_tag_sender_or_quorum() {
         let (mut order, now) = (Order::default(), Instant::now());
         let mut first = command(1, now);
         order.leave(&mut first);
@@ -375,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn command_queued_behind_a_write_that_the_store_refused_is_readmitted_after_that_write() {
+    fn commands_follow_a_refused_write_to_another_replica_until_all_of_them_are_answered() {
         let (mut fixture, now) = (Fixture::default(), Instant::now());
         let (mut write, mut read, mut other) = (command(1, now), command(2, now), command(3, now));
         (read.consistency.r, other.hash) = (3, 1);
@@ -383,91 +337,42 @@ mod tests {
         fixture.offer(read);
         fixture.offer(other);
         fixture.pass();
-        assert!(fixture.ran == [3] && fixture.diverted.is_empty());
+        assert_eq!(fixture.ran, [3]);
         drop(write);
-        fixture.pass();
-        let (read, how) = fixture.diverted.pop().unwrap();
-        assert_eq!(how, Diversion::Readmit);
+        fixture.offer(command(4, now));
+        assert!(fixture.forwarded.drain(..).map(|one| one.id).eq([2, 4]));
+        fixture.offer(command(5, now));
+        assert_eq!(fixture.ran, [3, 5]);
+    }
+
+    #[test]
+    fn commands_keep_their_order_if_a_refused_write_is_dropped_instead_of_forwarded() {
+        let (mut fixture, now) = (Fixture::default(), Instant::now());
+        let mut write = command(1, now);
+        fixture.order.leave_unstored(&mut write);
+        fixture.offer(command(2, now));
+        drop(write);
+        fixture.offer(command(3, now));
+        for request in std::mem::take(&mut fixture.forwarded) {
+            fixture.offer(request);
+        }
+        assert_eq!(fixture.ran, [2, 3]);
+    }
+
+    #[test]
+    fn commands_postponed_behind_a_read_follow_it_if_the_store_refuses_its_fetched_rows() {
+        let (mut fixture, now) = (Fixture::default(), Instant::now());
+        let mut read = command(1, now);
+        fixture.order.leave(&mut read);
+        fixture.offer(command(2, now));
+        assert!(mark_unstored(&mut read));
         fixture.offer(read);
-        fixture.offer(command(4, Instant::now() + Duration::from_secs(1)));
-        assert_eq!(fixture.ran, [3, 2, 4]);
+        fixture.pass();
+        assert!(fixture.forwarded.iter().map(|one| one.id).eq([1, 2]));
     }
 
     #[test]
-    fn quorum_read_is_repeated_if_it_overlapped_a_write_that_the_local_store_refused() {
-        for is_swept in [false, true] {
-            let (mut fixture, now) = (Fixture::default(), Instant::now());
-            let (mut write, mut read) = (command(1, now), command(2, now));
-            fixture.order.leave(&mut read);
-            fixture.order.leave_unstored(&mut write);
-            drop(write);
-            if is_swept {
-                fixture.order.sweep();
-            }
-            fixture.offer(read);
-            assert!(matches!(fixture.diverted[..], [(_, Diversion::Readmit)]));
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn no_command_starts_before_an_earlier_forwarded_command_is_answered(
-            // For each command: whether it is marked for forwarding, and whether it has a quorum
-            // read.
-            plans in prop::collection::vec(any::<(bool, bool)>(), 0..60),
-            steps in prop::collection::vec(any::<prop::sample::Index>(), 1..60),
-        ) {
-            let (mut fixture, now) = (Fixture::default(), Instant::now());
-            let mut mailbox = VecDeque::from_iter((0..).zip(&plans));
-            let (mut reading, mut forwarded) = (Vec::new(), None::<Box<Request>>);
-            for (round, step) in steps.iter().cycle().enumerate() {
-                prop_assert!(round < 10_000, "the commands are stuck");
-                // Even rounds pick a random event. Odd rounds cycle through all events, so that
-                // none is starved.
-                match [step.index(4), round / 2 % 4][round % 2] {
-                    0 => {
-                        let Some((id, &(is_marked, reads))) = mailbox.pop_front() else {
-                            continue;
-                        };
-                        let mut request = command(id, now);
-                        if is_marked {
-                            forward_in_order(&mut request);
-                        }
-                        match reads {
-                            true => {
-                                fixture.order.leave(&mut request);
-                                reading.push(request);
-                            }
-                            false => fixture.offer(request),
-                        }
-                    }
-                    1 if !reading.is_empty() => {
-                        fixture.offer(reading.swap_remove(step.index(reading.len())));
-                    }
-                    2 => fixture.ran.extend(forwarded.take().map(|request| request.id)),
-                    _ => fixture.pass(),
-                }
-                for (mut request, how) in std::mem::take(&mut fixture.diverted) {
-                    prop_assert_eq!(how == Diversion::Forward, plans[usize::try_from(request.id).unwrap()].0);
-                    prop_assert!(forwarded.is_none());
-                    match how {
-                        Diversion::Forward => forwarded = Some(request),
-                        Diversion::Readmit => {
-                            fixture.order.leave(&mut request);
-                            reading.push(request);
-                        }
-                    }
-                }
-                if fixture.ran.len() == plans.len() {
-                    break;
-                }
-            }
-            prop_assert!(fixture.ran.iter().copied().eq(0..plans.len() as u64));
-        }
-    }
-
-    #[test]
-    fn cancelled_quorum_reads_do_not_leak_entries_in_the_command_ordering_table() {
+    fn commands_dropped_during_their_quorum_read_are_removed_from_the_ordering_table() {
         let (mut order, now) = (Order::default(), Instant::now());
         (0..1000).for_each(|id| order.leave(&mut command(id, now)));
         assert!(order.away.len() <= SWEEP_MIN);

@@ -177,7 +177,11 @@ pub(crate) fn cover(
             Ok((page, commit, number))
         }
         Ok(Done::Refused { code, message }) => Err(Failure::Refused { code, message }),
-        Ok(Done::Store(error)) => Err(Failure::of_store(&error, partition)),
+        Ok(Done::Store(error)) => {
+            // Stop the guest instance, because it may have cached writes that were not applied.
+            runner.stop();
+            Err(Failure::of_store(&error, partition))
+        }
         Err(Stopped::Down(failure)) => Err(failure),
         Err(Stopped::Cold) => Err(Failure::of_store(&StoreError::WouldBlock, partition)),
         Err(Stopped::Guest(error)) => {

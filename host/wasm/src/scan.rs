@@ -102,9 +102,7 @@ where
     }
 
     fn row(&mut self, row: RowKey<'_>, object: &[u8]) -> ControlFlow<()> {
-        self.reached.clear();
-        self.reached.extend_from_slice(&row.hash.to_be_bytes());
-        self.reached.extend_from_slice(row.key);
+        cursor::set(&mut self.reached, row);
         while let Some((at, write)) = self.written.next_if(|(at, _)| **at < self.reached) {
             self.emit(cursor::row(at), &write.object)?;
         }

@@ -222,7 +222,7 @@ mod tests {
                 },
             ),
             (
-                "no way back",
+                "a rollback could not read",
                 Descriptor {
                     schema_writes: 2,
                     ..old.clone()

@@ -56,8 +56,8 @@ impl Task {
                 self.note_write(*target, range, &usual);
             }
         }
-        for position in spec.key_positions(words.len()) {
-            let range = size.range_of(service.placement.hash_of(words.get(position)));
+        for key in command_table.keys(*target, spec, words) {
+            let range = size.range_of(service.placement.hash_of(key));
             self.note_write(*target, range, &consistency);
         }
     }

@@ -169,6 +169,12 @@ impl State {
         true
     }
 
+    /// The number of commands whose replies are still expected.
+    pub(crate) fn unanswered(&self) -> usize {
+        let is_waiting = |slot: &&Slot| !self.dead && matches!(slot.content, Content::Waiting(..));
+        self.slots.iter().filter(is_waiting).count()
+    }
+
     /// Reserves a slot for a command's reply, and returns its sequence number.
     pub(crate) fn expect_reply(&mut self, command: Pending) -> u32 {
         let nth = u32::try_from(self.slots.len()).unwrap_or(u32::MAX);

@@ -152,6 +152,7 @@ impl Dispatcher {
         self.parked
             .release(|to, reply| self.delivery.deliver(to, reply));
         Replicator::process_answers(self);
+        Replicator::open_barriers(self);
         // Deliver replies again, since a request to an unreachable node fails at once and produces
         // a reply.
         self.settle_own();
@@ -229,8 +230,8 @@ impl Dispatcher {
         for (request, failure) in std::mem::take(&mut replies.unstored) {
             Replicator::on_store_refused(self, request, &encode(&failure));
         }
-        for (request, how) in std::mem::take(&mut replies.diverted) {
-            Replicator::on_diverted(self, request, how);
+        for request in std::mem::take(&mut replies.behind_unstored) {
+            Replicator::follow_refused(self, request);
         }
     }
 
@@ -331,6 +332,7 @@ impl Dispatcher {
         self.delivery.connections.count_dirty() > 0
             || self.delivery.inbound.has_dirty()
             || self.delivery.replicator.has_hedges()
+            || self.delivery.replicator.has_commands_at_barriers()
             || !self.postponed.is_empty()
     }
 

@@ -32,6 +32,10 @@ const READ_BYTES: usize = 64 * 1024;
 /// since one link carries the commands of many clients.
 const MOVES_WITHIN: Duration = Duration::from_millis(10);
 
+/// This bit of a link id, in a command's reply address, says that the command is
+/// [counted](InboundLinks::count_command). The bits below it are the link's key in the slab.
+const COUNTED: u64 = 1 << 31;
+
 /// An incoming data link that is being handed to an executor.
 pub struct Arriving {
     /// The peer's name.
@@ -72,6 +76,8 @@ pub(crate) struct Inbound {
     writer: PeerStream<OwnedWriteHalf>,
     out: RefCell<Outbox>,
     in_flight: Cell<usize>,
+    /// How many of the requests in flight are [counted](InboundLinks::count_command).
+    counted: Cell<usize>,
     /// Whether the link's task has paused reading until the backlog shrinks.
     waits: Cell<bool>,
     blocked: Cell<bool>,
@@ -112,6 +118,15 @@ impl Inbound {
             executor: u16::try_from(executor).unwrap_or(u16::MAX),
             link: self.id,
             id,
+        }
+    }
+
+    /// Records that a request is no longer in flight. `address` is the link id in its reply
+    /// address.
+    fn complete(&self, address: u64) {
+        self.in_flight.set(self.in_flight.get().saturating_sub(1));
+        if address & COUNTED != 0 {
+            self.counted.set(self.counted.get().saturating_sub(1));
         }
     }
 
@@ -170,6 +185,7 @@ impl InboundLinks {
             writer,
             out: RefCell::default(),
             in_flight: Cell::new(0),
+            counted: Cell::new(0),
             waits: Cell::new(false),
             blocked: Cell::new(false),
             dead: Cell::new(false),
@@ -191,8 +207,23 @@ impl InboundLinks {
     }
 
     fn get(&self, id: u64) -> Option<&Rc<Inbound>> {
+        let id = id & !COUNTED;
         let place = usize::try_from(id & 0xffff_ffff).ok()?;
         self.live.get(place).filter(|link| link.id == id)
+    }
+
+    /// Counts a command separately from the link's other requests, until it is answered. `address`
+    /// is the link id in its reply address, which is changed to record that.
+    pub(crate) fn count_command(&self, address: &mut u64) {
+        if let Some(link) = self.get(*address).filter(|_| *address & COUNTED == 0) {
+            link.counted.set(link.counted.get() + 1);
+            *address |= COUNTED;
+        }
+    }
+
+    /// The number of a link's unanswered commands that are [counted](Self::count_command).
+    pub(crate) fn counted_commands(&self, link: u64) -> usize {
+        self.get(link).map_or(0, |link| link.counted.get())
     }
 
     pub(crate) fn forget(&mut self, link: &Inbound) {
@@ -218,9 +249,9 @@ impl InboundLinks {
 
     /// Marks one in-flight command on `link` as done without sending a reply, because the peer no
     /// longer needs it.
-    pub(crate) fn skip_reply(&self, link: u64) {
-        if let Some(link) = self.get(link) {
-            link.in_flight.set(link.in_flight.get().saturating_sub(1));
+    pub(crate) fn skip_reply(&self, address: u64) {
+        if let Some(link) = self.get(address) {
+            link.complete(address);
             if link.waits.get() {
                 link.progress.give();
             }
@@ -232,8 +263,8 @@ impl InboundLinks {
         self.answer(link, false, |out| frame::put_stale(out, id, epoch));
     }
 
-    fn answer(&mut self, link: u64, patient: bool, write: impl FnOnce(&mut Vec<u8>)) {
-        let Some(link) = self.get(link).cloned() else {
+    fn answer(&mut self, address: u64, patient: bool, write: impl FnOnce(&mut Vec<u8>)) {
+        let Some(link) = self.get(address).cloned() else {
             return;
         };
         let mut out = link.out.borrow_mut();
@@ -241,7 +272,7 @@ impl InboundLinks {
         let staged = out.len();
         drop(out);
         link.is_urgent.set(link.is_urgent.get() || !patient);
-        link.in_flight.set(link.in_flight.get().saturating_sub(1));
+        link.complete(address);
         if staged >= EAGER_BYTES && !link.blocked.get() {
             link.flush();
         }
@@ -477,6 +508,21 @@ mod tests {
         links.skip_reply(link.id);
         assert!(!link.is_full());
         link.progress.given().await;
+    }
+
+    #[tokio::test]
+    async fn command_is_counted_once_and_until_it_is_answered() {
+        let mut links = InboundLinks::default();
+        let (link, _there) = link(&mut links).await;
+        let (mut first, mut second) = (link.id, link.id);
+        links.count_command(&mut first);
+        links.count_command(&mut first);
+        links.count_command(&mut second);
+        links.deliver(link.id, 1, b"+\r\n");
+        assert_eq!(links.counted_commands(first), 2);
+        links.deliver(first, 2, b"+OK\r\n");
+        links.skip_reply(second);
+        assert_eq!(links.counted_commands(first), 0);
     }
 
     #[tokio::test]

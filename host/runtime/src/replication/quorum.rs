@@ -8,12 +8,12 @@
 //! | A command arrived                       | `on_command`, or `on_witnessed` from a peer       |
 //! | The local vnode committed a write       | `on_write_committed`                              |
 //! | The local vnode looked up a read's keys | `on_keys_looked_up`                               |
-//! | The local store refused a write         | `on_store_refused`                                |
-//! | The local vnode returned a command      | `on_diverted`                                     |
+//! | The local store refused a write         | `on_store_refused`, `follow_refused`              |
 //! | A replica answered                      | `on_answer`, then `process_answers`               |
 //! | The router redirected a request         | `on_resubmitted`, `on_routed`                     |
 //! | The view changed                        | `on_view_changed`                                 |
 //! | Time passed                             | `on_tick`, `expire_requests`, `recheck_replicas`  |
+//! | A round of a pass ended                 | `open_barriers`                                   |
 //! | A pass ended                            | `hedge`                                           |
 //!
 //! Start with `write`, which follows a `SET` from its arrival to its reply, and then `read`.
@@ -26,6 +26,7 @@
 //! request can outlive an effect; the request is looked up again by its id.
 
 mod aliases;
+mod barrier;
 mod catch_up;
 mod delegated_reply;
 mod duty;
@@ -50,12 +51,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use vnode::order::Diversion;
 use vnode::request::{Consistency, ReplyTo, Request};
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_ring::quorum::{Outcome, Quorum};
 use vnode_ring::{Holder, PartitionId, View};
 
+use self::barrier::Barriers;
+pub(crate) use self::barrier::{Progress, Sender};
 use self::catch_up::Pulled;
 use self::duty::Detours;
 pub(crate) use self::duty::Duty;
@@ -89,6 +91,7 @@ pub(crate) struct Replicator {
     duty: Duty,
     detours: Detours,
     handed_on: HandedOn,
+    barriers: Barriers,
     /// Whether this thread has just stalled, in which case the local replicas may have missed
     /// writes.
     has_stalled: bool,
@@ -111,6 +114,7 @@ impl Replicator {
             duty: Duty::default(),
             detours: Detours::default(),
             handed_on: HandedOn::default(),
+            barriers: Barriers::default(),
             has_stalled: false,
             read_only: false,
             counters: Arc::default(),
@@ -127,23 +131,15 @@ impl Replicator {
     pub(crate) fn on_store_refused(port: &mut impl Port, request: Box<Request>, error: &[u8]) {
         port.replicator_mut().read_only = port.is_store_read_only();
         match failover::next_node(port, &request) {
-            Some(holder) => failover::forward(port, request, &holder),
+            Some(_) => Self::wait_at_barrier(port, request, Progress::Returned),
             None => port.reply(request.reply_to, error),
         }
     }
 
-    /// Handles a command that the local vnode returned unexecuted, after all earlier commands with
-    /// the same sender and tag were answered. Forwards the command if the local store refuses
-    /// writes, and otherwise coordinates it on this node.
-    pub(crate) fn on_diverted(port: &mut impl Port, request: Box<Request>, how: Diversion) {
-        let forwards = how == Diversion::Forward || port.replicator().read_only;
-        match failover::next_node(port, &request).filter(|_| forwards) {
-            Some(holder) => failover::forward(port, request, &holder),
-            None => {
-                let is_incomplete = incomplete::is_incomplete(port, &request);
-                write::coordinate(port, request, None, is_incomplete);
-            }
-        }
+    /// Forwards a command that follows a write that the local store has refused. If there is no
+    /// next replica, that write has failed, and the command runs locally.
+    pub(crate) fn follow_refused(port: &mut impl Port, request: Box<Request>) {
+        Self::wait_at_barrier(port, request, Progress::Returned);
     }
 
     /// Records the members that have come back up. For a while, writes to their ranges read from a
@@ -186,6 +182,9 @@ impl Replicator {
     /// failed. Afterwards, the caller must retry its deferred commands.
     pub(crate) fn expire_requests(port: &mut impl Port, now: Instant) {
         port.replicator_mut().handed_on.forget_answered();
+        for request in port.replicator_mut().barriers.take_late(now) {
+            port.time_out(request);
+        }
         for id in port.replicator().requests.expired(now) {
             if let Some(request) = in_flight(port).get_mut(id) {
                 match request.stop_waiting() {
@@ -226,7 +225,15 @@ impl Replicator {
 
     /// Whether no request, answer or read repair is outstanding.
     pub(crate) fn is_idle(&self) -> bool {
-        self.requests.is_empty() && self.answers.is_empty() && self.pending_repairs.is_empty()
+        self.requests.is_empty()
+            && self.answers.is_empty()
+            && self.pending_repairs.is_empty()
+            && !self.has_commands_at_barriers()
+    }
+
+    /// Whether [`Replicator::open_barriers`] must be called again.
+    pub(crate) fn has_commands_at_barriers(&self) -> bool {
+        self.barriers.has_waiting()
     }
 
     /// The reply address for one replica of a quorum request.

@@ -29,10 +29,10 @@ pub struct Replies {
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
-    /// Commands that the vnode returned without running them. Later commands with the same sender
-    /// and tag wait for them.
+    /// Commands that follow a write in `unstored`. They must run on the same replica as that write,
+    /// so that they see its result.
     #[doc(hidden)]
-    pub diverted: Vec<(Box<Request>, Diversion)>,
+    pub behind_unstored: Vec<Box<Request>>,
     /// Encoded requests that a strong range's primary sends to its followers.
     pub to_followers: Vec<(Exchange, Vec<u8>)>,
     /// Requests to followers that [only confirm](strong::Machine::only_confirms) the term.
@@ -43,17 +43,6 @@ pub struct Replies {
     /// Commands that wait for earlier commands on the same tag.
     #[doc(hidden)]
     pub postponed: Postponed,
-}
-
-/// What the executor does with a command that its vnode has returned without running it.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Diversion {
-    /// Sends the command to the next replica.
-    Forward,
-    /// Runs the command through admission again, because another replica may meanwhile have run an
-    /// earlier write.
-    Readmit,
 }
 
 /// The committed writes of a batch of commands, which still have to be replicated.
@@ -359,7 +348,7 @@ impl Replies {
             && self.written.is_empty()
             && self.looked.is_empty()
             && self.unstored.is_empty()
-            && self.diverted.is_empty()
+            && self.behind_unstored.is_empty()
             && self.to_followers.is_empty()
             && self.confirmations.is_empty()
             && self.redirected.is_empty()

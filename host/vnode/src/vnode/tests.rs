@@ -347,8 +347,8 @@ async fn read_waits_behind_an_earlier_write_to_its_key_that_the_store_refused() 
     assert_eq!(fixture.answers(), ["*2:0:0"]);
     assert!(fixture.replies.postponed.take_due().is_empty());
     assert_eq!(fixture.replies.unstored.drain(..).count(), 1);
-    let due = fixture.replies.postponed.take_due();
-    assert_eq!(Vec::from_iter(due.iter().map(|read| read.id)), [2]);
+    let behind = &fixture.replies.behind_unstored;
+    assert_eq!(Vec::from_iter(behind.iter().map(|read| read.id)), [2]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,9 +60,7 @@ impl Writes {
     }
 
     fn seek(&mut self, row: RowKey<'_>) {
-        self.cursor.clear();
-        self.cursor.extend_from_slice(&row.hash.to_be_bytes());
-        self.cursor.extend_from_slice(row.key);
+        vnode_replica::cursor::set(&mut self.cursor, row);
     }
 
     pub(super) fn set_savepoint(&mut self) {

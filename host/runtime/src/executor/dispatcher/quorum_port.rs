@@ -12,8 +12,9 @@ use vnode_store::{Commit, Verdict};
 use super::Dispatcher;
 use crate::executor::parked::Condition;
 use crate::peer::outbound::SendOptions;
-use crate::replication::quorum::{Port, Replicator};
+use crate::replication::quorum::{Port, Progress, Replicator, Sender};
 use crate::router::{renumber, witness};
+use crate::scheduler::inbox::Message;
 
 impl Port for Dispatcher {
     fn replicator(&self) -> &Replicator {
@@ -66,6 +67,30 @@ impl Port for Dispatcher {
 
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
         self.delivery.inbound.end_at(holder.node.into(), link)
+    }
+
+    fn unanswered(&self, sender: Sender) -> usize {
+        match sender {
+            Sender::Connection(id) => self.delivery.connections.unanswered(id),
+            Sender::Link(id) => self.delivery.inbound.counted_commands(id),
+        }
+    }
+
+    fn count_command(&self, reply_to: &mut ReplyTo) {
+        if let ReplyTo::Peer { executor, link, .. } = reply_to
+            && usize::from(*executor) == self.routes.executor()
+        {
+            self.delivery.inbound.count_command(link);
+        }
+    }
+
+    fn send_to_barrier(&self, executor: usize, request: Box<Request>, progress: Progress) {
+        if let Some(inbox) = self.runtime.scheduler.inboxes().get(executor) {
+            inbox.send(Message::Inspect(Box::new(move |executor| {
+                let dispatcher = executor.dispatcher();
+                Replicator::wait_at_barrier(dispatcher, request, progress);
+            })));
+        }
     }
 
     fn is_store_read_only(&self) -> bool {

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use tokio::time::Instant;
 use vnode::args::CommandArgs;
-use vnode::order::forward_in_order;
+use vnode::order::mark_unstored;
 use vnode::replica::{is_done, page};
 use vnode::request::{Looked, Request, Work};
 use vnode::trace::first_word;
@@ -20,7 +20,7 @@ use vnode_store::{Batch, Changes};
 use super::in_flight::RequestId;
 use super::read::{last_arrival, merge_of};
 use super::request::Purpose;
-use super::{Port, SendOptions, failover, in_flight, wait_for_one};
+use super::{Port, Replicator, SendOptions, failover, in_flight, wait_for_one};
 
 /// The set of pulled digests is cleared when it reaches this size.
 const PULLED_MAX: usize = 16 * 1024;
@@ -165,8 +165,10 @@ pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
         let fails_over = store_refused && request.trace.is_none();
         if fails_over && failover::next_node(port, &request).is_some() {
             request.work = Work::Command;
-            forward_in_order(&mut request);
-            port.run_locally(request);
+            match mark_unstored(&mut request) {
+                true => port.run_locally(request),
+                false => Replicator::follow_refused(port, request),
+            }
         } else {
             port.reply(request.reply_to, answer);
         }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::time::Instant;
-use vnode::order::forward_in_order;
 use vnode::request::Request;
 use vnode_ring::{Holder, PartitionId};
 
@@ -16,11 +15,6 @@ use super::{Port, SendOptions};
 pub(super) struct HandedOn(BTreeMap<(u16, PartitionId, PartitionId), Arc<()>>);
 
 impl HandedOn {
-    fn add(&mut self, request: &mut Request) {
-        let replica = (request.service, request.partition, request.range);
-        request.begin_detour(Arc::clone(self.0.entry(replica).or_default()));
-    }
-
     /// Whether a command must wait, because it could overtake commands that were forwarded to
     /// another replica.
     pub(super) fn blocks(&self, request: &Request) -> bool {
@@ -38,17 +32,10 @@ impl HandedOn {
 /// Forwards a command that the local replica cannot coordinate for now. The local replica resumes
 /// coordinating only after that command is answered.
 pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
-    port.replicator_mut().handed_on.add(&mut request);
+    let replica = (request.service, request.partition, request.range);
+    let token = port.replicator_mut().handed_on.0.entry(replica);
+    request.begin_detour(Arc::clone(token.or_default()));
     forward(port, request, holder);
-}
-
-/// Like [`hand_on`], but forwards the command to the [next node](next_node). The command first
-/// passes through its local vnode, so that it cannot overtake the commands that are still queued
-/// there.
-pub(super) fn hand_on_in_order(port: &mut impl Port, mut request: Box<Request>) {
-    port.replicator_mut().handed_on.add(&mut request);
-    forward_in_order(&mut request);
-    port.run_locally(request);
 }
 
 /// The replica that coordinates a range in place of the local replica: the next reachable owner on

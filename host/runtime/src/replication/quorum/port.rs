@@ -9,7 +9,7 @@ use vnode_replica::Alias;
 use vnode_ring::{Holder, PartitionId, View};
 use vnode_store::{Commit, Verdict};
 
-use super::{Replicator, SendOptions};
+use super::{Progress, Replicator, SendOptions, Sender};
 
 /// The interface through which a [`Replicator`] uses the rest of the node. The executor's
 /// dispatcher implements it.
@@ -54,6 +54,17 @@ pub(crate) trait Port {
 
     /// The remote endpoint of an inbound link, if that link comes from the holder's node.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd>;
+
+    /// The number of a sender's unanswered commands. For a link, it includes only those that were
+    /// passed to [`Port::count_command`].
+    fn unanswered(&self, sender: Sender) -> usize;
+
+    /// Counts the command with this reply address as [unanswered](Port::unanswered), if it came
+    /// over one of this executor's links.
+    fn count_command(&self, reply_to: &mut ReplyTo);
+
+    /// Passes a command to [`Replicator::wait_at_barrier`] on another executor.
+    fn send_to_barrier(&self, executor: usize, request: Box<Request>, progress: Progress);
 
     /// Whether the local store refuses writes.
     fn is_store_read_only(&self) -> bool;

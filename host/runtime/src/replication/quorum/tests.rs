@@ -2,6 +2,7 @@
 //! or guests.
 
 mod aliases;
+mod barrier;
 mod duty;
 mod fanout;
 mod read;
@@ -25,12 +26,13 @@ use vnode_ring::{
 use vnode_store::{Commit, Verdict};
 
 use super::shortfall::encode;
-use super::{Port, Replicator, SendOptions};
+use super::{Port, Progress, Replicator, SendOptions, Sender};
 use crate::scheduler::cell::tests::request;
 
 const TIMEOUT: Duration = Duration::from_secs(3600);
 const GET: u16 = 0;
 const SET: u16 = 1;
+const FULL: &[u8] = b"-ERR no space left\r\n";
 
 /// A request that was sent to another node.
 struct Sent {
@@ -64,6 +66,8 @@ struct TestPort {
     /// replica at `local`.
     aliases: Option<AliasState>,
     read_only: bool,
+    /// The number of unanswered commands of every sender.
+    unanswered: usize,
     durability: Verdict,
     broken_links: Vec<Holder>,
     stopping: Vec<Holder>,
@@ -125,6 +129,7 @@ impl TestPort {
             digest: None,
             aliases: None,
             read_only: false,
+            unanswered: 0,
             durability: Verdict::Now,
             broken_links: Vec::new(),
             stopping: Vec::new(),
@@ -258,6 +263,16 @@ impl Port for TestPort {
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
         let sender = self.holders.get(usize::try_from(link).ok()?)?;
         (sender.node == holder.node).then_some(LinkEnd { executor: 0, link })
+    }
+
+    fn unanswered(&self, _: Sender) -> usize {
+        self.unanswered
+    }
+
+    fn count_command(&self, _: &mut ReplyTo) {}
+
+    fn send_to_barrier(&self, executor: usize, _: Box<Request>, _: Progress) {
+        panic!("there is no executor {executor}");
     }
 
     fn is_store_read_only(&self) -> bool {

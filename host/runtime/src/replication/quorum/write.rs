@@ -24,6 +24,7 @@ use vnode_ring::quorum::{Answer, Outcome};
 use vnode_ring::{Holder, PartitionId, Role};
 use vnode_store::Verdict;
 
+use super::barrier::Progress;
 use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest, ReplicaAnswer};
 use super::{
@@ -41,7 +42,11 @@ impl Replicator {
     /// Like [`Self::on_command`], with `witness`: the forwarding node's digest of the command's
     /// key. The digest is given only if that node's replica and the local replica together form a
     /// read quorum.
-    pub(crate) fn on_witnessed(port: &mut impl Port, request: Box<Request>, witness: Option<u64>) {
+    pub(crate) fn on_witnessed(
+        port: &mut impl Port,
+        mut request: Box<Request>,
+        witness: Option<u64>,
+    ) {
         match request.work {
             Work::Command => {}
             Work::Once | Work::Claim => {
@@ -66,23 +71,17 @@ impl Replicator {
                 return;
             }
         }
+        port.count_command(&mut request.reply_to);
+        if port.replicator().is_behind_barrier(&request) {
+            return Self::wait_at_barrier(port, request, Progress::Arrived);
+        }
         let Some(request) = duty::divert(port, request) else {
             return;
         };
-        let Some(request) = aliases::redirect(port, request) else {
-            return;
-        };
-        if port.replicator().read_only && failover::next_node(port, &request).is_some() {
-            return failover::hand_on_in_order(port, request);
+        match port.replicator().read_only && failover::next_node(port, &request).is_some() {
+            true => Self::wait_at_barrier(port, request, Progress::Arrived),
+            false => admit(port, request, witness),
         }
-        let is_incomplete = incomplete::is_incomplete(port, &request);
-        if is_incomplete && let Some(holder) = incomplete::next_primary(port, &request) {
-            return failover::hand_on(port, request, &holder);
-        }
-        if port.replicator().handed_on.blocks(&request) {
-            return port.hold(request);
-        }
-        coordinate(port, request, witness, is_incomplete);
     }
 
     /// Replicates what a local vnode has committed, and delays the client replies until the write
@@ -355,6 +354,22 @@ impl Replicator {
             read_repair::after_read(port, read, &holders);
         }
     }
+}
+
+/// Coordinates a command on this node, unless the local replica may lack rows.
+#[inline]
+pub(super) fn admit(port: &mut impl Port, request: Box<Request>, witness: Option<u64>) {
+    let Some(request) = aliases::redirect(port, request) else {
+        return;
+    };
+    let is_incomplete = incomplete::is_incomplete(port, &request);
+    if is_incomplete && let Some(holder) = incomplete::next_primary(port, &request) {
+        return failover::hand_on(port, request, &holder);
+    }
+    if port.replicator().handed_on.blocks(&request) {
+        return port.hold(request);
+    }
+    coordinate(port, request, witness, is_incomplete);
 }
 
 /// Queues a command that this replica coordinates, behind a quorum read if it needs one.

@@ -9,13 +9,12 @@ use vnode_protocol::descriptor::CommandKind;
 use vnode_ring::{Holder, PartitionId, Role};
 use vnode_store::{Commit, Verdict};
 
-use super::{SET, TIMEOUT, TestPort};
+use super::{FULL, SET, TIMEOUT, TestPort};
 use crate::peer::frame;
 use crate::replication::quorum::rejoin_window::REJOIN_WINDOW;
 use crate::replication::quorum::{Replicator, wait_for_parts};
 
 const OK: &str = "+OK\r\n";
-const FULL: &[u8] = b"-ERR no space left\r\n";
 
 /// Simulates the local vnode committing the write of `command` and replying `OK`.
 fn commit(port: &mut TestPort, command: Box<Request>) {
@@ -202,8 +201,7 @@ fn read_only_node_forwards_commands_to_the_next_reachable_owner() {
     Replicator::on_store_refused(&mut port, refused, FULL);
     let next = port.command(SET);
     Replicator::on_command(&mut port, next);
-    let next = port.queued.pop().expect("the vnode keeps the order");
-    Replicator::on_diverted(&mut port, next, vnode::order::Diversion::Forward);
+    Replicator::open_barriers(&mut port);
     for _ in 0..2 {
         let command = port.take_sent(2).request;
         assert_eq!(command.work, Work::Command);

@@ -1,0 +1,68 @@
+//! The order of a sender's commands while the local store refuses writes.
+
+use super::*;
+
+/// The next command of one client connection.
+fn next(port: &mut TestPort, command: u16) -> Box<Request> {
+    port.unanswered += 1;
+    let mut request = port.command(command);
+    request.id = port.unanswered as u64;
+    request.reply_to = ReplyTo::Connection {
+        executor: 0,
+        connection: 7,
+        seq: 0,
+    };
+    request
+}
+
+fn forwarded(port: &mut TestPort) -> Vec<u64> {
+    Replicator::open_barriers(port);
+    port.sent.iter().map(|sent| sent.request.id).collect()
+}
+
+#[test]
+fn commands_are_forwarded_in_order_once_no_earlier_command_is_in_progress_locally() {
+    let mut port = TestPort::new();
+    let [_replicating, refused, follower, late] =
+        [SET, SET, GET, GET].map(|one| next(&mut port, one));
+    port.read_only = true;
+    Replicator::on_store_refused(&mut port, refused, FULL);
+    Replicator::on_command(&mut port, late);
+    assert!(forwarded(&mut port).is_empty());
+    Replicator::follow_refused(&mut port, follower);
+    assert!(forwarded(&mut port).is_empty());
+    port.unanswered -= 1;
+    assert_eq!(forwarded(&mut port), [2, 3, 4]);
+    assert!(port.queued.is_empty() && port.replicator.is_idle());
+}
+
+#[test]
+fn command_does_not_wait_for_the_replies_to_forwarded_commands() {
+    let mut port = TestPort::new();
+    port.replicator.on_tick(Instant::now(), true);
+    for count in 1..=3 {
+        let command = next(&mut port, SET);
+        Replicator::on_command(&mut port, command);
+        assert_eq!(forwarded(&mut port).len(), count);
+    }
+}
+
+#[test]
+fn command_waits_for_a_refused_write_even_if_the_store_accepts_other_writes() {
+    let mut port = TestPort::new();
+    let [refused, read] = [SET, GET].map(|one| next(&mut port, one));
+    Replicator::on_store_refused(&mut port, refused, FULL);
+    Replicator::on_command(&mut port, read);
+    assert_eq!(forwarded(&mut port), [1]);
+    assert!(port.queued.is_empty() && port.held.len() == 1);
+}
+
+#[test]
+fn command_times_out_at_a_barrier_that_does_not_open() {
+    let mut port = TestPort::new();
+    let [_stuck, refused] = [SET, SET].map(|one| next(&mut port, one));
+    Replicator::on_store_refused(&mut port, refused, FULL);
+    Replicator::expire_requests(&mut port, Instant::now() + 2 * TIMEOUT);
+    assert!(forwarded(&mut port).is_empty() && port.replicator.is_idle());
+    assert_eq!(port.replies.len(), 1);
+}
