@@ -11,6 +11,7 @@ mod login;
 pub mod secret;
 mod sessions;
 mod throttle;
+mod turns;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
-use vnode_ring::access::{SecretHash, User};
+use vnode_ring::access::{Role, SecretHash, User};
 
 use crate::throttle::Throttle;
+use crate::turns::Turns;
 use crate::{AUDIT, AccessControl, Caller, Credentials, secret};
 
 /// A failed login takes at least this long, which hides whether the user exists.
@@ -33,9 +34,7 @@ pub enum LoginError {
 #[derive(Default)]
 pub(crate) struct Logins {
     state: Mutex<State>,
-    /// Lets Argon2 run for only one client at a time, so that a flood of logins uses at most one
-    /// core and 19 MiB.
-    hashing: Arc<tokio::sync::Mutex<()>>,
+    turns: Turns,
 }
 
 #[derive(Default)]
@@ -103,9 +102,14 @@ impl Logins {
         if let Some(outcome) = judge(None) {
             return outcome;
         }
-        let turn = Arc::clone(&self.hashing).lock_owned().await;
-        // Check the password cache again after waiting for the lock. A connection pool logs in many
-        // times at once, and the first login may have filled the cache meanwhile.
+        // Check again after each wait. A connection pool logs in many times at once, and an earlier
+        // login may have filled the password cache or reached the limit on failures meanwhile.
+        let first = self.turns.first_of(attempt.name).await;
+        if let Some(outcome) = judge(None) {
+            return outcome;
+        }
+        let is_admin = (attempt.user).is_some_and(|user| user.grant.role == Role::Admin);
+        let turn = self.turns.take(first, is_admin).await;
         if let Some(outcome) = judge(None) {
             return outcome;
         }
@@ -187,7 +191,7 @@ impl Attempt<'_> {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use vnode_ring::access::{Grant, Role, UserEvent, Users};
+    use vnode_ring::access::{Grant, UserEvent, Users};
 
     use super::*;
 

@@ -1,0 +1,87 @@
+//! Decides whose password is verified next.
+//!
+//! Argon2 takes a core and 19 MiB for tens of milliseconds, so passwords are verified one at a
+//! time. Users take turns: many clients of one user delay another user by one verification.
+//! Administrators have a queue of their own, so that they can log in while the other users' clients
+//! reconnect.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// The queues of the logins that wait for Argon2. Each is a fair mutex.
+#[derive(Default)]
+pub(crate) struct Turns {
+    /// The queue of each user with a waiting login. Only its first login is in a shared queue.
+    by_user: parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
+    admins: Arc<Mutex<()>>,
+    others: Arc<Mutex<()>>,
+}
+
+/// The right to verify one password. The next login proceeds when it is dropped.
+pub(crate) struct Turn {
+    _shared: OwnedMutexGuard<()>,
+    _user: OwnedMutexGuard<()>,
+}
+
+/// A login that is the first in its user's queue.
+pub(crate) struct First(OwnedMutexGuard<()>);
+
+impl Turns {
+    /// Waits until the earlier logins of a user have finished.
+    pub(crate) async fn first_of(&self, user: &str) -> First {
+        First(self.queue_of(user).lock_owned().await)
+    }
+
+    /// Waits until the logins of other users that were waiting earlier have finished.
+    pub(crate) async fn take(&self, first: First, is_admin: bool) -> Turn {
+        let shared = if is_admin { &self.admins } else { &self.others };
+        Turn {
+            _shared: Arc::clone(shared).lock_owned().await,
+            _user: first.0,
+        }
+    }
+
+    fn queue_of(&self, user: &str) -> Arc<Mutex<()>> {
+        let mut queues = self.by_user.lock();
+        queues.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
+            queues.retain(|_, queue| queue.strong_count() > 0);
+            let queue = Arc::default();
+            queues.insert(user.to_owned(), Arc::downgrade(&queue));
+            queue
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::{JoinSet, yield_now};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn users_take_turns_and_an_administrator_waits_for_none_of_them() {
+        let turns = Arc::new(Turns::default());
+        let running = turns.take(turns.first_of("app").await, false).await;
+        let (order, mut logins) = (
+            Arc::new(parking_lot::Mutex::new(Vec::new())),
+            JoinSet::new(),
+        );
+        for user in ["app", "app", "app", "other", "admin"] {
+            let (turns, order) = (Arc::clone(&turns), Arc::clone(&order));
+            logins.spawn(async move {
+                let _turn = turns
+                    .take(turns.first_of(user).await, user == "admin")
+                    .await;
+                order.lock().push(user);
+            });
+        }
+        while order.lock().is_empty() {
+            yield_now().await;
+        }
+        drop(running);
+        logins.join_all().await;
+        assert_eq!(*order.lock(), ["admin", "other", "app", "app", "app"]);
+    }
+}
