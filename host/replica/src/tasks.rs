@@ -51,7 +51,7 @@ const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
 
 /// Identifies one version of a task's row. The result of running this version is ignored if the row
 /// has changed meanwhile.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct TaskVersion {
     /// The task.
     pub id: TaskId,

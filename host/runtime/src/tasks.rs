@@ -5,6 +5,7 @@
 //! the outcome to the vnode. If the dispatcher loses a task, the task is offered again when its
 //! lease expires, or by the range's next leader.
 //!
+//! - `slots` limits the concurrent attempts, and `endpoints` shares that limit among endpoints.
 //! - `attempt` tries one task, and `http` makes requests.
 //! - [`dead_letters`] lists, retries and discards the tasks that have failed too often.
 //! - `census` counts tasks, and finds those whose command no longer exists.
@@ -13,13 +14,14 @@ mod attempt;
 #[doc(hidden)]
 pub mod census;
 pub mod dead_letters;
+mod endpoints;
 mod http;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use vnode::args::CommandArgs;
@@ -34,6 +36,7 @@ use vnode_ring::service::{Mode, ServiceEvent};
 use vnode_ring::strong::encode;
 use vnode_ring::{MapEvent, PartitionId, View};
 
+use self::slots::Slots;
 use crate::Runtime;
 use crate::router::submit::{Submission, submit};
 
@@ -42,12 +45,11 @@ const RETRY_AFTER_MS: u64 = 100;
 /// The longest sleep while a task is pending, in case the wall clock jumps.
 const SLEEP_MAX_MS: u64 = 1_000;
 
-/// The limits for one kind of task: the maximum concurrent attempts per node and service, and the
-/// lease duration in milliseconds.
-fn limits_of(kind: Kind) -> (usize, u64) {
+/// How long a due task is leased to the dispatcher before its vnode offers it again.
+fn lease_ms(kind: Kind) -> u64 {
     match kind {
-        Kind::Timer | Kind::Message => (256, 5_000),
-        Kind::Http => (32, 60_000),
+        Kind::Timer | Kind::Message => 5_000,
+        Kind::Http => 60_000,
     }
 }
 
@@ -106,17 +108,24 @@ async fn announce_changes((runtime, service): (Arc<Runtime>, Arc<Service>)) {
 
 /// The ranges whose commands this node runs.
 fn led_ranges(view: &View, service: &Service) -> BTreeSet<PartitionId> {
-    let is_led = |range: &PartitionId| match service.mode() {
-        Mode::Strong => view.map().in_sync(service.name(), *range).next() == Some(view.me()),
-        Mode::Converting => false,
-        Mode::Causal => {
-            let coordinator = view.coordinator(*range, service.n());
-            coordinator.is_some_and(|holder| view.is_here(&holder))
-        }
-    };
+    let ranges = view.ring().size().partitions();
+    ranges
+        .filter(|range| leads(view, service, *range))
+        .collect()
+}
+
+/// Whether this node runs the commands of a range.
+fn leads(view: &View, service: &Service, range: PartitionId) -> bool {
     let is_served = !service.is_retired() && !view.map().services().is_removed(service.name());
-    let ranges = view.ring().size().partitions().filter(|_| is_served);
-    ranges.filter(is_led).collect()
+    is_served
+        && match service.mode() {
+            Mode::Strong => view.map().in_sync(service.name(), range).next() == Some(view.me()),
+            Mode::Converting => false,
+            Mode::Causal => {
+                let coordinator = view.coordinator(range, service.n());
+                coordinator.is_some_and(|holder| view.is_here(&holder))
+            }
+        }
 }
 
 /// The backlog of tasks in the ranges whose commands this node runs.
@@ -127,7 +136,7 @@ pub fn backlog(view: &View, service: &Service) -> Backlog {
 
 async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: Kind) {
     let (schedule, mut views) = (service.agenda.of(kind), runtime.router.views());
-    let permits = Arc::new(Semaphore::new(limits_of(kind).0));
+    let slots = Slots::new(&runtime, &service);
     // The ranges whose tasks this node dispatches, each with the time at which the node took it
     // over.
     let mut led = BTreeMap::new();
@@ -156,7 +165,7 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
             };
             busy.insert(range);
             let of = (Arc::clone(&runtime), Arc::clone(&service));
-            polls.spawn(poll(of, (range, kind), led_since_ms, Arc::clone(&permits)));
+            polls.spawn(poll(of, (range, kind), led_since_ms, Arc::clone(&slots)));
         }
         let next_ms = next_ms.or(is_causal.then_some(u64::MAX));
         let pause_ms = next_ms.map(|next_ms| next_ms.saturating_sub(now_ms).min(SLEEP_MAX_MS));
@@ -186,7 +195,7 @@ async fn poll(
     (runtime, service): (Arc<Runtime>, Arc<Service>),
     (range, kind): (PartitionId, Kind),
     led_since_ms: u64,
-    permits: Arc<Semaphore>,
+    slots: Arc<Slots>,
 ) -> PartitionId {
     service.agenda.allow_identities(has_identities(&runtime));
     let listing = match is_paused(&runtime, &service) {
@@ -202,15 +211,10 @@ async fn poll(
     let mut identities = identities.into_iter();
     for task in listing.tasks {
         let identity = identities.next().flatten();
-        let permit = Arc::clone(&permits).acquire_owned().await;
-        let (runtime, service) = (Arc::clone(&runtime), Arc::clone(&service));
-        tokio::spawn(async move {
-            // Treat a task as a repeat if it was set before this node took over the range. The
-            // previous node may have tried the task without recording the attempt.
-            let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
-            attempt::run(&runtime, &service, (task, identity), is_repeat).await;
-            drop(permit);
-        });
+        // Treat a task as a repeat if it was set before this node took over the range. The previous
+        // node may have tried the task without recording the attempt.
+        let is_repeat = task.task.attempts > 0 || task.task.set_ms < led_since_ms;
+        slots.start((task, identity), is_repeat).await;
     }
     if let Some(due_ms) = listing.more_at_ms {
         service.agenda.of(kind).add(range, due_ms);
@@ -225,7 +229,7 @@ async fn take_due(
     service: &Service,
     (range, kind): (PartitionId, Kind),
 ) -> Result<(Listing, Vec<Option<u64>>), Failure> {
-    let take = encode(&TaskRequest::Take(kind, limits_of(kind).1));
+    let take = encode(&TaskRequest::Take(kind, lease_ms(kind)));
     let words: &[&[u8]] = match kind == Kind::Message && has_identities(runtime) {
         true => &[&take, IDENTITIES],
         false => &[&take],

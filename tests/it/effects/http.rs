@@ -248,3 +248,38 @@ fn pending_timers_messages_and_requests_survive_a_ring_resize() {
         assert_eq!(BTreeSet::from_iter(keys).len(), TAGS, "{mode}");
     }
 }
+
+#[test]
+fn an_endpoint_that_hangs_delays_only_its_own_requests() {
+    const HUNG: usize = 100;
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let hung = format!("http://{}", listener.local_addr().unwrap());
+    let (healthy, _requests) = endpoint(&["200 OK"]);
+    let cluster = couriers(1, &["--allow-http", &hung, "--allow-http", &healthy]);
+    let node = cluster.node(1);
+    (0..HUNG).for_each(|nth| ok(node, &format!("HOOK k{nth} {hung}/")));
+    ok(node, &format!("HOOK other {healthy}/"));
+    await_note(node, "other", "200 pong");
+    // With shared slots, the healthy request would have had to wait for these to time out.
+    let failures = r#"vnode_task_attempts_total{service="courier",kind="http",outcome="rejected"}"#;
+    assert_eq!(node.metric(failures), Some(0.0));
+
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let (mut stream, mut request) = (BufReader::new(stream.unwrap()), Vec::new());
+            while !request.ends_with(b"ping") && stream.read_until(b'g', &mut request).unwrap() > 0
+            {
+            }
+            drop(write!(
+                stream.get_mut(),
+                "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\npong"
+            ));
+        }
+    });
+    for nth in 0..HUNG {
+        assert_eq!(
+            await_note(node, &format!("k{nth}"), "200 pong"),
+            "200 pong;"
+        );
+    }
+}

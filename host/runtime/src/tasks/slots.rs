@@ -1,0 +1,117 @@
+//! Starts the attempts of one service's due tasks, within the limits on concurrent attempts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+use vnode::service::Service;
+use vnode::tasks::TaskRequest;
+use vnode_replica::tasks::{Action, StoredTask, TaskVersion};
+
+use super::endpoints::{Added, Endpoint, Endpoints};
+use super::{RETRY_AFTER_MS, attempt, leads, request_listing};
+use crate::Runtime;
+
+/// The maximum number of concurrent attempts of timers, and separately of messages.
+const COMMAND_SLOTS: usize = 256;
+
+/// The slots for one kind of task of one service.
+pub(super) struct Slots {
+    runtime: Arc<Runtime>,
+    service: Arc<Service>,
+    commands: Arc<Semaphore>,
+    /// The HTTP requests, each with whether an earlier attempt may have been made. A request that
+    /// waits is kept without its body, and read again when it gets a slot.
+    requests: Mutex<Endpoints<TaskVersion, bool>>,
+}
+
+impl Slots {
+    pub(super) fn new(runtime: &Arc<Runtime>, service: &Arc<Service>) -> Arc<Slots> {
+        Arc::new(Slots {
+            runtime: Arc::clone(runtime),
+            service: Arc::clone(service),
+            commands: Arc::new(Semaphore::new(COMMAND_SLOTS)),
+            requests: Mutex::default(),
+        })
+    }
+
+    /// Starts an attempt. For a timer or a message, it first waits for a slot. An HTTP request is
+    /// queued instead, so that it does not delay the requests to other endpoints.
+    pub(super) async fn start(
+        self: &Arc<Self>,
+        (stored, identity): (StoredTask, Option<u64>),
+        is_repeat: bool,
+    ) {
+        if let Action::Http { request, .. } = &stored.task.action {
+            let (endpoint, version) = (self.endpoint_of(&request.url), stored.version);
+            let added = self.requests.lock().add(&endpoint, version, is_repeat);
+            if added == Added::Started {
+                self.spawn_request((endpoint, version, is_repeat), Some(stored));
+            }
+            return;
+        }
+        let permit = Arc::clone(&self.commands).acquire_owned().await;
+        let slots = Arc::clone(self);
+        tokio::spawn(async move {
+            attempt::run(
+                &slots.runtime,
+                &slots.service,
+                (stored, identity),
+                is_repeat,
+            )
+            .await;
+            drop(permit);
+        });
+    }
+
+    /// The longest allowed prefix of a URL; empty if the URL is no longer allowed.
+    fn endpoint_of(&self, url: &str) -> Endpoint {
+        let settings = self.service.settings();
+        let prefixes = settings.endpoints.iter().filter(|one| url.starts_with(one));
+        prefixes.last().unwrap_or_default().into()
+    }
+
+    /// Makes the attempt of a request that has a slot, and then passes the slot on.
+    fn spawn_request(
+        self: &Arc<Self>,
+        (endpoint, version, is_repeat): (Endpoint, TaskVersion, bool),
+        stored: Option<StoredTask>,
+    ) {
+        let slots = Arc::clone(self);
+        tokio::spawn(async move {
+            let stored = match stored {
+                Some(stored) => Some(stored),
+                None => slots.read_again(version).await,
+            };
+            if let Some(stored) = stored {
+                attempt::run(&slots.runtime, &slots.service, (stored, None), is_repeat).await;
+            }
+            let mut requests = slots.requests.lock();
+            requests.finish(&endpoint, version);
+            while let Some(next) = requests.start_next() {
+                slots.spawn_request(next, None);
+            }
+        });
+    }
+
+    /// Reads a task that has waited for a slot. Returns `None` if the task has changed, or if this
+    /// node no longer dispatches it.
+    async fn read_again(&self, version: TaskVersion) -> Option<StoredTask> {
+        let Slots {
+            runtime, service, ..
+        } = self;
+        loop {
+            let view = runtime.view();
+            let range = view.ring().size().range_of(version.id.hash);
+            if runtime.router.is_draining() || !leads(&view, service, range) {
+                return None;
+            }
+            match request_listing(runtime, service, range, &TaskRequest::Get(version.id)).await {
+                Ok(listing) => return listing.tasks.into_iter().find(|one| one.version == version),
+                Err(_) => sleep(Duration::from_millis(RETRY_AFTER_MS)).await,
+            }
+        }
+    }
+}
