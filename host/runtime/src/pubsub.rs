@@ -4,24 +4,27 @@
 //! tag keep their order as long as the same node runs that tag's commands.
 //!
 //! - `subscription` holds one client's topics, and `queue` the backlog of a client or a peer.
+//! - `waiters` decides which blocked commands a change wakes.
 //! - [`relay`] sends each notice to every other node.
 
 mod queue;
 pub mod relay;
 mod subscription;
+mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
+use parking_lot::RwLock;
 use vnode_protocol::resp::glob;
 use vnode_replica::tasks::Publication;
 use vnode_ring::NodeName;
 
 use self::queue::Queue;
 pub use self::subscription::{Received, Subscription, Topic};
+pub(crate) use self::waiters::Identity;
+use self::waiters::{Waiter, Waiters};
 pub use crate::peer::rpc::payloads::Notice;
 
 /// The subscribers of each topic, by subscription id.
@@ -31,10 +34,7 @@ type Subscribers = BTreeMap<Topic, BTreeMap<u64, Arc<Queue<Received>>>>;
 #[derive(Default)]
 pub struct PubSub {
     subscribers: RwLock<Subscribers>,
-    /// The wake-up signals of waiting commands, keyed by tag hash and waiter id.
-    waiters: Mutex<BTreeMap<(u64, u64), Arc<Notify>>>,
-    waits: AtomicU64,
-    waiting: AtomicU64,
+    waiters: Waiters,
     peers: RwLock<BTreeMap<NodeName, Arc<Queue<Notice>>>>,
     subscriptions: AtomicU64,
     published: AtomicU64,
@@ -93,12 +93,7 @@ impl PubSub {
     pub fn deliver(&self, notice: &Notice) -> usize {
         let (channel, message) = match notice {
             Notice::Published(channel, message) => (channel, message),
-            Notice::Changed(hash) => {
-                let waiters = self.waiters.lock();
-                let waiters = waiters.range((*hash, 0)..=(*hash, u64::MAX));
-                waiters.clone().for_each(|(_, waiter)| waiter.notify_one());
-                return waiters.count();
-            }
+            Notice::Changed(hash) => return self.waiters.on_change(*hash),
         };
         let subscribers = self.subscribers.read();
         let exact = subscribers.get_key_value(&Topic::Channel(Arc::clone(channel)));
@@ -119,20 +114,9 @@ impl PubSub {
         receivers
     }
 
-    /// Registers for change notifications of the tags with these hashes.
-    pub(crate) fn watch_tags(&self, hashes: BTreeSet<u64>) -> TagWatch<'_> {
-        let (number, changes) = (self.waits.fetch_add(1, Ordering::Relaxed), Arc::default());
-        let entries = hashes
-            .iter()
-            .map(|hash| ((*hash, number), Arc::clone(&changes)));
-        self.waiters.lock().extend(entries);
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        TagWatch {
-            pubsub: self,
-            number,
-            hashes,
-            changes,
-        }
+    /// Registers a blocking command for changes of the tags with these hashes.
+    pub(crate) fn watch_tags(&self, identity: Identity, hashes: BTreeSet<u64>) -> Waiter<'_> {
+        self.waiters.add(identity, hashes)
     }
 
     /// The current statistics.
@@ -143,7 +127,7 @@ impl PubSub {
             lost_notices: self.lost_notices.load(Ordering::Relaxed),
             dropped_subscribers: self.dropped_subscribers.load(Ordering::Relaxed),
             subscriptions: subscriptions as u64,
-            waiting: self.waiting.load(Ordering::Relaxed),
+            waiting: self.waiters.count(),
         }
     }
 }
@@ -156,31 +140,5 @@ impl Notice {
             Notice::Published(channel, message) => OVERHEAD + channel.len() + message.len(),
             Notice::Changed(_) => OVERHEAD,
         }
-    }
-}
-
-/// A blocked command's registration for changes to its tags.
-pub(crate) struct TagWatch<'a> {
-    pubsub: &'a PubSub,
-    number: u64,
-    hashes: BTreeSet<u64>,
-    changes: Arc<Notify>,
-}
-
-impl TagWatch<'_> {
-    /// Waits until a watched tag changes. Returns immediately if one has changed since the last
-    /// call.
-    pub(crate) async fn changed(&self) {
-        self.changes.notified().await;
-    }
-}
-
-impl Drop for TagWatch<'_> {
-    fn drop(&mut self) {
-        let mut waiters = self.pubsub.waiters.lock();
-        for hash in &self.hashes {
-            waiters.remove(&(*hash, self.number));
-        }
-        self.pubsub.waiting.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -101,3 +101,31 @@ fn a_blocking_command_survives_a_failover_and_does_not_delay_a_shutdown() {
         assert_eq!(waiter.reply().text(), "x;");
     }
 }
+
+#[test]
+fn a_write_wakes_the_longest_waiting_of_many_identical_commands_and_not_the_rest() {
+    const WORKERS: u32 = 50;
+    let cluster = couriers(1, &["--consistency", "strong"]);
+    let node = cluster.node(1);
+    let runs = || {
+        let (_, metrics) = node.get("/metrics");
+        let counts = metrics.lines().filter(|line| {
+            line.starts_with("vnode_version_commands_total") && line.contains("\"TAKE\"")
+        });
+        let counts = counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap());
+        counts.sum::<u32>()
+    };
+    let mut workers = Vec::new();
+    for count in 1..=WORKERS {
+        workers.push(waiter(node, "TAKE k 0"));
+        await_waiters(&cluster, count);
+        tests::eventually("the worker's first run", || (runs() >= count).then_some(()));
+    }
+    let before = runs();
+    for (job, worker) in workers.iter_mut().enumerate() {
+        ok(node, &format!("NOTE k {job}"));
+        assert_eq!(worker.reply().text(), format!("{job};"));
+    }
+    let runs = runs() - before;
+    assert!(runs < 8 * WORKERS, "{runs}");
+}

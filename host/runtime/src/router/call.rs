@@ -191,7 +191,13 @@ async fn dispatch(
             let run = |words| running.on_vnode((partition, hash), 0, words);
             let keys = command_table.keys(target, spec, &words);
             let tags = keys.map(|key| service.placement.hash_of(key)).collect();
-            let waited = Box::pin(waiting::until_final(runtime, (tags, words), run, has_left));
+            let waited = Box::pin(waiting::until_final(
+                runtime,
+                target,
+                (tags, words),
+                run,
+                has_left,
+            ));
             Ok(Reply::Whole(waited.await))
         }
         Route::One { partition, hash } => Ok(Reply::Whole(

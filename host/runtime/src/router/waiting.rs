@@ -12,9 +12,12 @@ use tokio::time::{Instant, sleep, sleep_until};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Origin, timeout_of_wait};
+use vnode_protocol::resp::catalog::GuestCommand;
+use vnode_ring::strong::encode;
 
 use super::{reply, retry};
 use crate::Runtime;
+use crate::pubsub::Identity;
 
 /// The interval at which a blocked command is rerun even without a change notification, because
 /// notifications can be lost.
@@ -26,6 +29,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Calls `run` until its reply is final. `hashes` are those of the command's tags.
 pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     runtime: &Runtime,
+    target: GuestCommand,
     (hashes, words): (BTreeSet<u64>, CommandArgs),
     run: impl Fn(CommandArgs) -> F,
     has_left: impl Fn() -> bool,
@@ -33,7 +37,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     let begun = Instant::now();
     let as_waiter = Origin::Waiter.words(words.args()).sent_by(words.caller());
     // Subscribe before the first run, so that no later change is missed.
-    let (tags, mut views) = (runtime.pubsub.watch_tags(hashes), runtime.router.views());
+    let mut waiter = runtime.pubsub.watch_tags(identity(target, &words), hashes);
+    let mut views = runtime.router.views();
     let mut timeout = None;
     while !runtime.router.is_draining() {
         let reply = run(as_waiter.clone()).await;
@@ -45,6 +50,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
             None if timeout.is_some() && retry::is_retried(&reply) => RETRY_AFTER,
             None => return reply,
         };
+        // The first of several identical commands checks for all of them.
+        let checks = waiter.block() || pause == RETRY_AFTER;
         let limited = timeout.filter(|timeout| !timeout.is_zero());
         let deadline = limited.and_then(|timeout| begun.checked_add(timeout));
         let mut recheck = pin!(sleep(pause));
@@ -52,11 +59,11 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
             let is_last = tokio::select! {
                 biased;
                 () = sleep_until(deadline.unwrap_or(begun)), if deadline.is_some() => Some(true),
-                () = tags.changed() => Some(false),
+                () = waiter.woken() => Some(false),
                 // Rerun the command after a view change: the tag may have moved to a vnode where
                 // this waiter is not registered.
-                Ok(()) = views.changed() => Some(false),
-                () = &mut recheck => Some(false),
+                Ok(()) = views.changed(), if checks => Some(false),
+                () = &mut recheck, if checks => Some(false),
                 () = sleep(CHECK_CLIENT_EVERY) => None,
             };
             // Before each rerun, check that the client is still connected. Otherwise the command
@@ -73,4 +80,11 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
         }
     }
     reply::encode(&Failure::Draining)
+}
+
+/// Bytes that are equal only for commands that do the same.
+fn identity(target: GuestCommand, words: &CommandArgs) -> Identity {
+    let caller = words.caller().map(|name| name.as_bytes());
+    let args = Vec::from_iter(words.args());
+    encode(&(target.service, target.command, caller, args)).into()
 }

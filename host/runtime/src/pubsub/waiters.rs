@@ -1,0 +1,243 @@
+//! Wakes the blocked commands of this node when a tag changes.
+//!
+//! Identical commands, such as the `BLPOP` of many workers, form a queue, and a change wakes only
+//! the first of them. If that command blocks again, so would the others. If it finishes, it wakes
+//! the next. So a change costs about as many runs as it can serve, however many commands wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// After this many commands of a queue have finished in a row, each wakes two more. A change that
+/// serves thousands of commands then runs them concurrently.
+const SERIAL_WAKEUPS: usize = 8;
+
+/// Bytes that are equal for commands with the same service, user and arguments.
+pub(crate) type Identity = Arc<[u8]>;
+
+/// The blocked commands of this node.
+#[derive(Default)]
+pub(super) struct Waiters(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    queues: BTreeMap<Identity, Queue>,
+    /// The queues that watch each tag, by the tag's hash.
+    watches: BTreeSet<(u64, Identity)>,
+    next_number: u64,
+    count: u64,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The hashes of the tags that the commands watch.
+    hashes: BTreeSet<u64>,
+    /// All commands, in order of arrival.
+    commands: BTreeMap<u64, Arc<Notify>>,
+    /// The commands that have blocked and have not been woken since.
+    asleep: BTreeSet<u64>,
+    /// How many commands have finished since one last blocked after a wake-up.
+    finished: usize,
+}
+
+impl Queue {
+    fn wake(&mut self, number: u64) {
+        self.asleep.remove(&number);
+        if let Some(signal) = self.commands.get(&number) {
+            signal.notify_one();
+        }
+    }
+
+    fn first(&self) -> Option<u64> {
+        self.commands.keys().next().copied()
+    }
+}
+
+impl Waiters {
+    /// Registers a command, before its first run, for changes of the tags with these hashes.
+    pub(super) fn add(&self, identity: Identity, hashes: BTreeSet<u64>) -> Waiter<'_> {
+        let (state, signal) = (&mut *self.0.lock(), Arc::default());
+        let number = state.next_number;
+        state.next_number += 1;
+        state.count += 1;
+        let queue = state.queues.entry(Arc::clone(&identity)).or_default();
+        queue.commands.insert(number, Arc::clone(&signal));
+        for hash in hashes {
+            queue.hashes.insert(hash);
+            state.watches.insert((hash, Arc::clone(&identity)));
+        }
+        Waiter {
+            waiters: self,
+            identity,
+            number,
+            signal,
+            has_blocked: false,
+        }
+    }
+
+    /// Wakes the first command of each queue that watches a tag, oldest first. Returns their
+    /// number.
+    pub(super) fn on_change(&self, hash: u64) -> usize {
+        let State {
+            queues, watches, ..
+        } = &mut *self.0.lock();
+        let watching = watches.range((hash, Identity::default())..);
+        let firsts = watching
+            .take_while(|(watched, _)| *watched == hash)
+            .filter_map(|(_, identity)| Some((queues.get(identity)?.first()?, identity)));
+        let firsts = BTreeMap::from_iter(firsts);
+        for (number, identity) in &firsts {
+            if let Some(queue) = queues.get_mut(*identity) {
+                queue.wake(*number);
+            }
+        }
+        firsts.len()
+    }
+
+    /// The number of registered commands.
+    pub(super) fn count(&self) -> u64 {
+        self.0.lock().count
+    }
+}
+
+/// A blocking command's place in its queue. Dropping it passes the command's turn on.
+pub(crate) struct Waiter<'a> {
+    waiters: &'a Waiters,
+    identity: Identity,
+    number: u64,
+    signal: Arc<Notify>,
+    has_blocked: bool,
+}
+
+impl Waiter<'_> {
+    /// Records that a run of the command has blocked. Returns whether the command is the first of
+    /// its queue. A command that becomes the first later is woken then.
+    pub(crate) fn block(&mut self) -> bool {
+        let was_woken = std::mem::replace(&mut self.has_blocked, true);
+        let mut state = self.waiters.0.lock();
+        let Some(queue) = state.queues.get_mut(&self.identity) else {
+            return true;
+        };
+        queue.asleep.insert(self.number);
+        if was_woken {
+            queue.finished = 0;
+        }
+        queue.first() == Some(self.number)
+    }
+
+    /// Waits until the command should run again. Returns at once if it was woken during its run.
+    pub(crate) async fn woken(&self) {
+        self.signal.notified().await;
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let state = &mut *self.waiters.0.lock();
+        state.count -= 1;
+        let Some(queue) = state.queues.get_mut(&self.identity) else {
+            return;
+        };
+        let was_first = queue.first() == Some(self.number);
+        let was_woken = self.has_blocked && !queue.asleep.remove(&self.number);
+        queue.commands.remove(&self.number);
+        let Some(first) = queue.first() else {
+            for hash in &queue.hashes {
+                state.watches.remove(&(*hash, Arc::clone(&self.identity)));
+            }
+            state.queues.remove(&self.identity);
+            return;
+        };
+        if was_first {
+            queue.wake(first);
+        }
+        queue.finished += usize::from(was_woken);
+        if was_woken && queue.finished > SERIAL_WAKEUPS {
+            for next in Vec::from_iter(queue.asleep.iter().copied().take(2)) {
+                queue.wake(next);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn is_woken(waiter: &Waiter<'_>) -> bool {
+        let woken = pin!(waiter.woken()).poll(&mut Context::from_waker(Waker::noop()));
+        woken.is_ready()
+    }
+
+    fn blocked<'a>(waiters: &'a Waiters, command: &str, hashes: &[u64]) -> Waiter<'a> {
+        let mut waiter = waiters.add(command.as_bytes().into(), hashes.iter().copied().collect());
+        waiter.block();
+        waiter
+    }
+
+    /// Blocks 5000 identical commands and makes `jobs` available. Returns the commands that got a
+    /// job, the number of runs, and the number of rounds of concurrent runs.
+    fn serve(mut jobs: usize) -> (Vec<usize>, usize, usize) {
+        let waiters = Waiters::default();
+        let workers = (0..5000).map(|nth| (nth, blocked(&waiters, "BLPOP q", &[1])));
+        let (mut workers, mut served, mut runs) = (BTreeMap::from_iter(workers), Vec::new(), 0);
+        waiters.on_change(1);
+        for rounds in 0.. {
+            let woken = Vec::from_iter(workers.extract_if(.., |_, worker| is_woken(worker)));
+            if woken.is_empty() {
+                return (served, runs, rounds);
+            }
+            for (nth, mut worker) in woken {
+                runs += 1;
+                if jobs > 0 {
+                    jobs -= 1;
+                    served.push(nth);
+                } else {
+                    worker.block();
+                    workers.insert(nth, worker);
+                }
+            }
+        }
+        unreachable!("the rounds end when no command is woken")
+    }
+
+    #[test]
+    fn change_wakes_about_as_many_identical_commands_as_it_serves_in_order_of_arrival() {
+        for jobs in [0, 1, 5, 20, 1000] {
+            let (served, runs, rounds) = serve(jobs);
+            assert_eq!(served, Vec::from_iter(0..jobs));
+            assert!(
+                runs <= 3 * jobs + 1 && rounds < 25,
+                "{jobs}: {runs} in {rounds}"
+            );
+        }
+    }
+
+    #[test]
+    fn change_wakes_each_different_command_that_watches_the_tag() {
+        let waiters = Waiters::default();
+        let all = [("a", [1, 2]), ("b", [2, 3]), ("c", [3, 4]), ("a", [1, 2])];
+        let all = all.map(|(command, hashes)| blocked(&waiters, command, &hashes));
+        assert_eq!(waiters.on_change(2), 2);
+        assert_eq!(all.each_ref().map(is_woken), [true, true, false, false]);
+    }
+
+    #[test]
+    fn first_command_passes_its_turn_on_when_it_leaves_and_the_last_leaves_nothing_behind() {
+        let waiters = Waiters::default();
+        let [first, second, mut third] = [(); 3].map(|()| blocked(&waiters, "a", &[1]));
+        drop(second);
+        assert!(!is_woken(&third));
+        waiters.on_change(1);
+        drop(first);
+        assert!(is_woken(&third) && third.block());
+        drop(third);
+        let state = waiters.0.lock();
+        assert!(state.count == 0 && state.queues.is_empty() && state.watches.is_empty());
+    }
+}
