@@ -2,10 +2,11 @@
 //! executor at once.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::guests::hostile;
-use tests::eventually;
 use tests::resp::{Reply, line};
+use tests::{eventually, signal};
 
 /// The number of connections. It exceeds the numbers of partitions, blocking-pool threads and
 /// executors.
@@ -154,4 +155,27 @@ fn draining_node_answers_a_running_coverage_command() {
     node.ask_to_end();
     assert!(client.reply().is_error("TIMEOUT"));
     assert_eq!(node.terminate().status.code(), Some(0));
+}
+
+#[test]
+fn time_for_which_the_node_is_paused_does_not_count_against_a_command_budget() {
+    const BUDGET: Duration = Duration::from_secs(1);
+    let node = hostile(&["--command-budget", "1s", "--n", "1"]);
+    let pid = node.pid().to_string();
+    let cpu_time = || {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+        let user_and_system = stat.rsplit(')').next().unwrap().split(' ').skip(12).take(2);
+        let ticks = user_and_system.map(|ticks| ticks.parse::<u64>().unwrap());
+        Duration::from_millis(10 * ticks.sum::<u64>())
+    };
+    let (mut client, before) = (node.client(), cpu_time());
+    client.send(&line("HOSTILE.LOOP k"));
+    eventually("the command to be under way", || {
+        (cpu_time() > before + BUDGET / 10).then_some(())
+    });
+    signal("STOP", &pid);
+    std::thread::sleep(BUDGET);
+    signal("CONT", &pid);
+    assert!(client.reply().is_error("TIMEOUT"));
+    assert!(cpu_time() > before + BUDGET * 9 / 10);
 }

@@ -208,7 +208,7 @@ pub const SETTINGS: &[Setting] = &[
     setting!("memory_per_vnode", "memory-per-vnode", "VNODE_MEMORY_PER_VNODE", Bytes<{ 2 * MIB }, { 4 * GIB }>, "SIZE", memory_per_vnode,
         "Memory limit of one guest instance; exceeding it gives GUESTTRAP"),
     setting!("command_budget", "command-budget", "VNODE_COMMAND_BUDGET", Time<1, HOUR>, "TIME", command_budget,
-        "Time limit for one command inside a guest; exceeding it gives TIMEOUT"),
+        "CPU time limit for one command inside a guest; exceeding it gives TIMEOUT"),
     setting!("instance_idle_timeout", "instance-idle-timeout", "VNODE_INSTANCE_IDLE_TIMEOUT", Time<0, { 1000 * HOUR }>, "TIME", instance_idle_timeout,
         "Stop a guest instance that has run no command for this long; 0s keeps instances running"),
     setting!("guest_gc", "guest-gc", "VNODE_GUEST_GC", Switch, "BOOL", guest_gc,

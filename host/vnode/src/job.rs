@@ -103,7 +103,7 @@ impl<'a> Job<'a> {
             Some(steps) => transaction::prepare(instance, steps, budget, &mut items).map(Ok)?,
             None => {
                 instance.state().roll_back();
-                instance.run(&self.command, (Instant::now(), budget), &mut items)?
+                instance.run(&self.command, budget, &mut items)?
             }
         };
         let is_final = match self.origin.filter(|_| prepared.is_ok()) {

@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use vnode_protocol::descriptor::CommandSpec;
 use vnode_protocol::resp::{Protocol, write};
 use vnode_ring::strong::encode;
 use vnode_store::RowKey;
 use vnode_wasm::random::seed;
-use vnode_wasm::{GuestError, Instance, Refusal, Scope, TypedCommand, VnodeState};
+use vnode_wasm::{Budget, GuestError, Instance, Refusal, Scope, TypedCommand, VnodeState};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::failure::Failure;
@@ -107,7 +106,7 @@ pub(crate) fn prepare(
     budget: Duration,
     out: &mut Vec<u8>,
 ) -> Result<(), GuestError> {
-    let deadline = Instant::now() + budget;
+    let budget = Budget::new(budget);
     let max = instance.state().limits().reply_bytes_max;
     instance.state().roll_back();
     write::array(out, steps.len());
@@ -116,8 +115,8 @@ pub(crate) fn prepare(
         instance.state().set_savepoint();
         write::array(out, step.calls.len());
         for call in &step.calls {
-            let left = deadline.checked_duration_since(Instant::now());
-            let prepared = instance.prepare_next(call, left.ok_or(GuestError::Deadline)?, out)?;
+            let left = budget.left().ok_or(GuestError::Deadline)?;
+            let prepared = instance.prepare_next(call, left, out)?;
             if out.len() > max {
                 let why = format!("the transaction's replies exceed {max} bytes (reply_bytes_max)");
                 return Err(GuestError::TooBig(why));

@@ -59,12 +59,12 @@ impl Turn {
         budget: Duration,
     ) -> Option<Unfinished> {
         let (version, begun) = (Arc::clone(runner.version()), Instant::now());
-        let (of_turn, mut now, mut head) = (first.commit_key(), begun, Some(first));
+        let (of_turn, mut head) = (first.commit_key(), Some(first));
         runner.state()?.roll_back();
         let mut stopped = None;
         while let Some(request) = head.take() {
             if let Some(request) = out.in_order(request) {
-                stopped = self.step((runner, &version), request, (now, budget));
+                stopped = self.step((runner, &version), request, budget);
             }
             if stopped.is_some()
                 || self.ran.len() >= COMMANDS_MAX
@@ -77,15 +77,13 @@ impl Turn {
             };
             // Read the clock inside the callback, so that it is read only if there is a next
             // command.
-            let clock = std::cell::Cell::new(now);
             head = next(runner, &|next| {
-                clock.set(Instant::now());
+                let now = Instant::now();
                 next.commit_key() == of_turn
-                    && clock.get() < begun + TURN_FOR
-                    && !next.is_late(clock.get())
+                    && now < begun + TURN_FOR
+                    && !next.is_late(now)
                     && state.can_extend_turn(next.now_ms)
             });
-            now = clock.get();
         }
         let unfinished = self.finish(runner, stopped, out, budget);
         self.replies.clear();
@@ -99,7 +97,7 @@ impl Turn {
         &mut self,
         (runner, version): (&mut GuestRunner, &GuestVersion),
         request: Box<Request>,
-        (now, budget): (Instant, Duration),
+        budget: Duration,
     ) -> Option<(Box<Request>, Stopped)> {
         let (start, may_block) = (self.replies.len(), budget >= runner.budget());
         runner.state()?.begin_in_turn();
@@ -107,9 +105,8 @@ impl Turn {
         let prepared = match command_of(version, &request, &args) {
             None => Ok(Err(runner.missing_command())),
             Some(command) => runner.call(request.command, may_block, |instance| {
-                let run = |instance: &mut Instance| {
-                    instance.run(&command, (now, budget), &mut self.replies)
-                };
+                let run =
+                    |instance: &mut Instance| instance.run(&command, budget, &mut self.replies);
                 let prepared = instance.with_caller(request.words.caller(), run)?;
                 Ok(prepared.map_err(|(code, message)| Failure::Refused { code, message }))
             }),

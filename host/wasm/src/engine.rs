@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// How often a running guest's deadline is checked. Deadlines are multiples of this.
+/// How often a running guest checks its [budget](crate::Budget). A call may exceed its budget by up
+/// to two ticks.
 const TICK: Duration = Duration::from_millis(5);
 
 /// The size of the full 32-bit address space. An instance that reserves this much needs no bounds
@@ -127,12 +128,6 @@ impl Engine {
     pub(super) fn wasmtime(&self) -> &wasmtime::Engine {
         &self.wasmtime
     }
-}
-
-/// Converts `budget` to epoch ticks, at least one. A call may get up to one tick more.
-pub(super) fn ticks(budget: Duration) -> u64 {
-    let ticks = budget.as_nanos().div_ceil(TICK.as_nanos());
-    u64::try_from(ticks).unwrap_or(u64::MAX / 2).max(1)
 }
 
 /// The thread that advances the engine's epoch. It holds only a weak reference to the engine, so

@@ -16,6 +16,7 @@ use wasmtime::component::{HasSelf, Linker};
 use super::bindings::vnode::host as contract;
 use super::bindings::vnode::host::log::Level;
 use super::bindings::vnode::host::store::{Error, Object, Page, Projection, Row};
+use super::budget::{self, Budget};
 use super::engine::{Engine, Limits};
 use super::refusal::Refusal;
 use super::siblings::SiblingsTooBig;
@@ -270,6 +271,7 @@ pub(super) struct Scratch {
     allowance: MemoryLimiter,
     output: GuestOutput,
     drawn: u64,
+    budget: Budget,
 }
 
 impl Scratch {
@@ -280,15 +282,17 @@ impl Scratch {
             allowance: MemoryLimiter::new(limits),
             output: GuestOutput::new(),
             drawn: 0,
+            budget: Budget::new(budget),
         };
         let mut store = wasmtime::Store::new(engine.wasmtime(), state);
         store.limiter(|state| &mut state.allowance);
-        store.set_epoch_deadline(super::engine::ticks(budget));
+        budget::enforce(&mut store, |state| &state.budget);
         store
     }
 
-    /// Resets the captured output for the next call.
-    pub(super) fn begin_call(&mut self) {
+    /// Sets the budget of the next call, and resets the captured output.
+    pub(super) fn begin_call(&mut self, budget: Duration) {
+        self.budget = Budget::new(budget);
         self.output.begin(1);
     }
 

@@ -1,4 +1,4 @@
-//! One instance of a guest, and the calls into it, each with a deadline.
+//! One instance of a guest, and the calls into it, each with a time budget.
 //!
 //! After a trap or a timeout the instance is unusable. The caller takes the state back out and
 //! starts a new instance with it, which takes microseconds.
@@ -12,8 +12,8 @@ use wasmtime::Store;
 
 use super::bindings::exports::vnode::host::vnode as exported;
 use super::bindings::vnode::host::types as contract;
+use super::budget;
 use super::command::{CommandRef, Handlers, Lowered, TypedCommand};
-use super::engine::ticks;
 use super::state::{Scope, VnodeState};
 use super::{GuestBacktrace, GuestError, bindings, optional_exports, reply};
 
@@ -121,7 +121,7 @@ impl Instance {
         store.limiter(|state| &mut state.memory);
         store.data_mut().memory.reset();
         store.data_mut().output.begin(1);
-        store.set_epoch_deadline(ticks(budget));
+        budget::enforce(&mut store, VnodeState::budget);
         let mut start = || -> wasmtime::Result<Result<(Bound, Handlers), String>> {
             let instance = guest.pre().instantiate(&mut store)?;
             let bound = guest.bind(&mut store, &instance)?;
@@ -315,19 +315,18 @@ impl Instance {
         budget: Duration,
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
-        command.with_ref(|command| self.run(&command, (Instant::now(), budget), out))
+        command.with_ref(|command| self.run(&command, budget, out))
     }
 
-    /// Like [`prepare_next`](Self::prepare_next), but borrows the command. The time budget starts
-    /// at `begun`.
+    /// Like [`prepare_next`](Self::prepare_next), but borrows the command.
     #[doc(hidden)]
     pub fn run(
         &mut self,
         command: &CommandRef<'_>,
-        (begun, budget): (Instant, Duration),
+        budget: Duration,
         out: &mut Vec<u8>,
     ) -> Result<Prepared<()>, GuestError> {
-        self.begin(command, begun + budget);
+        self.begin(command, budget);
         let command = Lowered::new(command, self.store.data(), &self.node);
         let (answer,) = call(&mut self.store, budget, 1, |store| {
             self.handlers.command.call(store, (command,))
@@ -359,7 +358,7 @@ impl Instance {
         budget: Duration,
     ) -> Result<Prepared<CoveragePage>, GuestError> {
         self.state().roll_back();
-        self.begin(command, Instant::now() + budget);
+        self.begin(command, budget);
         self.store.data_mut().random.begin_page(cursor);
         let command = Lowered::new(command, self.store.data(), &self.node);
         let (answer,) = call(&mut self.store, budget, 1, |store| {
@@ -404,9 +403,9 @@ impl Instance {
         result
     }
 
-    fn begin(&mut self, command: &CommandRef<'_>, deadline: Instant) {
+    fn begin(&mut self, command: &CommandRef<'_>, budget: Duration) {
         let state = self.store.data_mut();
-        state.allow_until(deadline);
+        state.allow(budget);
         // Seeds `wasi:random` with the request id. The command then gets the same random bytes as
         // if it ran first in a batch.
         state.begin_next(Scope {
@@ -419,14 +418,15 @@ impl Instance {
     }
 }
 
-/// Calls the guest with a deadline of `budget`, and captures its output for this many commands.
+/// Calls the guest within `budget`, and captures its output for this many commands.
 fn call<R>(
     store: &mut Store<VnodeState>,
     budget: Duration,
     commands: usize,
     call: impl FnOnce(&mut Store<VnodeState>) -> wasmtime::Result<R>,
 ) -> Result<R, GuestError> {
-    store.set_epoch_deadline(ticks(budget));
+    budget::check_at_next_tick(store);
+    store.data_mut().renew_budget(budget);
     store.data_mut().output.begin(commands);
     let answer = call(store);
     let output = &mut store.data_mut().output;

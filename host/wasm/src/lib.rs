@@ -9,6 +9,7 @@
 
 mod backtrace;
 mod batch;
+mod budget;
 mod cache;
 mod command;
 mod compat;
@@ -34,6 +35,8 @@ mod wasi;
 
 pub use backtrace::GuestBacktrace;
 pub use batch::{Answer, Effect, Effects, FrameHead, FrameWriter, answers};
+#[doc(hidden)]
+pub use budget::Budget;
 pub use cache::CompileCache;
 #[doc(hidden)]
 pub use command::CommandRef;

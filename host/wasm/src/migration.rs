@@ -9,7 +9,8 @@ use vnode_protocol::descriptor::Descriptor;
 use wasmtime::Store;
 use wasmtime::component::InstancePre;
 
-use super::engine::{Engine, ticks};
+use super::budget::check_at_next_tick;
+use super::engine::Engine;
 use super::guest::{Guest, LoadError};
 use super::imports::Scratch;
 use super::optional_exports::{MigrationExport, MigrationExportIndices, Row};
@@ -111,8 +112,8 @@ impl Migrator {
         rows: Vec<Row>,
         budget: Duration,
     ) -> Result<Vec<Vec<u8>>, GuestError> {
-        self.store.set_epoch_deadline(ticks(budget));
-        self.store.data_mut().begin_call();
+        check_at_next_tick(&mut self.store);
+        self.store.data_mut().begin_call(budget);
         let migrated = self.exports.vnode_host_migration().call_migrate(
             &mut self.store,
             written,

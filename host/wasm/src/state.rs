@@ -23,11 +23,11 @@ mod writes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use vnode_replica::{Replica, Update, cursor};
 use vnode_ring::{HashId, PartitionId, RingSize, is_private, private_hash};
 use vnode_store::{Commit, Mark, RowKey, Store, StoreError};
 
+use super::budget::Budget;
 use super::engine::Limits;
 use super::guest::Guest;
 use super::guest_log::GuestLog;
@@ -271,13 +271,20 @@ impl VnodeState {
         self.values.allow(budget);
     }
 
-    pub(super) fn allow_until(&mut self, deadline: Instant) {
-        self.values.allow_until(deadline);
+    /// The budget of the running call.
+    pub(super) fn budget(&self) -> &Budget {
+        self.values.budget()
+    }
+
+    /// Like [`allow`](Self::allow), but does not reset [`waited`](Self::waited).
+    #[inline]
+    pub(super) fn renew_budget(&mut self, budget: Duration) {
+        self.values.renew_budget(budget);
     }
 
     /// Sets the time budget for merging and migrating the values of a batch.
     pub fn allow_values(&mut self, budget: Duration) {
-        self.values.allow_values(budget);
+        self.values.allow(budget);
     }
 
     /// How long the last call waited for schema migrations or the store. This time is not

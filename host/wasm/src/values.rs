@@ -17,6 +17,7 @@ use vnode_ring::{Content, Life, Object, ObjectRef};
 use vnode_store::{Batch, Changes};
 
 use super::GuestError;
+use super::budget::Budget;
 use super::guest::Guest;
 use super::migration::Migrator;
 use super::optional_exports::Row;
@@ -78,8 +79,8 @@ pub(super) type Stored<'a> = (u32, Option<Cow<'a, [u8]>>);
 pub struct Values {
     guest: Arc<Guest>,
     schemas: Arc<Schemas>,
-    /// The deadline of the running call.
-    deadline: Instant,
+    /// The budget of the running call, which its merges and migrations share.
+    budget: Budget,
     /// The time that the running call has spent waiting for migrations and the store.
     waited: Duration,
     migrator: Option<Migrator>,
@@ -91,7 +92,7 @@ impl Values {
         Values {
             guest,
             schemas,
-            deadline: Instant::now(),
+            budget: Budget::default(),
             waited: Duration::ZERO,
             migrator: None,
         }
@@ -126,21 +127,16 @@ impl Values {
     /// Sets the next call's time budget, which includes the merges and migrations of its reads and
     /// writes.
     pub(super) fn allow(&mut self, budget: Duration) {
-        self.allow_until(Instant::now() + budget);
-    }
-
-    pub(super) fn allow_until(&mut self, deadline: Instant) {
-        self.deadline = deadline;
+        self.renew_budget(budget);
         self.waited = Duration::ZERO;
     }
 
-    /// Like [`allow`](Self::allow), for a batch call, where only merges and migrations use the
-    /// budget. Does nothing if the guest neither merges nor migrates values, to avoid reading the
-    /// clock.
-    pub(super) fn allow_values(&mut self, budget: Duration) {
-        if self.joins() || self.guest.migration().is_some() {
-            self.allow(budget);
-        }
+    pub(super) fn renew_budget(&mut self, budget: Duration) {
+        self.budget = Budget::new(budget);
+    }
+
+    pub(super) fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     /// How long the last call waited for values to be migrated or stored.
@@ -163,11 +159,7 @@ impl Values {
     }
 
     fn left(&self) -> Result<Duration, GuestError> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        match left.is_zero() {
-            true => Err(GuestError::Deadline),
-            false => Ok(left),
-        }
+        self.budget.left().ok_or(GuestError::Deadline)
     }
 
     pub(super) fn allows_deadlines(&self) -> bool {
@@ -203,7 +195,7 @@ impl Values {
             return Ok(life);
         }
         let values = self.read_all(key, &object.to_object(), now_ms)?;
-        let left = match self.joins() {
+        let left = match self.joins() && values.len() > 1 {
             true => self.left().map_err(Refusal::Join)?,
             false => Duration::ZERO,
         };
@@ -395,7 +387,7 @@ impl Values {
             }
             let max = self.guest.limits().value_bytes_max;
             for (row, value) in before.iter().zip(&values) {
-                self.deadline = Instant::now() + budget;
+                self.renew_budget(budget);
                 if value.len() > max {
                     let bytes = value.len();
                     return Err(Refusal::ValueTooBig { bytes, max });

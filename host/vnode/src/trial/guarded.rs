@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_ring::rollout::guard::{Cause, Distance, Probe, diagnose};
 use vnode_store::RowKey;
-use vnode_wasm::{Answer, CoveragePage, Done, GuestError, Instance, VnodeState, answers};
+use vnode_wasm::{Answer, Budget, CoveragePage, Done, GuestError, Instance, VnodeState, answers};
 
 use super::compare::{Attempt, Mismatch, Verdict, attempt, compare, compare_answers, repeat_batch};
 use super::serve;
@@ -167,7 +167,7 @@ fn compare_attempts(
                 runner,
                 guard,
                 (command, &mismatch),
-                Instant::now() + limit,
+                &Budget::new(limit),
                 repeat,
             ) {
                 if runner.needs_more_time(&GuestError::Deadline, budget) {
@@ -230,7 +230,7 @@ pub(super) fn follow(
     let new = answers(&bytes, old.len())?;
     let schemas = [runner.serving(), runner.version()];
     let [from, to] = schemas.map(|version| version.guest.descriptor().schema_writes);
-    let until = Instant::now() + budget;
+    let budget = Budget::new(budget);
     let mut agreed = Vec::with_capacity(old.len());
     for (nth, (request, pair)) in call.requests.iter().zip(old.iter().zip(&new)).enumerate() {
         let converts =
@@ -244,7 +244,7 @@ pub(super) fn follow(
                 return Err(rerun());
             }
             (old, new) if old == new && !converts => agreed.push(request.command),
-            _ => examine(runner, guard, (call, nth), pair, until).ok_or_else(rerun)?,
+            _ => examine(runner, guard, (call, nth), pair, &budget).ok_or_else(rerun)?,
         }
     }
     guard.agreed(agreed, Some(times));
@@ -285,15 +285,13 @@ fn examine(
     guard: &Guard,
     (call, nth): (&GuestCall<'_>, usize),
     (old, new): (&Answer<'_>, &Answer<'_>),
-    until: Instant,
+    budget: &Budget,
 ) -> Option<()> {
     let (first, request) = (call.requests.first()?, call.requests.get(nth)?);
     let version = Arc::clone(runner.version());
     let spec = version.command(request.command)?;
     let (_, candidate, serving) = runner.both().ok()?;
-    candidate
-        .state()
-        .allow(until.saturating_duration_since(Instant::now()));
+    candidate.state().allow(budget.left().unwrap_or_default());
     let new = Outcome::of_answer(candidate.state(), spec, request, new);
     let old = Outcome::of_answer(serving, spec, request, old);
     // Pass the vnode's rows only if the call is not shared. A call that several vnodes share has no
@@ -321,7 +319,7 @@ fn examine(
         })
     };
     let command = (request.command, &*spec.name, first_key(spec, request));
-    judge(runner, guard, (command, &mismatch), until, repeat).then_some(())
+    judge(runner, guard, (command, &mismatch), budget, repeat).then_some(())
 }
 
 fn rerun() -> GuestError {
@@ -335,13 +333,13 @@ type Command<'a> = (u16, &'a str, &'a [u8]);
 /// nondeterminism, and records it.
 ///
 /// `run` repeats the command on a throw-away instance; its `bool` argument is true for the new
-/// version. Returns false, and records nothing, if these reruns did not decide the cause before
-/// `until`.
+/// version. Returns false, and records nothing, if these reruns did not decide the cause within
+/// `budget`.
 fn judge(
     runner: &mut GuestRunner,
     guard: &Guard,
     (command, mismatch): (Command<'_>, &Mismatch),
-    until: Instant,
+    budget: &Budget,
     run: impl Fn(&mut Instance, bool, Duration) -> Option<Outcome>,
 ) -> bool {
     let (Mismatch { old, new }, number) = (mismatch, command.0);
@@ -349,7 +347,7 @@ fn judge(
         (noise, _) if old.distance(new) <= noise => Some(Cause::Nondeterminism(noise)),
         (_, true) => Some(Cause::Versions),
         _ => diagnose((old, new), Outcome::distance, |one| {
-            probe(runner, one, until, &run)
+            probe(runner, one, budget, &run)
         }),
     };
     match cause {
@@ -368,20 +366,19 @@ fn judge(
 fn probe(
     runner: &mut GuestRunner,
     probe: Probe,
-    until: Instant,
+    budget: &Budget,
     run: impl Fn(&mut Instance, bool, Duration) -> Option<Outcome>,
 ) -> Option<Outcome> {
-    let left = || until.checked_duration_since(Instant::now());
     let version = Arc::clone(if probe.new {
         runner.version()
     } else {
         runner.serving()
     });
     let rows = runner.state()?;
-    let mut instance = dry_run::start(rows, &version, probe.hash_seed, left()?).ok()?;
+    let mut instance = dry_run::start(rows, &version, probe.hash_seed, budget.left()?).ok()?;
     let mut once = || {
         dry_run::with_rows(&mut instance, rows, |instance, _| {
-            run(instance, probe.new, left()?)
+            run(instance, probe.new, budget.left()?)
         })
     };
     if probe.warm {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use vnode_ring::PartitionId;
 use vnode_ring::rollout::shadow::{FailureBudget, Throttle};
 use vnode_wasm::{
-    Answer, CoveragePage, Done, FrameWriter, GuestError, Instance, VnodeState, answers,
+    Answer, Budget, CoveragePage, Done, FrameWriter, GuestError, Instance, VnodeState, answers,
 };
 
 use super::compare::{Verdict, attempt, compare, compare_on_rows, repeat_batch};
@@ -261,7 +261,7 @@ impl Replay<'_> {
         frames: &mut FrameWriter,
         budget: Duration,
     ) -> Result<bool, (GuestError, Option<u16>)> {
-        let until = Instant::now() + budget;
+        let shared = Budget::new(budget);
         let is_typed =
             |(request, _): &Served<'_>| request.alone || self.own.is_typed(request.command);
         let (typed, batched): (Vec<_>, Vec<_>) = served.iter().copied().partition(is_typed);
@@ -275,11 +275,11 @@ impl Replay<'_> {
             return Ok(false);
         }
         for one in typed {
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            if shared.left().is_none() {
                 break;
             }
-            self.run_typed(one, left)
+            // A command gets its whole budget, because running out of time counts against it.
+            self.run_typed(one, budget)
                 .map_err(|error| (error, Some(one.0.command)))?;
         }
         Ok(true)

@@ -1,0 +1,80 @@
+//! A guest's time budget, counted in the CPU time of the thread that runs it.
+//!
+//! Wall-clock time would also count pauses of the process and other processes' use of the core, so
+//! a busy machine could fail a correct command.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+use wasmtime::{Store, UpdateDeadline};
+
+/// The CPU time that one piece of work may use. The work must stay on one thread.
+///
+/// Reading a thread's CPU clock is a system call, so counting starts only when the budget is first
+/// checked. Most guest calls return before that.
+#[derive(Debug, Default)]
+pub struct Budget {
+    limit: Duration,
+    /// The thread's CPU time at the first check.
+    begun: Cell<Option<Duration>>,
+}
+
+impl Budget {
+    /// A budget of `limit` that is not counting yet.
+    #[inline]
+    pub fn new(limit: Duration) -> Budget {
+        let begun = Cell::new(None);
+        Budget { limit, begun }
+    }
+
+    /// The time that is left; `None` once the budget is used up.
+    pub fn left(&self) -> Option<Duration> {
+        let now = thread_cpu_time();
+        let begun = self.begun.get().unwrap_or(now);
+        self.begun.set(Some(begun));
+        let left = self.limit.saturating_sub(now.saturating_sub(begun));
+        (!left.is_zero()).then_some(left)
+    }
+}
+
+fn thread_cpu_time() -> Duration {
+    if vnode_cluster::simulation::is_active() {
+        // Real time would make a simulation irreproducible from its seed.
+        return Duration::ZERO;
+    }
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+/// Makes the guest in `store` check its budget at each tick of the engine's epoch, and trap once
+/// the budget is used up. Each call must be preceded by [`check_at_next_tick`].
+pub(crate) fn enforce<T>(store: &mut Store<T>, budget: fn(&T) -> &Budget) {
+    store.epoch_deadline_callback(move |store| match budget(store.data()).left() {
+        Some(_) => Ok(UpdateDeadline::Continue(1)),
+        None => Ok(UpdateDeadline::Interrupt),
+    });
+    check_at_next_tick(store);
+}
+
+/// Ignores the ticks that have passed since the guest last ran.
+#[inline]
+pub(crate) fn check_at_next_tick<T>(store: &mut Store<T>) {
+    store.set_epoch_deadline(1);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[allow(clippy::disallowed_methods, reason = "the sleep is what is tested")]
+    fn budget_is_used_up_by_computing_but_not_by_waiting() {
+        let budget = Budget::new(Duration::from_millis(50));
+        assert!(budget.left().is_some());
+        std::thread::sleep(Duration::from_millis(100));
+        assert!(budget.left().is_some());
+        let begun = thread_cpu_time();
+        while thread_cpu_time() < begun + Duration::from_millis(50) {}
+        assert_eq!(budget.left(), None);
+    }
+}
