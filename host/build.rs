@@ -35,7 +35,8 @@ fn main() -> Result<()> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     let workspace = read(&root.join("Cargo.toml"))?;
     // Register only these folders with `rerun-if-changed`. Cargo watches folders recursively, and
-    // the other folders may contain build artifacts, so `read` registers their files individually.
+    // all other folders may contain build artifacts. For those, `read` registers each file
+    // individually.
     for folder in ["wit", "guest-sdk/src", "guest-sdk/tests", "host/templates"] {
         println!("cargo::rerun-if-changed={}", root.join(folder).display());
     }

@@ -21,8 +21,8 @@ const WRITTEN_BYTES_KEPT: usize = 64 * 1024;
 
 /// One command's declared keys. The vectors are reused between frames to avoid allocations.
 pub(crate) struct Frame {
-    /// The input buffer from the host, into which the slots' byte ranges point. `None` between
-    /// commands.
+    /// The input buffer from the host. The byte ranges in `slots` are positions in this buffer.
+    /// `None` between commands.
     buffer: Option<Rc<Vec<u8>>>,
     slots: Vec<Slot>,
     /// The written values that are not slices of `buffer`, concatenated.
@@ -44,15 +44,16 @@ struct Slot {
 pub(crate) enum Value {
     Absent,
     Present(Range<usize>),
-    /// No value was sent, because the command is blind.
+    /// The host did not send the value, because the command writes its keys without reading them.
     Unsent,
 }
 
 enum Effect {
     None,
-    /// Writes a slice of the host's buffer, usually an argument of the command.
+    /// A write whose value is this slice of the host's buffer, usually an argument of the command.
     Pass(Range<usize>),
-    /// Writes bytes that are not in the host's buffer. The range refers to `written`.
+    /// Writes a value that is not a slice of the host's input buffer. The range is the value's
+    /// position in the frame's `written` buffer.
     Put(Range<usize>),
     Delete,
 }
@@ -71,7 +72,8 @@ pub(crate) fn with<R>(f: impl FnOnce(&mut Frame) -> R) -> Option<R> {
     FRAME.with_borrow_mut(|frame| frame.buffer.is_some().then(|| f(frame)))
 }
 
-/// Opens a frame for one command. `f` adds its keys with [`Frame::add`].
+/// Starts one command of the batch interface, by resetting the frame that holds the command's keys
+/// and values. `f` adds the keys with [`Frame::add`].
 pub(crate) fn open<R>(
     buffer: &Rc<Vec<u8>>,
     now_ms: u64,
@@ -203,8 +205,8 @@ impl Frame {
         Ok(had)
     }
 
-    /// Finds the slot of a key that the command writes. If the command is read-only, it is deferred
-    /// to the typed interface, where the host produces the error.
+    /// Finds the slot of a key that the command is about to write. If the command was declared
+    /// read-only, this defers it to the typed interface, where the host rejects the write.
     #[inline]
     fn find_to_write(&mut self, key: &[u8]) -> Result<usize> {
         if self.may_write {

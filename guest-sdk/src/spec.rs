@@ -70,7 +70,7 @@ pub enum Aggregate {
     Single,
     /// The integer replies are summed.
     Sum,
-    /// Arrays are concatenated.
+    /// The array replies are concatenated.
     Concat,
     /// If no reply is an error, the first reply is returned.
     AllOk,

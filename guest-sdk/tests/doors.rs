@@ -56,8 +56,8 @@ impl Vnode for Machine {
                     };
                     store::put(twin, "twin").map(|()| Reply::ok())?
                 }
-                // The batch interface must defer this command even though the vnode ignores the
-                // error from `count`.
+                // This command ignores the error from `count`. The batch interface must still hand
+                // the command over to the typed interface.
                 b'i' => Reply::Bool(store::count().is_ok()),
                 b'e' => return Err(Error::new("WRONGTYPE", "told to fail")),
                 _ => return command.unknown(),
@@ -88,8 +88,8 @@ fn batch_and_typed_interfaces_behave_identically() {
         let mut batch = TestVnode::<Machine>::new().through(Door::Batch);
         let mut typed = TestVnode::<Machine>::new().through(Door::Typed);
         for time in 0..40 {
-            // Prefer steps that the batch interface supports. Otherwise every command would be
-            // deferred to the typed interface.
+            // Prefer steps that the batch interface supports. Otherwise nearly every command would
+            // fall back to the typed interface, and the batch interface would go untested.
             let steps = if dice.roll(3) == 0 {
                 &b"gpdovscxtie"[..]
             } else {

@@ -173,8 +173,8 @@ fn guest_log_lines_are_limited_in_number_and_length() {
         .lines()
         .filter(|line| line.contains("long long"))
         .count();
-    // Allow twice the limit of 64 lines. On a busy machine the host may interrupt the guest call
-    // and run it again.
+    // A command may log 64 lines. Allow twice as many, because on a busy machine the host may
+    // interrupt the guest call and run it again.
     assert!((1..=2 * 64).contains(&lines), "{lines} lines");
     assert!(
         printed.lines().all(|line| line.len() < 6000),

@@ -147,8 +147,8 @@ fn scan_returns_every_key_exactly_once_for_any_count() {
 fn scan_returns_all_keys_of_a_tag_that_is_larger_than_count() {
     let node = Node::in_memory();
     let mut client = node.client();
-    // The 2500 tagged keys share one hash and partition. They do not fit on one page in any of the
-    // commands below.
+    // The 2500 tagged keys share one hash and partition. Each command below needs several pages to
+    // cover them.
     let mut names = fill(&mut client, 2500, |n| format!("{{tag}}:{n}"));
     names.extend(fill(&mut client, 200, |n| format!("key:{n}")));
     for options in ["", " COUNT 5", " COUNT 1000"] {

@@ -123,7 +123,8 @@ fn a_node_with_a_full_disk_refuses_writes_until_space_is_freed_and_loses_no_data
     let node = disk.node(&["--vnode", "kv", "--sync", "always"]).start();
     let value = noise();
     let mut client = node.client();
-    // Run `DBSIZE` once, because the node then keeps its row count up to date on every write.
+    // Run `DBSIZE` once to turn on row counting: from then on, the node updates its row count on
+    // every write.
     assert_eq!(client.run("DBSIZE"), 0.into());
     let (acknowledged, refusal) = fill(&mut client, &value);
     assert!(acknowledged > 5, "{acknowledged}");

@@ -82,7 +82,7 @@ impl<S: Read + Write> Connection<S> {
         self.value()
     }
 
-    /// Alternates commands with requests that need the control runtime.
+    /// Alternates guest commands with HTTP requests that are served on the control runtime.
     fn mix(&mut self) {
         let large = "v".repeat(200_000);
         for value in ["first", &large, "last"] {

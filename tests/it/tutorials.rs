@@ -137,8 +137,8 @@ fn rc_example_tutorial_lists_and_clears_the_keys_and_values_of_all_vnodes() {
     let mut first = cluster.node(1).client();
     let mut second = cluster.node(2).client();
     let nothing = Reply::Array(Vec::new());
-    // In the tutorial: `rc_command(Node1, clear)`, after which `rc_coverage` returns no keys and no
-    // values.
+    // This corresponds to the tutorial's `rc_command(Node1, clear)`, after which `rc_coverage`
+    // returns no keys and no values.
     assert_eq!(first.run("CLEAR"), Reply::ok());
     assert_eq!(first.run("KEYS"), nothing);
     assert_eq!(first.run("VALUES"), nothing);

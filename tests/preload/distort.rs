@@ -92,8 +92,8 @@ extern "C" fn preadv2(fd: c_int, buffers: usize, count: c_int, at: i64, flags: c
     unsafe { real::<Real>(c"preadv2")(fd, buffers, count, at, flags) }
 }
 
-/// Blocks reads while the test has set the blocking flag. Compaction is exempt, so that only reads
-/// made for client requests are counted.
+/// Intercepts `pread64`, and blocks while the test has set the blocking flag. Compaction is exempt,
+/// so that the count of blocked reads includes only those for client requests.
 #[unsafe(no_mangle)]
 extern "C" fn pread64(fd: c_int, buffer: usize, length: usize, at: i64) -> isize {
     type Real = extern "C" fn(c_int, usize, usize, i64) -> isize;

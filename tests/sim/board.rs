@@ -79,7 +79,7 @@ impl Board {
             .map(|(node, _)| *node)
     }
 
-    /// The current claimant, ignoring single-node clusters.
+    /// The current Raft leader, ignoring single-node clusters.
     pub(crate) fn claimant(&self) -> Option<&'static str> {
         let is_claimant = |node: &str, live: &Live| {
             let claimant = live.cluster.claimant();

@@ -24,16 +24,16 @@ pub(crate) enum Victim {
     Here,
     /// Crash the named node, regardless of which node reached the failpoint.
     Node(&'static str),
-    /// Crash the claimant, regardless of which node reached the failpoint.
+    /// Crash the Raft leader, regardless of which node reached the failpoint.
     Claimant,
 }
 
 /// An armed failpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trap {
-    /// The failpoint.
+    /// The name of the failpoint.
     pub(crate) place: &'static str,
-    /// How many times nodes reach the failpoint without triggering it.
+    /// The number of times that the failpoint is reached before it triggers.
     pub(crate) passes: u64,
     pub(crate) victim: Victim,
 }
@@ -82,7 +82,8 @@ impl Deaths {
         *self.trap.borrow_mut() = Some(trap);
     }
 
-    /// The node that crashed in the last step. Call [`Deaths::roll_back_directory`] for it.
+    /// Takes the name of the node that crashed in the last step. The caller must then pass it to
+    /// [`Deaths::roll_back_directory`].
     pub(crate) fn take_dead(&self) -> Option<&'static str> {
         self.dead.borrow_mut().take()
     }
@@ -123,8 +124,8 @@ impl Deaths {
             Victim::Node(node) => Some(node),
             Victim::Claimant => board.claimant(),
         };
-        // If the victim is the claimant and there is none right now, leave the failpoint armed for
-        // the next node that reaches it.
+        // If the node to crash is the Raft leader and there is no leader right now, leave the
+        // failpoint armed for the next node that reaches it.
         if let Some(victim) = victim {
             board.note(node, &format!("is at {place}; {victim} dies"));
             *trap = None;

@@ -41,8 +41,8 @@ pub(crate) enum Goal {
     Deployed,
     /// A version of `clerk` that writes wrong values has been rolled back.
     RolledBack,
-    /// The `kv` service, which the checked workloads use, runs a new version. The rollout no longer
-    /// compares it with the old version.
+    /// The `kv` service, which the checked workloads use, has been upgraded, and the rollout has
+    /// stopped comparing the new version with the old one.
     Upgraded,
     /// The `clerk` service has been purged.
     Purged,

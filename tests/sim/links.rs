@@ -12,8 +12,8 @@ pub(crate) enum State {
     Open,
     /// The message is dropped, which breaks the connection.
     Lost,
-    /// The message is delivered when the link reopens, as with TCP retransmission. Applies to both
-    /// directions.
+    /// The link holds messages in both directions, and delivers them when it reopens, as TCP
+    /// retransmission would.
     Held,
 }
 

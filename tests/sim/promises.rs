@@ -53,7 +53,8 @@ fn strict_quorums_give_read_your_writes_and_monotonic_reads() {
     assert!((1..=SEEDS).any(misses));
 }
 
-/// Shows that the injected faults are strong enough to cause violations.
+/// A control test: a last-write-wins register must fail the linearizability check. This shows that
+/// the injected faults are strong enough to expose violations.
 #[test]
 fn last_write_wins_register_is_not_linearizable() {
     let lossy = Served::new(ServiceSettings {

@@ -95,7 +95,7 @@ pub(crate) fn run_faults(
     (world, schedule.faults() as u64)
 }
 
-/// The regression seeds from `seeds.txt`, unless `SIM_FROM` is set.
+/// Returns the regression seeds from `seeds.txt`, or no seeds if `SIM_FROM` is set.
 fn known() -> Vec<u64> {
     if std::env::var("SIM_FROM").is_ok() {
         return Vec::new();

@@ -96,7 +96,7 @@ impl Drop for World {
 }
 
 impl World {
-    /// Creates all nodes. `members` are those that should form a cluster.
+    /// Creates all simulated nodes. `members` names the nodes that should form a cluster.
     pub(crate) fn new(seed: u64, served: &Served, members: &[&'static str]) -> World {
         crate::init();
         runtime::seed_this_thread(Some(seed));
@@ -192,8 +192,8 @@ impl World {
         self.desired.lock().unwrap().deploys = goal;
     }
 
-    /// Whether a node is a cluster member, according to the newest cluster map that any of the
-    /// desired members has.
+    /// Whether a node is a cluster member. Consults the newest cluster map among the nodes that the
+    /// test wants in the cluster.
     pub(crate) fn is_member(&self, node: &str) -> bool {
         let board = self.board();
         let maps = self
@@ -204,7 +204,7 @@ impl World {
         newest.is_some_and(|map| map.members().keys().any(|member| member.as_str() == node))
     }
 
-    /// A node from the desired member list that clients can connect to.
+    /// Returns a node that accepts clients and is in the simulated operator's desired member list.
     pub(crate) fn entry_node(&self) -> &'static str {
         let members = self.members();
         let entry_nodes = self.run.entry_nodes.lock().unwrap();
@@ -262,7 +262,7 @@ impl World {
             .all(|node| whole(node) && epoch(node) == first)
     }
 
-    /// Stops the clients and waits for their last turns to finish.
+    /// Stops the clients and waits for their requests in progress to finish.
     pub(crate) fn stop_clients(&mut self) {
         self.run.stop.store(true, Ordering::Relaxed);
         self.until("the clients to stop", TURN_WITHIN, |world| {

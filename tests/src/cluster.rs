@@ -35,7 +35,8 @@ impl Cluster {
         Cluster::start_all(count, args, None, false)
     }
 
-    /// Like [`Cluster::apart`], with failpoints that [`Cluster::end_at`] can arm.
+    /// Starts separate single-node clusters, like [`Cluster::apart`]. The nodes have failpoints
+    /// that [`Cluster::end_at`] can arm.
     pub fn faulty(count: usize, args: &[&str]) -> Cluster {
         Cluster::start_all(count, args, None, true)
     }
@@ -398,9 +399,9 @@ impl Cluster {
     }
 }
 
-/// Waits until all of `nodes` have the same cluster map and claimant. Each must also report exactly
-/// the members of `nodes` as up. Panics if two nodes report different partition owners at the same
-/// epoch.
+/// Waits until all of `nodes` have the same cluster map and Raft leader. Each must also report
+/// exactly the members of `nodes` as up. Panics if two nodes report different partition owners at
+/// the same epoch.
 pub fn agree(nodes: &[&Node]) {
     eventually("the nodes to agree", || {
         let views: Vec<Value> = nodes.iter().map(|node| node.json("/v1/cluster")).collect();

@@ -62,7 +62,8 @@ impl Distortion {
         self.write(number, EVICT_AT, 1);
     }
 
-    /// Like [`Distortion::evict_pages`], and also blocks those reads while `is_blocked` is set.
+    /// Makes node `number`'s table reads miss the page cache, like [`Distortion::evict_pages`].
+    /// Also blocks those reads while `is_blocked` is set.
     pub fn block_reads(&self, number: usize, is_blocked: bool) {
         self.evict_pages(number);
         self.write(number, BLOCK_AT, is_blocked.into());

@@ -49,7 +49,7 @@ impl Gate {
         gate
     }
 
-    /// Allows `times` more occurrences of the blocked command to be forwarded.
+    /// Lets the proxy forward the blocked command `times` more times.
     pub fn allow(&self, times: usize) {
         let mut state = self.shared.state();
         state.allowed = state.allowed.saturating_add(times);

@@ -284,7 +284,7 @@ pub struct Node {
     pub resp: SocketAddr,
     /// The address of the HTTP listener.
     pub http: SocketAddr,
-    /// Where other nodes connect.
+    /// The address on which the node accepts connections from other nodes.
     pub peer: SocketAddr,
     /// The node's data directory.
     pub data: PathBuf,

@@ -23,7 +23,7 @@ const BLIND_PERCENT: u8 = 5;
 /// write is a sibling.
 const STALE_PERCENT: u8 = 10;
 
-/// A kind of key.
+/// The data type that a workload stores under its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A grow-only set, for the acknowledged-set (C1) and session (C5) checkers.
@@ -46,10 +46,11 @@ pub struct Plan {
     pub prefix: String,
     /// How many keys are in use at a time.
     pub keys: usize,
-    /// The number of turns after which each client moves to a fresh set of keys; `None` for never.
+    /// The number of operations after which each client switches to a fresh set of keys. `None` if
+    /// the keys never change.
     pub turns_per_round: Option<u64>,
-    /// The percentage of turns that are reads. A causal client also reads whenever it has no causal
-    /// context for a write.
+    /// The percentage of a client's requests that are reads. A causal client also reads whenever it
+    /// has no causal context for a write.
     pub reads_percent: u8,
     /// The percentage of causal writes that are deletions. It applies only when the client has read
     /// a version of the key.
@@ -57,9 +58,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Creates a plan with eight fixed keys. Reads make up a tenth of the turns, or half for
-    /// registers, because only reads can check a register. A tenth of the causal writes are
-    /// deletions.
+    /// Creates a workload plan with eight fixed keys. 10% of the requests are reads, or 50% for
+    /// registers, because only reads can check a register. 10% of the causal writes are deletions.
     pub fn new(kind: Kind) -> Plan {
         let (prefix, reads_percent) = match kind {
             Kind::Set => ("set-", 10),

@@ -112,7 +112,8 @@ impl<T: Vnode> TestVnode<T> {
 
     fn run_task(&mut self, id: Id, mut task: Task) {
         let now_ms = self.memory.now_ms;
-        // Schedule the next run first, so that the command can cancel or replace it.
+        // Schedule a repeating timer's next run before running its command, so that the command can
+        // cancel or replace the timer.
         if let Some((at_ms, every_ms)) = task.repeats {
             let due_ms = now_ms.saturating_add(every_ms - (now_ms - at_ms) % every_ms);
             let next = Task {

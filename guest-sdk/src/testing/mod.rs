@@ -53,8 +53,8 @@ pub use crate::config::source::set_config;
 /// The interface through which commands reach the vnode. Both must give the same replies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Door {
-    /// The batch interface, falling back to the typed interface for deferred commands, as in a
-    /// host.
+    /// Commands use the batch interface. As in a real host, a command that the guest defers is run
+    /// again through the typed interface.
     #[default]
     Batch,
     /// Commands use only the typed interface (`vnode.handle`), as in a guest that does not export

@@ -34,7 +34,7 @@ pub(crate) fn size() -> Result<Page> {
     Ok(Page::last([count]))
 }
 
-/// Runs one page of `CLEAR`, which deletes all keys.
+/// Deletes one page of keys for `CLEAR`, the command that deletes all keys.
 pub(crate) fn clear(cursor: Option<&[u8]>) -> Result<Page> {
     let scan = store::scan(cursor, PAGE_ROWS, Projection::Keys)?;
     for row in scan.rows {

@@ -32,7 +32,7 @@ pub(crate) fn count(word: &[u8], min: i64, complaint: &'static str) -> Result<us
     count.map(magnitude).ok_or_else(|| complaint.into())
 }
 
-/// Maps a count of 0 to "no limit".
+/// Returns `usize::MAX` if `count` is 0, which means "no limit". Otherwise returns `count`.
 pub(crate) fn or_all(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }

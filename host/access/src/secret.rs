@@ -23,7 +23,7 @@ pub enum SecretError {
     /// The password is empty or too long.
     #[error("a password must have 1 to {PASSWORD_BYTES_MAX} bytes")]
     Length,
-    /// The password has the form of a token.
+    /// The password looks like an access token.
     #[error("a password must not look like an access token (vnode_USER_SECRET)")]
     LikeToken,
     /// The system could not provide random numbers or memory.

@@ -13,19 +13,20 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 /// The queues of the logins that wait for Argon2. Each is a fair mutex.
 #[derive(Default)]
 pub(crate) struct Turns {
-    /// The queue of each user with a waiting login. Only its first login is in a shared queue.
+    /// One queue for each user who has a login waiting. Only the first login in a user's queue also
+    /// waits in `admins` or `others`.
     by_user: parking_lot::Mutex<BTreeMap<String, Weak<Mutex<()>>>>,
     admins: Arc<Mutex<()>>,
     others: Arc<Mutex<()>>,
 }
 
-/// The right to verify one password. The next login proceeds when it is dropped.
+/// A guard that permits one password verification. Dropping it lets the next login proceed.
 pub(crate) struct Turn {
     _shared: OwnedMutexGuard<()>,
     _user: OwnedMutexGuard<()>,
 }
 
-/// A login that is the first in its user's queue.
+/// A guard that a login attempt holds once it is first in its user's queue.
 pub(crate) struct First(OwnedMutexGuard<()>);
 
 impl Turns {
@@ -34,7 +35,8 @@ impl Turns {
         First(self.queue_of(user).lock_owned().await)
     }
 
-    /// Waits until the logins of other users that were waiting earlier have finished.
+    /// Waits for this login's turn to verify its password. Logins of other users that were queued
+    /// earlier go first.
     pub(crate) async fn take(&self, first: First, is_admin: bool) -> Turn {
         let shared = if is_admin { &self.admins } else { &self.others };
         Turn {

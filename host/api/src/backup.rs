@@ -116,7 +116,8 @@ pub struct HoldRequest {
 pub enum HoldAction {
     /// Pauses message delivery.
     Begin,
-    /// Extends the pause. Fails if the pause has been interrupted since it began.
+    /// Extends the pause of message delivery. Fails if the pause has been interrupted since it
+    /// began.
     Renew,
     /// Resumes message delivery.
     End,
@@ -155,7 +156,7 @@ pub struct LeaseRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum LeaseStep {
-    /// Takes the lease for an import.
+    /// Acquires a lease on the service, which blocks other operations on it during an import.
     Import {
         /// The service that receives the rows.
         service: String,

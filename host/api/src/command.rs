@@ -100,13 +100,13 @@ pub enum StreamLine {
         node: String,
         /// The partition that the items belong to.
         partition: u16,
-        /// The items.
+        /// The items of the reply that this partition produced.
         #[schema(value_type = Vec<Value>)]
         items: Value,
         /// The version of the guest that produced the items.
         version: String,
     },
-    /// A failure; the reply is incomplete.
+    /// The command failed, so the reply sent so far is incomplete.
     Failed {
         /// What went wrong.
         error: CommandError,

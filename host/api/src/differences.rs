@@ -23,7 +23,7 @@ pub struct CommandDifferences {
     pub command: String,
     /// The comparison counts for the command.
     pub tally: Tally,
-    /// The first call for which the two versions gave different results, if any. In it, `running`
-    /// is the new version and `shadow` is the old version.
+    /// The first call for which the two versions gave different results, if any. Its `running`
+    /// field has the new version's result, and its `shadow` field has the old version's.
     pub example: Option<Difference>,
 }

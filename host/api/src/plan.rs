@@ -120,13 +120,14 @@ pub struct PlanTotal {
     pub objects: u64,
     /// The size of the rows in bytes.
     pub bytes: u64,
-    /// The estimated time for the slowest sender.
+    /// The estimated transfer time of the sending node that takes longest.
     pub estimated_seconds: f64,
     /// The sending rate of one node that the estimates assume.
     pub rate_bytes_per_second: u64,
 }
 
-/// How well the replicas are spread after a plan.
+/// How well the replicas are spread over nodes and locations once a cluster plan has been carried
+/// out.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Safety {

@@ -52,8 +52,8 @@ pub struct RolloutQuery {
 #[into_params(parameter_in = Query)]
 #[serde(default)]
 pub struct ActionQuery {
-    /// With `rollback`: also undo the new version's writes that the old version did not check. The
-    /// request can safely be repeated.
+    /// For `rollback` only: also undo the new version's writes that were not verified against the
+    /// old version. The request can safely be repeated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restore: bool,
 }
@@ -68,7 +68,7 @@ pub struct Writes {
     /// The keys that were not restored. If a restore was requested, these keys were skipped because
     /// they have been written again or have moved to another node.
     pub kept: Vec<Key>,
-    /// Reasons why the lists may be incomplete.
+    /// The reasons why the lists of keys may be incomplete.
     pub gaps: Vec<String>,
 }
 
@@ -116,7 +116,8 @@ pub struct Release {
     pub schema_reads_from: u32,
     /// The schema that this version writes.
     pub schema_writes: u32,
-    /// The oldest schema that this version can convert its writes to.
+    /// The oldest schema in which this version can store the values that it writes, by converting
+    /// them.
     pub schema_stores_from: u32,
 }
 
@@ -147,7 +148,7 @@ pub struct RolloutPlan {
     pub changes: CommandChanges,
     /// Whether the rollout can be rolled back without losing data.
     pub way_back: bool,
-    /// The partitions that switch first.
+    /// The partitions that switch to the new version first.
     pub canaries: Vec<u16>,
     /// The stages, in order.
     pub stages: Vec<PlannedStage>,
@@ -222,7 +223,7 @@ pub struct Rollout {
     pub id: u64,
     /// The current version of the cluster map.
     pub epoch: u64,
-    /// The old version.
+    /// The guest version that the rollout replaces.
     pub from: Release,
     /// The new version.
     pub to: Release,
@@ -237,7 +238,7 @@ pub struct Rollout {
     pub moved: usize,
     /// The number of partitions of the ring.
     pub partitions: u16,
-    /// The partitions that switch first.
+    /// The partitions that switch to the new version first.
     pub canaries: Vec<u16>,
     /// The nodes that have not completed the current step.
     pub waits_for: Vec<String>,
@@ -247,7 +248,8 @@ pub struct Rollout {
     pub paused: Option<String>,
     /// Why the rollout was rolled back, if it was.
     pub why: Option<String>,
-    /// The claimant's assessment of the current stage, if there is one.
+    /// The Raft leader's assessment of whether the current stage meets the rollout's thresholds, if
+    /// available.
     pub gate: Option<Gate>,
     /// How long each stage is observed.
     pub soak_milliseconds: u64,
@@ -258,7 +260,7 @@ pub struct Rollout {
     /// The commands that are expected to behave differently in the new version; `*` means all
     /// commands.
     pub expected_divergence: Vec<String>,
-    /// Whether the old version checks every command of the new one.
+    /// Whether each command also runs in the old version, to check the new version's result.
     pub guard: GuardState,
     /// The keys that the new version wrote. Set only in the response to the rollback of a guarded
     /// rollout.
@@ -292,8 +294,8 @@ pub struct Gate {
     pub new: GateSample,
     /// The counters of the commands that the old version ran while the stage was observed.
     pub old: GateSample,
-    /// The results of comparing the new version with the old version, which runs as a shadow on the
-    /// canaries.
+    /// The results of comparing the new guest version with the old one. The old version runs the
+    /// canary partitions' commands too, and its results are used only for this comparison.
     pub compared: GateComparison,
 }
 

@@ -17,7 +17,7 @@ pub struct ShadowQuery {
     #[param(nullable = false)]
     #[param(example = "3,7")]
     pub partitions: Option<String>,
-    /// Instead of `partitions`: the percentage of this node's partitions to shadow.
+    /// The percentage of this node's partitions to shadow; an alternative to `partitions`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[param(nullable = false)]
     pub share: Option<u8>,
@@ -33,7 +33,7 @@ pub struct ShadowQuery {
 pub struct ShadowReport {
     /// The service.
     pub service: String,
-    /// The node that runs the shadow.
+    /// The node that performs the shadow run.
     pub node: String,
     /// Whether the shadow still runs.
     pub state: ShadowState,
@@ -43,7 +43,7 @@ pub struct ShadowReport {
     pub running: GuestVersion,
     /// The version under test.
     pub shadow: GuestVersion,
-    /// The partitions whose commands the shadow receives.
+    /// The partitions whose commands are also run by the shadow version.
     pub partitions: Vec<u16>,
     /// The requested duration of the shadow run.
     pub for_milliseconds: u64,
@@ -135,7 +135,7 @@ pub struct ComparedCommand {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Timings {
-    /// The execution time in the running version.
+    /// The execution time in the version that serves clients.
     pub running: Timing,
     /// The execution time in the shadow version.
     pub shadow: Timing,

@@ -56,7 +56,7 @@ pub struct Settled {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
 pub struct SubscribeQuery {
-    /// A channel to subscribe to.
+    /// The channels to subscribe to.
     pub channel: Vec<String>,
     /// A glob pattern of channels, as in `PSUBSCRIBE`.
     pub pattern: Vec<String>,

@@ -104,7 +104,7 @@ string_enum! {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct RetainedRows {
-    /// The service of the rows.
+    /// The service that the rows belong to.
     pub service: String,
     /// The partition of the rows.
     pub partition: u16,

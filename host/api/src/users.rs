@@ -95,7 +95,7 @@ pub struct RemoveUserQuery {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields, default)]
 pub struct RevokeQuery {
-    /// How many of the newest tokens stay valid.
+    /// The number of the user's newest tokens to keep. Older tokens are revoked.
     pub keep: u8,
 }
 

@@ -207,7 +207,8 @@ impl Copier<'_, '_> {
         Ok(chunk)
     }
 
-    /// Reads and stores a service's rows. Returns `None` if the scan was interrupted.
+    /// Reads a service's rows from the cluster and writes them to the backup. Returns `None` if the
+    /// scan was interrupted.
     fn rows(&mut self, name: &str) -> Result<Option<Stored>, Error> {
         let earlier = self.earlier.iter().find(|one| one.definition.name == name);
         let earlier = earlier.map_or(&[][..], |one| &one.segments);

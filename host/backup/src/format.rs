@@ -60,7 +60,8 @@ fn malformed(why: impl ToString) -> FormatError {
     FormatError::Malformed(format!("{:.200}", why.to_string()))
 }
 
-/// The description of one finished backup. It is written last.
+/// The description of one finished backup. This file is written after all other files of the
+/// backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {

@@ -34,8 +34,8 @@ pub(crate) fn while_held(
             .map_err(Error::from)
     };
     let outcome = take(HoldAction::Begin).and_then(|()| {
-        // Ignore failures of the periodic renewals. The final renewal below fails if message
-        // delivery resumed at any point.
+        // Ignore failures to renew the pause of message delivery while `work` runs. If delivery
+        // resumed at any point, the final renewal below fails.
         renewing(RENEW_EVERY, || drop(take(HoldAction::Renew)), work)??;
         take(HoldAction::Renew)
     });

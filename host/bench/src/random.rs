@@ -71,7 +71,7 @@ impl Keys {
     /// # Errors
     /// Fails if the Zipf parameters are invalid.
     pub(super) fn new(first: u64, count: u64, exponent: Option<f64>) -> Result<Self, String> {
-        // Keep the range within `u64`.
+        // Limit `count`, so that `first + count` does not overflow.
         let count = count.min(u64::MAX - first);
         let zipf = exponent.map(|exponent| Zipf::new(count as f64, exponent));
         Ok(Self {

@@ -88,11 +88,11 @@ pub(crate) type MapReader = watch::Receiver<Option<Arc<ClusterMap>>>;
 
 /// The interface through which the control plane drives this node's vnodes.
 pub trait Vnodes: Send + Sync + 'static {
-    /// The view by which the vnodes and their clients currently route.
+    /// The view of the cluster that this node currently uses to route commands.
     fn view(&self) -> Arc<View>;
     /// Installs a new view.
     fn publish(&self, view: View);
-    /// Freezes a partition: its commands wait.
+    /// Freezes a partition: its commands are queued but not run until it is unfrozen.
     fn freeze(&self, partition: PartitionId);
     /// Unfreezes a partition: its commands run again.
     fn thaw(&self, partition: PartitionId);

@@ -13,11 +13,11 @@ use vnode_ring::NodeName;
 
 use super::peers::Verdict;
 
-/// Only failures within this window count as flapping.
+/// A node counts as flapping only if it fails repeatedly within this time window.
 pub const FLAP_WINDOW: Duration = Duration::from_secs(30);
 
-/// How long a node must stay up after its second failure within the window. Each further failure
-/// doubles the time.
+/// How long a node must stay up before it is reported as up, after its second failure within
+/// `FLAP_WINDOW`. Each further failure doubles the time.
 pub const STAY_UP_FIRST: Duration = Duration::from_millis(500);
 
 /// The longest time that a flapping node must stay up before it is reported as up.
@@ -68,8 +68,8 @@ pub struct Unheard {
 }
 
 impl Unheard {
-    /// The `members` that are presumed up: not heard from yet, and known for less than
-    /// [`UNHEARD_UP_FOR`].
+    /// Returns the `members` that are presumed up although no message has arrived from them yet.
+    /// That presumption lasts for [`UNHEARD_UP_FOR`] after this node learns of a member.
     pub fn among<'a>(
         &mut self,
         members: impl IntoIterator<Item = &'a NodeName>,
@@ -133,7 +133,7 @@ impl Damping {
         }
     }
 
-    /// Reports as up every node whose delay has elapsed.
+    /// Marks a node as up once its flap-damping delay has elapsed.
     pub fn settle(&mut self, now: Instant) {
         for track in self.nodes.values_mut() {
             if track.up_at.is_some_and(|at| at <= now) {
@@ -150,7 +150,8 @@ impl Damping {
         self.nodes.values().filter_map(|track| track.up_at).min()
     }
 
-    /// The latest observation of a node, without damping; `None` if there is none.
+    /// The failure detector's latest verdict on a node, before flap damping; `None` if there is
+    /// none.
     #[must_use]
     pub fn seen(&self, node: &NodeName) -> Option<Verdict> {
         self.nodes.get(node).map(|track| track.seen)
@@ -216,7 +217,8 @@ mod tests {
             .contains(&node())
     }
 
-    /// Marks the node as up at `now`, and returns how long damping delays reporting it.
+    /// Marks the node as up at `now`, and returns how long flap damping waits before it reports the
+    /// node as up.
     fn hidden_for(damping: &mut Damping, now: Instant) -> Duration {
         damping.saw(&node(), Verdict::Up, now);
         let due = damping.due().unwrap_or(now);

@@ -20,15 +20,16 @@ use crate::raft::Peer;
 use crate::raft::voters::{self, Contact, Member as Voter, Seats};
 use crate::rpc::About;
 
-/// Interval between checks for pending work, in addition to the check at each change.
+/// How often the cluster's background tasks check for pending work. They also check whenever the
+/// cluster map or a member's liveness changes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Minimum time between restarts of a failed Raft instance, whose disk may reject writes for a long
 /// time.
 const RAFT_RESTART_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for a voter change, after which the next change is computed afresh.
 const VOTERS_WITHIN: Duration = Duration::from_secs(5);
-/// After this long without a request from the claimant, a member asks its peers whether it is still
-/// a member, and for the latest map.
+/// How long a member waits without a request from the Raft leader before it contacts its peers. It
+/// asks them for the latest cluster map, and whether it is still a member.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// A member may become a voter if it lags by fewer log entries than this.
 const ENTRIES_BEHIND: u64 = 50;

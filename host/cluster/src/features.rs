@@ -145,7 +145,8 @@ async fn poll(cluster: &Arc<Cluster>, map: &ClusterMap) -> Reports {
     calls.join_all().await.into_iter().flatten().collect()
 }
 
-/// Applies the result of a poll of the members of `map`. Returns false if it cannot be stored.
+/// Updates this node's feature levels from the other members' `reports`. Returns false if the new
+/// levels cannot be stored.
 fn advance<E: Error + 'static>(
     cluster: &Cluster,
     map: &ClusterMap,
@@ -178,8 +179,8 @@ fn advance<E: Error + 'static>(
     true
 }
 
-/// Whether every member has answered the version poll. Always false except on the leader, because
-/// another node's map may be missing a new member.
+/// Whether every member has reported its version. Always false on a node that is not the Raft
+/// leader, because its cluster map may be missing a new member.
 fn covers_all_members(cluster: &Cluster, map: &ClusterMap, reports: &Reports) -> bool {
     let consensus = cluster.consensus();
     let log = consensus.metrics();

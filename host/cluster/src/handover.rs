@@ -20,16 +20,16 @@ use crate::failpoint::failpoint;
 /// Maximum time spent freezing partitions for one handover proposal. It is short because commands
 /// are blocked on the partitions that are already frozen.
 const FROZEN_MAX: Duration = Duration::from_millis(10);
-/// Time limit for the vnodes' view to show the outcome of a proposed handover. Without a limit the
-/// wait could deadlock: the view does not advance while Raft has failed on this node, and only the
-/// waiting task can restart Raft.
+/// How long to wait for the vnodes' cluster view to show the outcome of a proposed partition
+/// handover. Without a limit the wait could deadlock: the view does not advance while Raft has
+/// failed on this node, and only the waiting task can restart Raft.
 const VIEW_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often to check whether the vnodes' view reflects the outcome of a proposed handover.
 const VIEW_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Cluster {
-    /// Freezes the partitions whose handover was in progress when this node stopped, unless another
-    /// node is known to own them now.
+    /// Blocks commands on the partitions that this node was handing over when it last stopped.
+    /// Skips those that another node is known to own.
     pub(crate) fn freeze_offered(&self, vnodes: &impl Vnodes) {
         let view = vnodes.view();
         for partition in self.offered().keys() {
@@ -64,7 +64,8 @@ impl Cluster {
         }
         let transfers = map.transfers().iter();
         let carried = transfers.filter(|(partition, transfer)| {
-            // The vnodes' view may lag behind the map, so check both.
+            // Check ownership in both the cluster map and the vnodes' view, because the view may
+            // lag behind the map.
             let owns = |ring: &Ring| ring.is_owner(&self.name, **partition);
             owns(map.ring())
                 && owns(view.ring())
@@ -74,8 +75,9 @@ impl Cluster {
         let carried: BTreeMap<PartitionId, u64> = carried
             .map(|(partition, transfer)| (*partition, transfer.attempt))
             .collect();
-        // Store the list of offered partitions before freezing them, so that commands do not wait
-        // for a slow disk. It is harmless if a listed partition is not offered after all.
+        // Write the list of offered partitions to disk before pausing their commands, so that the
+        // commands do not wait for a slow disk. It is harmless if a listed partition is not offered
+        // after all.
         if carried.is_empty() || !self.set_offered(carried.clone()) {
             return;
         }
@@ -115,7 +117,8 @@ impl Cluster {
                 thaw();
                 self.set_offered(BTreeMap::new());
             }
-            // The partitions stay frozen until the outcome is known.
+            // The handover may or may not be committed, so keep commands on its partitions blocked
+            // until the outcome is known.
             Err(ProposeError::Unknown) => {}
         }
     }
@@ -128,8 +131,9 @@ impl Cluster {
         view.claimant().is_some() && 2 * voters.iter().filter(is_up).count() > voters.len()
     }
 
-    /// Withdraws the proposed handovers whose outcome is unknown. Once the withdrawal is committed,
-    /// the owner of each partition is known. Returns false if the outcome is still unknown.
+    /// Withdraws the ownership handoffs that this node has proposed but whose outcome is unknown.
+    /// Once the withdrawal is committed, the owner of each partition is known. Returns false if the
+    /// outcome is still unknown.
     async fn settle_offers(&self, vnodes: &impl Vnodes) -> bool {
         let offered = self.offered();
         if offered.is_empty() {
@@ -144,9 +148,10 @@ impl Cluster {
         }
     }
 
-    /// Finishes a proposed handover whose outcome is in the map at `epoch`, and unfreezes the
-    /// partitions that this node still owns. Commands for the other partitions were rerouted when
-    /// the view changed. Returns false if the stored offer could not be cleared yet.
+    /// Finishes a proposed partition handover whose outcome is in the map at `epoch`, and unfreezes
+    /// the partitions that this node still owns. Commands for the other partitions were rerouted
+    /// when the view changed. Returns false if the stored record of the proposal could not be
+    /// cleared yet.
     async fn end_offer(
         &self,
         offer: &BTreeMap<PartitionId, u64>,

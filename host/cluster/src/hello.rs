@@ -39,12 +39,12 @@ const LINGER: Duration = Duration::from_millis(100);
 pub struct Me {
     name: NodeName,
     cluster: Mutex<Option<ClusterId>>,
-    /// The id of another cluster that recently dialled this node and treated it as a member.
+    /// The id of another cluster that recently connected to this node and treated it as a member.
     missed_by: Mutex<Option<ClusterId>>,
     /// Whether the node is starting up and has not yet joined or created a cluster.
     starting: bool,
     tls: Option<Arc<Tls>>,
-    /// Without a feature store, the node stays at feature level 1.
+    /// The persisted feature levels. If this is `None`, the node stays at feature level 1.
     features: Option<Arc<FeatureStore>>,
 }
 
@@ -491,8 +491,8 @@ impl GreetError {
             // An HTTP request is expected here, because `host cluster join` first tries the given
             // address as an HTTP address.
             GreetError::Garbled(WireError::FrameTooLong { found, .. }) => head(*found) == *b"GET ",
-            // These errors come from a TCP health check, or from a caller that gave up while this
-            // node was starting.
+            // These errors are expected: they come from a TCP health check, or from a caller that
+            // disconnected while this node was starting.
             GreetError::Garbled(WireError::FrameCut { found: 0, .. } | WireError::Broken(_)) => {
                 true
             }
@@ -543,8 +543,8 @@ async fn greet_without_timeout(
     let mut validated = validate_hello(&frame, me, &stream)?;
     if let Ok(hello) = &mut validated {
         let negotiated = negotiation::require_level(&mut stream, me, hello).await;
-        // An error means that the dialling node closed the connection, because it runs an old
-        // release or because it timed out. This node cannot distinguish the two cases; an old
+        // An error means that the dialling node closed the connection: either it runs an old
+        // release, or it timed out. This node cannot tell which. A dialling node with an old
         // release logs the refusal itself.
         negotiated.map_err(|_| GreetError::Refused(format!("{} {NO_ECHO}", hello.node)))?;
     }
@@ -654,8 +654,8 @@ fn validate_hello(
     Ok(Ok(hello))
 }
 
-/// The refusal message for a peer that has the same name as this node and is not in another
-/// cluster.
+/// The message for refusing a peer that has this node's name. Not used if the peer belongs to
+/// another cluster.
 pub(crate) fn namesake(name: &NodeName) -> String {
     format!(
         "you and I are both {name}; either this is your own address, or two nodes have one name: \

@@ -48,8 +48,8 @@ use crate::tls::Tls;
 
 /// Timeout of a join request: slightly longer than the member's own proposal timeout.
 const JOIN_WITHIN: Duration = Duration::from_secs(6);
-/// How long a newly admitted node waits for the claimant to send the cluster map. After a timeout
-/// the join still succeeds, and the map arrives later.
+/// How long a newly admitted node waits for the Raft leader to send the cluster map. After a
+/// timeout the join still succeeds, and the map arrives later.
 const MAP_WITHIN: Duration = Duration::from_secs(3);
 /// How long a node that restarted during a join keeps trying to reach a member.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -246,8 +246,8 @@ impl Cluster {
         has_rows: bool,
     ) -> Result<(), JoinError> {
         let _exclusive = self.joining.write().await;
-        // Pass a retry time of zero. The caller retries instead, so that it can report to clients
-        // what the node is waiting for.
+        // Pass a zero `retry_for`, so that `enter` does not retry. The caller retries instead, and
+        // between attempts tells clients what the node is waiting for.
         self.enter(address, has_rows, Duration::ZERO).await?;
         let mut contacts = vec![address.to_owned()];
         contacts.extend(self.awaits());
@@ -334,9 +334,9 @@ impl Cluster {
             let generation = ours.services().get(service).map_or(0, |one| one.generation);
             match theirs.services().get(service) {
                 Some(entry) => has_rows && (!entry.is_hosted() || entry.generation != generation),
-                // This node has purged the service and the other cluster has not. If that cluster
-                // adopted this node's newer generation of the service, the cluster's existing rows
-                // would become invisible.
+                // Report a conflict if this node has purged the service and the other cluster still
+                // runs it. A purge increments the service's generation. If the cluster adopted this
+                // node's generation, the cluster's existing rows would become invisible.
                 None => {
                     generation > 0
                         && theirs
@@ -379,8 +379,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Resumes a join whose outcome this node never learned, if that cluster has dialled this node
-    /// and lists it as a member.
+    /// Resumes a join whose outcome this node never learned, if the target cluster has since
+    /// dialled this node and lists it as a member.
     pub(crate) async fn resume_join(self: &Arc<Self>, vnodes: &impl Vnodes) {
         let Some(missed_by) = self.me.missed_by().take() else {
             return;
@@ -403,9 +403,9 @@ impl Cluster {
                     true => None,
                     false => Some(vnodes.suspend_for_join().await),
                 };
-                // Check again now that writes are suspended. On a standalone node, `holds_hints` is
-                // true if there are rows that cannot be merged into the cluster. Such rows may have
-                // been written since the join request.
+                // Check again for unmergeable rows, now that writes are suspended, because such
+                // rows may have been written since the join request. On a standalone node,
+                // `holds_hints` is true if there are rows that cannot be merged into the cluster.
                 if suspension.is_none() || vnodes.holds_hints() {
                     return tracing::warn!(
                         "cannot resume the interrupted join, because this node has rows that cannot \

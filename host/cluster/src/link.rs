@@ -134,7 +134,8 @@ impl Link {
     /// Sends a request and waits for its reply until `deadline`.
     ///
     /// # Errors
-    /// See [`CallError`]. The request may have been executed only after `Timeout` or `Lost`.
+    /// See [`CallError`]. If the error is `Timeout` or `Lost`, the request may have been executed.
+    /// With any other error, it was not executed.
     pub async fn call(&self, body: &[u8], deadline: Instant) -> Result<Vec<u8>, CallError> {
         let (id, reply) = self.shared.expect_reply()?;
         // Deregisters the pending reply however this call ends, including cancellation.
@@ -218,7 +219,7 @@ impl Shared {
     }
 
     fn answer(&self, id: u64, answer: Reply) {
-        // If the caller's deadline has passed, there is no entry and the reply is dropped.
+        // If the caller has already timed out, its entry has been removed and the reply is dropped.
         let waiting = self.waiting().replies.remove(&id);
         if let Some(caller) = waiting {
             let _ = caller.send(answer);

@@ -50,8 +50,8 @@ pub const ANNOUNCE_EVERY: Duration = Duration::from_millis(250);
 /// even though other nodes can reach it. The link to a restarted peer is restored much sooner.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(1);
 
-/// Timeouts are extended by the measured round-trip time. This caps that measurement, so that one
-/// slow member cannot stall failure detection.
+/// The maximum round-trip time that is added to the failure detector's timeouts. The cap keeps one
+/// slow member from stalling failure detection.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 
 /// The gossip interval and fan-out.
@@ -80,8 +80,8 @@ pub struct Identity {
 impl foca::Identity for Identity {
     type Addr = NodeName;
 
-    /// Always `None`, which disables foca's automatic refutation of down verdicts, because it has
-    /// no rate limit. [`Detector::refute`] refutes them instead.
+    /// Always returns `None`, so that foca does not automatically refute a claim that this node is
+    /// down. Foca's refutations have no rate limit, so [`Detector::refute`] sends them instead.
     fn renew(&self) -> Option<Identity> {
         None
     }
@@ -202,8 +202,8 @@ fn config() -> Config {
             frequency: CATCH_UP_EVERY,
             num_members: NonZeroUsize::MIN,
         }),
-        // Disabled because foca stops these announcements when no other member is up.
-        // `Detector::announce` sends them instead.
+        // Disable foca's announcements to down members, because foca stops them when no other
+        // member is up. `Detector::announce` sends them instead.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams {
             frequency: GOSSIP_EVERY,
@@ -215,7 +215,8 @@ fn config() -> Config {
 /// A scheduled action of the failure detector.
 enum Due {
     Foca(Timer<Identity>),
-    /// Declares this member down unless it has refuted the suspicion.
+    /// The timer that declares this member down, unless the member has refuted the suspicion by
+    /// then.
     Gone(Member<Identity>),
     Refute,
     Announce,
@@ -394,7 +395,7 @@ impl Detector {
                     to refute that";
         match leap {
             1 => tracing::info!(incarnation, "{text}"),
-            // Log at debug level, because this is one of many consecutive refutations.
+            // This is a repeated refutation, so log it only at debug level.
             _ => tracing::debug!(incarnation, leap, "{text}"),
         }
     }

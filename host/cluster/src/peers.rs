@@ -130,9 +130,9 @@ impl Drop for Known {
 /// The failure detector's verdict on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The node responds to this node.
+    /// The peer responds to this node.
     Up,
-    /// The node does not respond, at least not to this node.
+    /// The peer does not respond to this node, although it may respond to others.
     Down,
 }
 

@@ -72,7 +72,8 @@ pub const SNAPSHOT_EVERY_ENTRIES: u64 = 500;
 /// The number of log entries retained from before the newest snapshot, so that the log can be
 /// replayed from the oldest snapshot on disk.
 pub const ENTRIES_KEPT: u64 = SNAPSHOT_EVERY_ENTRIES * snapshots::SNAPSHOTS_KEPT as u64;
-/// A node that lags by more entries than this gets a snapshot instead.
+/// A node whose Raft log lags by more than this many entries is sent a snapshot instead of the
+/// entries.
 pub const ENTRIES_BEHIND_MAX: u64 = SNAPSHOT_EVERY_ENTRIES * 2;
 /// Maximum log entries per message.
 pub const ENTRIES_PER_MESSAGE_MAX: u64 = 64;
@@ -99,7 +100,7 @@ pub type LogId = openraft::LogId<u64>;
 pub type Vote = openraft::Vote<u64>;
 /// A log entry: a change of the map or of the Raft membership.
 pub type Entry = openraft::Entry<TypeConfig>;
-/// The voters and learners, and the entry that set them.
+/// The Raft voters and learners, and the id of the log entry that set them.
 pub type Membership = openraft::StoredMembership<u64, Peer>;
 /// The last log id and the membership that a snapshot includes.
 pub type SnapshotMeta = openraft::SnapshotMeta<u64, Peer>;
@@ -315,7 +316,7 @@ impl Consensus {
         self.maps.borrow().as_ref().map_or(0, |map| map.epoch())
     }
 
-    /// How many other members the newest map has.
+    /// The number of members in the newest cluster map, excluding this node.
     pub(crate) fn others(&self) -> usize {
         let map = self.maps.borrow();
         map.as_ref()
@@ -370,9 +371,11 @@ impl Consensus {
         nodes.map(|(_, peer)| peer.clone()).collect()
     }
 
-    /// Enables or disables starting elections on this node. A node that was restored from an older
-    /// copy must wait until enough voters have reported to it. A node whose log has not reached the
-    /// last forced recovery must also wait, because its list of voters is obsolete.
+    /// Enables or disables starting elections on this node. They are disabled in two cases:
+    ///
+    /// - The node was restored from an older copy, and too few voters have reported to it yet.
+    /// - The node's log does not include the last forced recovery yet, so its list of voters is
+    ///   obsolete.
     pub(crate) fn allow_elections(&self) {
         let must_wait = self.fence.memory.lock().awaits_voters();
         let has_arrived = self.epoch() >= self.fence.own.epoch;

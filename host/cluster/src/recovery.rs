@@ -11,9 +11,9 @@ use crate::raft::Peer;
 use crate::raft::recover::{RecoverError, Recovered as Voter, force_new_cluster};
 use crate::standing::{Standing, StandingError, StandingFile};
 
-/// The minimum increase of the recovery epoch in a forced recovery. The epoch is normally set to
-/// the wall-clock time, so this applies only if the clock is behind. It exceeds the number of map
-/// changes expected between two recoveries.
+/// The minimum amount by which a forced recovery raises the recovery epoch. The new epoch is
+/// normally the wall-clock time, so this minimum applies only if the clock is behind. The amount is
+/// larger than the number of cluster map changes expected between two recoveries.
 const LEAP_MIN: u64 = 1_000_000;
 
 /// Why the recovery failed.

@@ -39,8 +39,8 @@ impl Cluster {
         let map = map.filter(|map| Some(map.cluster()) == self.me.cluster());
         let members = map.iter().flat_map(|map| map.members());
         let others = members.filter(|(node, _)| **node != self.name);
-        // Try unreachable members last, since they time out slowly. Shuffle the rest, since any one
-        // of them may be as outdated as this node.
+        // Try unreachable members last, since calls to them take long to time out. Shuffle the
+        // other members, since any one of them may have a cluster map as outdated as this node's.
         let (broken, mut reached): (Vec<_>, Vec<_>) =
             others.partition(|(node, _)| self.peers.is_broken(node));
         reached.shuffle(&mut *self.rng.lock());
@@ -84,8 +84,8 @@ impl Cluster {
             return false;
         };
         if about.lists(&self.name, number) {
-            // Do not adopt a map from another recovery epoch; the driver decides whether to follow
-            // a recovery.
+            // Adopt the peer's map only if it has the same recovery epoch. After a forced recovery,
+            // the driver decides whether this node joins the recovered cluster.
             if about.era == standing.era {
                 self.learn_from_peer(about.map);
             }

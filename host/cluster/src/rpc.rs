@@ -55,11 +55,12 @@ pub(crate) enum Answer {
     Unknown,
     /// The cluster's state, as known to the responding node.
     About(About),
-    /// A response from the vnodes.
+    /// An encoded response from the node's vnode layer.
     Vnodes(Vec<u8>),
     /// The request failed, for this reason.
     Failed(String),
-    /// The responder's Raft is in this recovery epoch, and rejects requests from any other.
+    /// The request was rejected because it comes from another recovery epoch (a number that each
+    /// forced recovery raises). The field is the responder's recovery epoch.
     OtherEra(Era),
     /// The node's host version and feature levels.
     Version(Report),
@@ -70,8 +71,8 @@ pub(crate) enum Answer {
     NotYet(String),
     /// The credentials were rejected, for this reason.
     Denied(String),
-    /// The responder's progress counters for restore detection, as they were before it processed
-    /// the caller's counters.
+    /// The responder's progress counters, which are used to detect a restore from an older copy.
+    /// They were read before the responder processed the caller's counters.
     Marks(Box<memory::Report>),
 }
 

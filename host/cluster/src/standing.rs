@@ -64,8 +64,8 @@ pub(crate) struct Standing {
     /// The recovery epoch in which the Raft log was created. It is earlier than `era` on the node
     /// that performed a forced recovery, because that node keeps its log.
     pub log_era: u64,
-    /// The `log_era` of the previous Raft log, if the node has switched to a new log after another
-    /// node's forced recovery. The previous log is kept until the new one has caught up.
+    /// The recovery epoch of the previous Raft log, if this node has switched to a new log after
+    /// another node's forced recovery. The previous log is kept until the new one has caught up.
     pub log_era_before: Option<u64>,
     /// A cluster map learned from another member. It is kept until this node's own Raft log has
     /// caught up to that map's epoch.

@@ -198,7 +198,8 @@ pub fn put_message(message: &Message<'_>, out: &mut Vec<u8>) -> Result<(), WireE
     put(message, CONTROL_BYTES_MAX, out)
 }
 
-/// The protocol number of a hello, which is readable in every version.
+/// Reads the protocol version from a `Hello` handshake frame. This field has the same encoding in
+/// every protocol version.
 ///
 /// # Errors
 /// If the frame is too short.

@@ -1,11 +1,14 @@
 //! Copies rows between the replicas of a range that are on the same node.
 //!
-//! An *alias* is a replica that stores no rows because a *backing replica* on the same node has
-//! them. Before partitions move, aliases are *filled* from their backing replicas, so that a
-//! handoff or a resize finds whole partitions. Afterwards, redundant replicas are merged into their
-//! backing replicas and *retired* to aliases, whose rows [`trim`](crate::trim) removes. A node that
-//! has joined *spreads* its existing rows to all replicas of their ranges, so that every owner gets
-//! them.
+//! An *alias* is a replica that stores no rows, because a *backing replica* on the same node has
+//! them. This module copies rows in three cases:
+//!
+//! - Before partitions move, aliases are *filled* from their backing replicas, so that a handoff or
+//!   a resize finds whole partitions.
+//! - After the move, redundant replicas are merged into their backing replicas and become aliases
+//!   (they are *retired*). [`trim`](crate::trim) then removes their rows.
+//! - A node that has joined a cluster copies (*spreads*) its existing rows to all replicas of their
+//!   ranges, so that every owner gets them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,14 +32,17 @@ use crate::rows::{group_by_range, make_durable, may_have_rows};
 use crate::sending::Stop;
 use crate::{HandoffManager, ownership, partition_sizes};
 
-/// The reason shown to operators while a handoff or a resize waits for aliases to be filled.
+/// The reason shown to operators while a handoff or a resize waits for every local replica to get
+/// its own copy of the rows.
 pub(crate) const FILLING: &str =
     "waiting until each replica on this node has its own copy of the rows";
 
-/// Delay after a round that could not finish.
+/// The delay before the task that fills and creates alias replicas retries work that it could not
+/// finish.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Fills aliases with rows and turns redundant replicas into aliases, for as long as the node runs.
+/// Runs until the node stops. Copies rows into aliases (replicas that use another local replica's
+/// rows) when they need their own rows, and turns redundant replicas into aliases.
 pub async fn run(handoff: Arc<HandoffManager>) {
     let mut changes = handoff.runtime.replica_state.changes();
     loop {
@@ -59,9 +65,9 @@ pub async fn run(handoff: Arc<HandoffManager>) {
 }
 
 impl HandoffManager {
-    /// Whether handoffs must wait for this node's aliases to be filled with rows. Handoffs do not
-    /// wait if the store has no room for those rows: the aliases are then handed off empty and
-    /// refilled later.
+    /// Whether handoffs must wait until rows have been copied into this node's aliases (replicas
+    /// that normally store no rows of their own). Handoffs do not wait if the store has no room for
+    /// those rows: the aliases are then handed off empty and refilled later.
     pub(crate) fn awaits_aliases(&self) -> bool {
         !self.lacks_room.load(Ordering::Relaxed) && self.runtime.replica_state.has_filling_aliases()
     }
@@ -70,8 +76,8 @@ impl HandoffManager {
 /// The partitions of a service that still have local work pending: their rows must be copied to
 /// other replicas after a join, or removed as redundant.
 pub(crate) fn unsettled(runtime: &Runtime, service: &Service) -> Vec<PartitionId> {
-    // Read the states in the same order as a replica passes through them. A replica that changes
-    // state concurrently is then never missed.
+    // Read the replica states in the order in which a replica moves through them. This ensures that
+    // a replica is not missed if it changes state between two reads.
     let spreads = runtime.replica_state.has_rows_to_spread();
     let spread = runtime.ring_size().partitions().filter(|_| spreads);
     let mut replicas = runtime.replica_state.redundant(service);
@@ -214,8 +220,8 @@ fn has_each_command(service: &Service) -> bool {
     })
 }
 
-/// Copies to the aliases any rows that commands of kind `Each` wrote while the aliases were being
-/// filled. Those commands ran only on the backing replica.
+/// Brings the alias replicas up to date after they have been filled. Commands of kind `Each` that
+/// ran during the fill wrote only to the `backing` replica, so their rows are copied here.
 async fn catch_up(
     runtime: &Runtime,
     service: &Arc<Service>,

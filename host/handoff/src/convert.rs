@@ -27,8 +27,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Number of ranges whose replicas are merged concurrently.
 const RANGES_AT_ONCE: usize = 8;
 
-/// Converts services whenever this node is the claimant, until the node stops. `has_applied` checks
-/// that this node has applied a service's settings from the map at a given epoch.
+/// Converts causal services to strong consistency whenever this node is the Raft leader. Runs until
+/// the node stops. `has_applied` checks that this node has applied a service's settings from the
+/// cluster map at a given epoch.
 pub async fn run(
     handoff: Arc<HandoffManager>,
     has_applied: impl Fn(&str, u64) -> Result<(), String>,
@@ -76,8 +77,8 @@ async fn convert(
     if !map.transfers().is_empty() || map.resize().is_some() {
         return Err("partitions are moving".into());
     }
-    // Once every member has applied this cluster map, no node commits further commands for the
-    // service. The survey below then checks that no member still holds hints.
+    // Check that every member has applied this cluster map, after which no node commits further
+    // commands for the service. `survey` below then checks that no member still holds hints.
     let request = Rpc::Applied(service.name().to_owned(), map.epoch());
     for node in view.nodes().iter().filter(|node| *node != view.me()) {
         let applied: Option<Result<(), String>> =

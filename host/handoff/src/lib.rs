@@ -48,7 +48,7 @@ pub struct HandoffManager {
     carried: Mutex<HandoffProgress>,
     /// Signals that another partition has been copied to its next owner.
     partition_copied: Notify,
-    /// Set while aliases cannot be filled because the store has no room for their rows.
+    /// Set while the store has no room to copy rows between this node's replicas of a range.
     lacks_room: AtomicBool,
     /// See [`unfilled_substitutes`](Self::unfilled_substitutes).
     unfilled: AtomicUsize,
@@ -81,7 +81,8 @@ impl HandoffManager {
         self.partition_copied.notified().await;
     }
 
-    /// How many of the dead members' partitions this node still has to copy as their substitute.
+    /// The number of partitions that this node still has to copy in order to stand in for dead
+    /// members.
     #[doc(hidden)]
     pub fn unfilled_substitutes(&self) -> usize {
         self.unfilled.load(Ordering::Relaxed)

@@ -39,14 +39,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time limit for sending a frozen partition's last changes. After it, the partition resumes
 /// serving and the handoff is retried.
 const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(1);
-/// Delay before the list of complete replicas is sent again, if the next owner did not know of the
-/// transfer yet.
+/// The delay before the list of complete replicas is resent to a partition's new owner that has not
+/// yet learned of the handoff.
 const MANIFEST_RETRY: Duration = Duration::from_millis(2);
 
 /// Progress of this node's outgoing ownership handoffs.
 #[derive(Debug, Default)]
 pub(crate) struct HandoffProgress {
-    /// The next owner of each partition that has been copied. Recent writes may not be copied yet.
+    /// Maps each partition that has been copied to the node that will own it. The copy may still
+    /// lack recent writes.
     copied: BTreeMap<PartitionId, NodeName>,
     /// The next owner of each partition whose guests have agreed to the handoff.
     agreed: BTreeMap<PartitionId, NodeName>,
@@ -116,12 +117,11 @@ impl HandoffManager {
         self.carried.lock()
     }
 
-    /// Whether a partition's rows have been copied to `to`, except for recent writes, and `to` is
-    /// known to be able to serve them.
+    /// Whether a partition is ready to be handed off to `to`: all rows except recent writes have
+    /// been copied, and `to` is known to be able to serve them.
     pub fn is_carried(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // Use the view in `replica_state`, even though it may be older than the caller's view. The
-        // aliases that must be filled before the handoff are computed from the view in
-        // `replica_state`.
+        // Use the view in `replica_state`, even though it may be older than the caller's view. That
+        // view determines which replicas must be filled with rows before the handoff.
         let followed = self.runtime.replica_state.view();
         let is_known = followed.map().transfers().contains_key(&partition);
         if !is_known || self.awaits_aliases() || !self.unserved().services().is_empty() {
@@ -139,8 +139,9 @@ impl HandoffManager {
         !needs_copy || self.carried().copied.get(&partition) == Some(to)
     }
 
-    /// Forgets handoffs that are no longer in the map, so that a later handoff copies the partition
-    /// again. Notifies guests whose agreed handoff was cancelled.
+    /// Forgets handoffs that are no longer in the cluster map, so that a later handoff copies the
+    /// partition again. If a guest had accepted a handoff that was then cancelled, notifies that
+    /// guest.
     async fn forget_ended_handoffs(&self) {
         let view = self.runtime.view();
         let goes = |partition: &PartitionId, to: &NodeName| {
@@ -277,9 +278,9 @@ impl HandoffManager {
 
     /// Sends the last changes of a frozen partition. Returns true if the next owner has all rows.
     pub async fn carry_rest(&self, partition: PartitionId, to: &NodeName) -> bool {
-        // Check again, because a partition that was empty, and so was not copied, may have received
-        // rows since. For example, the next owner may have sent hints and then deleted its own copy
-        // of them.
+        // Check again that the partition has been copied. An empty partition is not copied, but it
+        // may have received rows since the last check. For example, the next owner may have sent
+        // hints and then deleted its own copy of them.
         if !self.is_carried(partition, to) {
             return false;
         }
@@ -318,7 +319,8 @@ impl HandoffManager {
                 format!("sending the partition's last rows took longer than {FINAL_SYNC_TIMEOUT:?}")
             }
         };
-        // Mark the partition as not copied, so that it is copied again while it serves commands.
+        // Mark the partition as not copied, so that the next attempt repeats the background copy,
+        // during which the partition keeps serving commands.
         self.carried().copied.remove(&partition);
         self.stopped(which, Stop::Failed(failed));
         false
@@ -347,7 +349,7 @@ impl HandoffManager {
         partition: PartitionId,
         next: To<'_>,
     ) -> Result<(), Failure> {
-        // Push the ranges concurrently. One round trip after another would keep the partition
+        // Push the ranges concurrently, because sequential round trips would keep the partition
         // frozen for too long.
         let pushes = self.pairs(service, partition, next).map(|pair| async move {
             let mut push = pair.push().await?;
@@ -367,8 +369,8 @@ impl HandoffManager {
         confirmed.await.map(drop)
     }
 
-    /// The anti-entropy pairs that compare the local partition with the next owner's copy: one pair
-    /// for each range that the partition replicates.
+    /// Returns one `Pair` for each range that the partition replicates. Each pair compares the
+    /// local rows with the next owner's copy by anti-entropy.
     fn pairs<'a>(
         &'a self,
         service: &'a Arc<Service>,

@@ -42,8 +42,8 @@ pub fn local(runtime: &Runtime) -> PartitionSizes {
     let view = runtime.view();
     let mine = view.ring().partitions_of(view.me());
     let mut sizes: PartitionSizes = mine.map(|one| (one, local_size(runtime, one))).collect();
-    // An alias receives a copy of its backing replica's rows before a handoff, so include those
-    // rows in the size.
+    // A replica that uses another local replica's rows gets its own copy of them before a handoff,
+    // so include those rows in the size.
     for service in runtime.causal_services() {
         for (alias, backing) in service.gaps.aliases(AliasState::Idle) {
             let shared = range_size(runtime, service, backing);
@@ -90,7 +90,7 @@ pub fn has_strong_rows(runtime: &Runtime) -> bool {
         let number = runtime.scheduler.cell(cell.service, cell.partition);
         let held = cells.with(number, vnode::Vnode::holds_uncounted);
         runtime.scheduler.wake(number);
-        // A busy vnode cannot be inspected, so check the timer schedule for its pending tasks
+        // A busy vnode cannot be inspected, so look for its pending tasks in the timer schedule
         // instead.
         held.or_else(|| Some(service.agenda.backlog(cell.partition) != Default::default()))
     };

@@ -20,10 +20,10 @@ use crate::sending::Stop;
 use crate::survey::survey;
 use crate::{HandoffManager, restore};
 
-/// The delay before retrying a refill round that could not finish.
+/// The delay before retrying when some incomplete replicas could not be refilled.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// Time limit for a refill round. After this time the round stops before the next partition, unless
-/// it has not refilled any replica yet.
+/// The time limit for one round of refilling incomplete replicas. The limit is checked before each
+/// partition, and applies only once the round has refilled at least one replica.
 const ROUND_MAX: Duration = Duration::from_millis(500);
 
 type Replicas<'a> = Vec<(&'a Arc<Service>, ReplicaId)>;

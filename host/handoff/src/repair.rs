@@ -193,7 +193,8 @@ pub(crate) async fn pull(
     Ok(())
 }
 
-/// The other replicas of a partition's ranges, on nodes that are up.
+/// The replicas from which a partition can be repaired: the other replicas of its ranges, on nodes
+/// that are up.
 fn sources(handoff: &HandoffManager, partition: PartitionId) -> Vec<Source> {
     let view = handoff.runtime.view();
     let mut sources = Vec::new();

@@ -46,13 +46,13 @@ pub type KeepRing = Box<dyn Fn(RingSize) -> Result<(), DataDirError> + Send + Sy
 pub struct Resizing {
     /// The id of the resize.
     id: u64,
-    /// The cells whose rows have been fully copied once. Their vnodes track the changes made since
-    /// then, which still have to be copied.
+    /// The cell numbers of the vnodes whose rows have been fully copied to the resized ring once.
+    /// These vnodes track later changes, which still have to be copied.
     copied: BTreeSet<usize>,
-    /// Whether all local rows of the discarded ring have been removed.
+    /// Whether this node has deleted all its rows of the ring that the resize discarded.
     cleaned: bool,
-    /// The ring size at the last check that found no local rows left over from another ring. That
-    /// check runs only while no resize is in progress.
+    /// The ring size for which this node last verified that it stores no rows of any other ring.
+    /// The node verifies this only while no resize is in progress.
     settled: Option<RingSize>,
     /// When the resize began, in milliseconds of the steady clock.
     pub since_ms: u64,
@@ -72,8 +72,8 @@ pub async fn tend(resizer: Arc<Resizer>) {
     }
 }
 
-/// Periodically wakes the cells that are still waiting for their rows, so that executors can time
-/// out the commands queued there. Copying the rows may be slow or fail repeatedly.
+/// Periodically wakes the vnodes that are still waiting for their rows to be copied, so that their
+/// queued commands can time out. This is needed because the copy may be slow or fail repeatedly.
 async fn wake_filling_cells(resizer: &Resizer) -> Infallible {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -260,8 +260,8 @@ impl Resizer {
     }
 
     /// Whether the resize can proceed on this node. Every causal service must have the `n` that the
-    /// resize was planned for, and all aliases must have been filled. If not, records the reason
-    /// for operators.
+    /// resize was planned for, and every local replica must have its own copy of the rows. If the
+    /// resize cannot proceed, records the reason for operators.
     fn can_proceed(&self, resize: &Resize) -> bool {
         let mut services = self.runtime.causal_services();
         let other = services.find(|service| service.n() != resize.n);
@@ -308,8 +308,8 @@ impl Resizer {
         for source in resize.from.partitions() {
             for number in self.runtime.scheduler.cells_of(source) {
                 // Stop copying if the resize was cancelled, since the disk may be short of space.
-                // Also stop while a restored store still has to be purged of deleted keys, because
-                // the purge would miss the copies.
+                // Also stop if the store was restored from an older copy and may still contain
+                // deleted keys. The purge of those keys would miss the copied rows.
                 if !self.is_wanted(resize) || !self.runtime.replica_state.is_trusted() {
                     return Ok(());
                 }

@@ -20,7 +20,8 @@ use crate::HandoffManager;
 use crate::rows::{discard, group_by_range, make_durable};
 use crate::survey::survey;
 
-/// Removes this node's outdated rows, including hints, and then lifts the quarantine.
+/// Removes the outdated rows, including hints, of a store that was restored from an older copy.
+/// Then ends the store's quarantine.
 pub(crate) async fn purge(handoff: &HandoffManager) -> Result<(), String> {
     let era = handoff.runtime.replica_state.era();
     let Some(before_ms) = handoff.runtime.replica_state.suspect_before_ms() else {

@@ -22,12 +22,12 @@ use crate::transfers::Phase;
 
 /// Timeout for the receiver's reply.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval between renewals of the receiver's slot.
+/// How often the sender renews the transfer slot that it has leased from the receiver.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a throttled transfer checks whether its limits have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Why a transfer stopped before its end.
+/// Why a transfer stopped before it was complete.
 #[derive(Debug)]
 pub enum Stop {
     /// The transfer cannot run now, for example because of a limit or a pause.
@@ -42,12 +42,13 @@ impl From<Failure> for Stop {
     }
 }
 
-/// A transfer that holds an outgoing slot.
+/// An outgoing transfer that holds one of the limited slots for concurrent transfers.
 pub(crate) struct Sending<'a> {
     handoff: &'a HandoffManager,
     which: TransferKey,
     to: NodeName,
-    /// When the receiver's slot was last renewed; `None` if it was never granted.
+    /// When the transfer slot on the receiving node was last renewed; `None` if it was never
+    /// granted.
     renewed_at: Option<Instant>,
 }
 

@@ -280,7 +280,8 @@ impl<'a> TransferReport<'a> {
         all
     }
 
-    /// The transfer status of each local vnode that has surplus rows to remove.
+    /// The transfer status of each local vnode that must remove rows of ranges that it no longer
+    /// stores.
     fn trim_status(&self, view: &View) -> impl Iterator<Item = TransferStatus> {
         trim::pending(self.handoff)
             .into_iter()

@@ -21,13 +21,14 @@ use crate::repair::{self, Source, repair};
 use crate::sending::Stop;
 use crate::survey::survey;
 
-/// The pause between two rounds while a member is dead.
+/// The pause between two rounds of copying a dead member's ranges to this node.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The ranges for which one partition acts as a substitute, as pairs of service index and range.
+/// The ranges in which one partition replaces a dead member's replica, as pairs of service index
+/// and range.
 type Ranges = BTreeSet<(u16, PartitionId)>;
 
-/// Copies the rows of dead members' ranges for which this node is the substitute. Runs until the
+/// Copies to this node the rows of the ranges in which it replaces a dead member. Runs until the
 /// node stops.
 pub async fn fill(handoff: Arc<HandoffManager>) {
     let mut views = handoff.runtime.router.views();
@@ -35,7 +36,7 @@ pub async fn fill(handoff: Arc<HandoffManager>) {
     let mut last = handoff.runtime.view();
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        // Copy everything again when a node comes back up. That node may have rows that the earlier
+        // Copy all ranges again when a node comes back up. That node may have rows that the earlier
         // sources lacked, or this node may have been cut off and missed writes.
         if (view.nodes().iter()).any(|node| view.is_up(node) && !last.is_up(node)) {
             filled.clear();
@@ -135,8 +136,8 @@ async fn copy(
     })
 }
 
-/// The vnodes other than `target` that may have rows of a range: its owners and earlier
-/// substitutes.
+/// Lists the vnodes other than `target` that may have rows of a range. These are its owners, and
+/// the vnodes that earlier stood in for a dead owner.
 fn sources(
     survey: &Survey,
     service: &Arc<Service>,

@@ -12,14 +12,16 @@ use vnode_ring::{NodeName, RingSize, TransferLimits};
 use vnode_runtime::replication::throttle::{Rate, Throttle};
 use vnode_runtime::replication::transfer::{Amount, Kind, Limits, TransferKey};
 
-/// An incoming slot expires unless the sender renews it within this many milliseconds.
+/// How long a slot for an incoming transfer stays valid unless the sender renews it, in
+/// milliseconds.
 const LEASE: u64 = 3_000;
 /// Initial backoff after a failed transfer, in milliseconds. It doubles with each failure.
 const PAUSE_MIN: u64 = 250;
 /// Maximum backoff, in milliseconds. It is short because a retry costs one small request, and a
 /// network can recover without a view change.
 const PAUSE_MAX: u64 = 5_000;
-/// Retry delay when the receiver is busy, in milliseconds. A slot may become free at any moment.
+/// The delay before retrying a transfer whose receiver is busy, in milliseconds. It is short,
+/// because the receiver may have capacity again at any moment.
 const BUSY_PAUSE: u64 = 100;
 
 /// The phase of a transfer.
@@ -28,7 +30,7 @@ const BUSY_PAUSE: u64 = 100;
 pub enum Phase {
     /// The transfer has not started, or was interrupted.
     Waiting,
-    /// All rows are sent, page by page.
+    /// The sender is copying all rows to the receiver, page by page.
     Copying,
     /// Both nodes have the rows. Later changes are found by comparing hash trees, and are sent to
     /// the receiver.
@@ -59,7 +61,8 @@ pub struct Transfer {
     pub from: NodeName,
     /// The destination node.
     pub to: NodeName,
-    /// The attempt number of the ownership transfer in the map; 0 for other kinds.
+    /// For an ownership transfer, its attempt number in the cluster map. It is 0 for other kinds of
+    /// transfer.
     pub attempt: u64,
     /// The current phase.
     pub phase: Phase,
@@ -78,7 +81,7 @@ pub struct Transfer {
     pub next_try_ms: Option<u64>,
     /// The fraction done, for transfers whose progress is not measured in rows.
     share: Option<f64>,
-    /// Whether the transfer holds an outgoing slot.
+    /// Whether the transfer occupies one of the node's slots for outgoing transfers.
     sending: bool,
     failures: u32,
     rate: Rate,
@@ -273,10 +276,12 @@ impl Transfers {
         })
     }
 
-    /// Acquires an outgoing slot for a transfer, unless it already has one.
+    /// Acquires one of the node's slots for outgoing transfers, unless this transfer already has
+    /// one.
     ///
     /// # Errors
-    /// Why no slot is available. The transfer is marked as waiting with that reason.
+    /// Returns the reason why no slot is available. The transfer is marked as waiting with that
+    /// reason.
     pub fn begin(
         &mut self,
         which: TransferKey,
@@ -358,7 +363,8 @@ impl Transfers {
         }
     }
 
-    /// Records that `amount` was delivered, up to `cursor`.
+    /// Records a transfer's progress: `amount` more data was delivered, and the transfer has
+    /// reached `cursor`.
     pub fn moved(
         &mut self,
         which: TransferKey,
@@ -473,12 +479,12 @@ impl Transfers {
         self.all.remove(&which)
     }
 
-    /// Grants or renews an incoming slot. The slot is refused while this node is sending the same
-    /// partition, because the outgoing transfer deletes rows and could delete some that have just
-    /// arrived.
+    /// Grants or renews a slot for an incoming transfer. The slot is refused while this node is
+    /// sending the same partition, because the outgoing transfer deletes rows and could delete some
+    /// that have just arrived.
     ///
     /// # Errors
-    /// Why the slot was refused.
+    /// Returns the reason why the slot was refused.
     pub fn receive(&mut self, from: &NodeName, which: TransferKey, now: u64) -> Result<(), String> {
         self.incoming.retain(|_, until| *until > now);
         if let Some(why) = self.paused() {
@@ -501,7 +507,7 @@ impl Transfers {
         Ok(())
     }
 
-    /// Releases an incoming slot.
+    /// Releases the slot of an incoming transfer, so that another transfer can start.
     pub fn received(&mut self, from: &NodeName, which: TransferKey) {
         self.incoming.remove(&(from.clone(), which));
     }

@@ -1,8 +1,9 @@
-//! Opens and closes the cells of partitions that change owner or are renumbered by a resize.
+//! Opens and closes the cells (the slots that hold vnodes) of partitions that change owner or are
+//! renumbered by a resize.
 //!
-//! An incoming partition is opened before the new view is published, and an outgoing partition is
-//! closed afterwards. A request that a closed cell rejects can therefore always be rerouted by a
-//! newer view.
+//! An incoming partition is opened before the new cluster view is published, and an outgoing
+//! partition is closed afterwards. So if a closed cell rejects a request, a newer view is always
+//! available to reroute the request.
 
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ use crate::resize::placement;
 use crate::transfers::Phase;
 use crate::{HandoffManager, hooks};
 
-/// Switches to the resized ring. Commands for the old partitions are rerouted to the new cells,
-/// where they wait until those are filled.
+/// Switches to the resized ring. Commands for the old partitions are rerouted to the new vnodes,
+/// and wait there until those vnodes have received their rows.
 pub fn flip(handoff: &HandoffManager, old: RingSize, view: Arc<View>) {
     let size = view.ring().size();
     if let Err(error) = placement::open_cells(&handoff.runtime, size) {

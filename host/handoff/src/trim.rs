@@ -1,8 +1,9 @@
-//! Removes *surplus* rows. A row is surplus if its partition no longer replicates the row's range,
-//! or is only an idle alias for that range.
+//! Removes *surplus* rows. A row is surplus if its partition no longer replicates the row's range.
+//! It is also surplus if the partition is an idle alias for that range, that is, another replica on
+//! the same node stores the range for it.
 //!
-//! A surplus row may be the only copy of a write. It is therefore removed only once every remaining
-//! replica, or the alias's backing replica, has it on disk.
+//! A surplus row may be the only copy of a write. It is therefore removed only once it is on disk
+//! on every remaining replica or, for an alias, on the replica that stores its rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,8 @@ use crate::{HandoffManager, aliases};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Trims surplus rows until the node stops.
+/// Periodically removes the rows of ranges that their vnode does not replicate. Runs until the node
+/// stops.
 pub async fn run(handoff: Arc<HandoffManager>) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
@@ -35,8 +37,9 @@ pub async fn run(handoff: Arc<HandoffManager>) {
     }
 }
 
-/// The vnodes owned by this node that have surplus rows, or soon will. Vnodes that this node does
-/// not own are omitted, because hinted handoff sends their rows to the owners.
+/// Lists the vnodes that this node owns and that have, or will soon have, rows of ranges that they
+/// should no longer store. Vnodes that this node does not own are omitted, because hinted handoff
+/// sends their rows to the owners.
 pub(crate) fn pending(handoff: &HandoffManager) -> Vec<(&Arc<Service>, PartitionId)> {
     let (runtime, view) = (&*handoff.runtime, handoff.runtime.view());
     let mut pending = Vec::new();
@@ -56,8 +59,8 @@ fn has_surplus(runtime: &Runtime, service: &Service, partition: PartitionId) -> 
     cell.is_some_and(|cell| cell.has_surplus())
 }
 
-/// The transfer key for removing a vnode's surplus rows. Operators see this removal as a hinted
-/// handoff.
+/// Identifies the transfer that removes a vnode's rows of ranges that it does not replicate.
+/// Operators see this removal as a hinted handoff.
 pub(crate) fn transfer(service: &Service, partition: PartitionId) -> TransferKey {
     TransferKey {
         kind: Kind::Hinted,
@@ -75,7 +78,7 @@ pub async fn check_ready(handoff: &HandoffManager) -> Result<(), String> {
     check_caught_up(&survey(handoff).await?)
 }
 
-/// Like [`check_ready`], but uses a survey of the members that the caller has already made.
+/// Like [`check_ready`], but uses member reports that the caller has already collected.
 pub(crate) fn check_caught_up(survey: &Survey) -> Result<(), String> {
     for node in survey.view.nodes() {
         match survey.reports.get(node) {
@@ -123,9 +126,11 @@ async fn agreed_view(handoff: &HandoffManager) -> Result<Arc<View>, String> {
     }
 }
 
-/// Removes surplus rows from a partition. Always removes the ranges for which the partition is only
-/// an idle alias. If all members agree on the view and on `n` (`is_agreed`), also removes the
-/// ranges for which the partition is not among the first `n` replicas.
+/// Removes the rows that a partition does not need to store.
+///
+/// A range's rows are removed if another replica on this node stores them in the partition's place
+/// (the partition is an idle alias). They are also removed if the partition is not among the
+/// range's first `n` replicas, but only if all members agree on the view and on `n` (`is_agreed`).
 async fn trim(
     handoff: &HandoffManager,
     (view, is_agreed): (&View, bool),
@@ -161,8 +166,8 @@ async fn trim(
                 replicas::merge_durably(&handoff.runtime, service, range, owner, rows.as_bytes())
                     .await?;
             }
-            // Check again with the vnode locked that the rows are still surplus. The partition may
-            // have become a real replica of the range meanwhile.
+            // With the vnode locked, check again that the partition does not need the rows. It may
+            // have become responsible for storing the range in the meantime.
             let may_go = || holders_of(range) == replicas;
             let discard = |vnode: &mut Vnode| may_go().then(|| vnode.discard(&rows));
             let Some(discarded) = vnodes::with_vnode(&handoff.runtime, cell, discard).await? else {

@@ -1,8 +1,8 @@
-//! Tracks *unserved* services: services that this node does not run, although it stores their rows
-//! or they are in the cluster map.
+//! Tracks *unserved* services. A service is unserved if this node stores its rows or finds it in
+//! the cluster map, but does not run it.
 //!
-//! Only a service's own vnodes can move its rows. A node with an unserved service therefore hands
-//! off no partition, takes part in no resize and cannot leave the cluster.
+//! Only a service's own vnodes can move its rows. A node with an unserved service therefore cannot
+//! hand off partitions, take part in a resize or leave the cluster.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use crate::survey::report_of;
 pub(crate) struct Unserved(BTreeSet<String>);
 
 impl Unserved {
-    /// Finds the unserved services that have rows in the store. Called at startup.
+    /// Finds the services that have rows in the store but that this node does not run. Called at
+    /// startup.
     pub(crate) fn find(runtime: &Runtime) -> Unserved {
         let engine = &runtime.engine;
         let stored = engine.partitions();
@@ -47,8 +48,9 @@ impl Unserved {
         found
     }
 
-    /// The services that are unserved now. These are the ones that were unserved at startup and
-    /// have not been installed or purged since, plus those whose guests the node is still fetching.
+    /// The services that this node stores rows for but does not currently run. These are the
+    /// services found at startup that have not been installed or purged since, plus those whose
+    /// guests the node is still fetching.
     pub(crate) fn now(&self, runtime: &Runtime) -> Unserved {
         let view = runtime.view();
         let services = view.map().services();
@@ -65,8 +67,8 @@ impl Unserved {
         &self.0
     }
 
-    /// The error message that explains why `node` cannot move its rows; `None` if it has no
-    /// unserved service.
+    /// Returns an error message if `node` cannot move its rows, because some belong to a service
+    /// that it does not run. Otherwise returns `None`.
     pub(crate) fn obstacle(&self, node: &NodeName) -> Option<String> {
         let service = self.0.first()?;
         Some(format!(
@@ -76,9 +78,9 @@ impl Unserved {
     }
 }
 
-/// Returns a reason to reject `plan` if it would move rows off a member that has an unserved
-/// service. Members that do not reply are skipped, since each node checks again before its own
-/// transfers.
+/// Returns a reason to reject `plan` if it would move rows off a member that stores rows of a
+/// service that it does not run. Members that do not reply are skipped, since each node checks
+/// again before its own transfers.
 pub async fn objection(handoff: &HandoffManager, plan: &Plan) -> Option<String> {
     let view = handoff.runtime.view();
     let resizes = plan

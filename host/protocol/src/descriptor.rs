@@ -119,7 +119,7 @@ pub enum Aggregate {
 pub enum MergePolicy {
     /// The version with the latest timestamp wins, and the others are lost.
     LastWrite,
-    /// All versions are kept until a write replaces them.
+    /// All concurrent versions are kept as siblings until a write replaces them.
     Siblings,
     /// The guest's `merge` function combines the versions.
     Custom,
@@ -485,8 +485,9 @@ mod tests {
     }
 
     proptest! {
-        /// Each per-key call must have its key at the position declared for the first key.
-        /// Otherwise the guest and the host would treat the wrong argument as the key.
+        /// A multi-key command is split into one call per key. In each call, the key must be at the
+        /// position declared for the first key. Otherwise the guest and the host would treat the
+        /// wrong argument as the key.
         #[test]
         fn splitting_a_multi_key_call_puts_each_key_at_the_declared_first_key_position(
             first in 1_u32..4, last in -5_i32..0, step in 1_u32..4, words in 1_usize..20,

@@ -21,9 +21,9 @@ const PAGE_BYTES: usize = 64 * 1024;
 const CHANGED_BYTES: usize = 1024 * 1024;
 /// The maximum number of backup readers for which a replica tracks changed rows at one time.
 const WATCHES_MAX: usize = 4;
-/// The limit on the total size of the cursors that a change tracker records between two pages,
-/// counting duplicates. A tracker that exceeds it is dropped. This also frees the tracker of a
-/// backup reader that has disappeared.
+/// The maximum total size of the row cursors that one backup reader's change tracker may record
+/// between two pages, counting duplicates. A tracker that exceeds the limit is dropped, so an
+/// abandoned tracker cannot grow forever.
 const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A request for a page of rows.
@@ -33,8 +33,8 @@ pub struct Read {
     pub from: Vec<u8>,
     /// The hash at which the span ends, inclusive.
     pub to_hash: u64,
-    /// The reader's id and the page number. If set, the replica tracks which rows of the span
-    /// change between pages, starting at page 0.
+    /// The reader's id and the page number, counted from 0. If set, the replica tracks which rows
+    /// of the span change between page reads.
     pub watch: Option<(u64, u64)>,
 }
 
@@ -57,7 +57,8 @@ struct Watch {
     noted_bytes: usize,
 }
 
-/// The change trackers of one replica's backup readers, least recently used first.
+/// For each backup that is reading this replica, the rows that have changed since its previous
+/// page. The least recently used entry comes first.
 #[derive(Default)]
 pub(crate) struct Watches(Vec<Watch>);
 

@@ -19,11 +19,11 @@ pub(crate) enum ChangeTracker {
     /// Tracking is off or has overflowed, so any row may have changed.
     #[default]
     Unknown,
-    /// The cursors of the changed rows.
+    /// The changed rows, each identified by its scan cursor.
     Rows {
         /// The cursors of the changed rows that the resize has not yet taken for copying.
         waiting: BTreeSet<Vec<u8>>,
-        /// The cursors of the rows that the resize has taken for copying, but that the target has
+        /// The positions of the changed rows that the resize is copying, and that the target has
         /// not yet confirmed as stored.
         taken: Vec<Vec<u8>>,
         /// The total size of `waiting`.
@@ -140,7 +140,7 @@ mod tests {
         /// Copies up to this many changed rows while the listed rows are written concurrently. The
         /// flag says whether the target stores the copied rows.
         Copy(usize, Vec<u8>, bool),
-        /// Starts to read the changed rows, and fails after this many rows.
+        /// Starts reading the changed rows, and simulates a read error after this many rows.
         Unread(usize),
     }
 
@@ -174,8 +174,8 @@ mod tests {
         }
 
         /// Copies up to `most` changed rows to the target, while the rows in `writes` are written
-        /// concurrently. The copy is lost unless `stored` is set. Returns whether the tracker
-        /// yielded all changed rows.
+        /// concurrently. If `stored` is false, the target does not receive the rows, as in a failed
+        /// transfer. Returns whether the change tracker returned all changed rows.
         fn copy(&mut self, most: usize, writes: &[u8], stored: bool) -> bool {
             let mut rows = BTreeMap::new();
             let all = self.changed.take(|place| {

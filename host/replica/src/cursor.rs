@@ -8,8 +8,8 @@ use std::ops::Bound;
 
 use vnode_store::RowKey;
 
-/// Where possible, a page of a guest's scan ends at a hash that is a multiple of this value. The
-/// start of the next page then fits in 48 bits.
+/// Where possible, a page of a guest's scan ends at a hash that is a multiple of this value, so
+/// that the cursor of the next page fits in 48 bits.
 pub const PAGE_ALIGNMENT: u64 = 1 << 16;
 
 /// The cursor of a row.

@@ -106,8 +106,8 @@ impl Expiry {
         !self.seen.is_empty()
     }
 
-    /// The removals of the rows that commands found expired. A row is skipped if it has changed
-    /// since, or has a staged change.
+    /// Returns a write batch that removes the rows that commands found to be expired. A row is
+    /// skipped if it has changed since, or has a staged change.
     pub(crate) fn take_removals(&mut self, store: &mut RowStore) -> Result<Batch, StoreError> {
         let mut seen = mem::take(&mut self.seen);
         for change in store.staged().changes() {
@@ -191,7 +191,8 @@ impl Expiry {
         Ok(())
     }
 
-    /// Advances the expiry sweep past a step whose expired rows have been removed.
+    /// Advances the scan for expired rows, after the expired rows that one step found have been
+    /// removed.
     pub(crate) fn advance(
         &mut self,
         partition: PartitionId,
@@ -199,8 +200,8 @@ impl Expiry {
     ) -> Page {
         match (page, self.earliest_ms) {
             (Page::More, _) => self.reached = reached,
-            // Schedule the next sweep again. An earlier step already scheduled it, but that
-            // schedule entry may have been consumed to resume the current sweep.
+            // Schedule the next sweep for expired rows. An earlier step of this sweep already did
+            // so, but its schedule entry may have been used to resume this sweep.
             (Page::Last, Some(due_ms)) => self.schedule.add(partition, due_ms),
             (Page::Last, None) => {}
         }

@@ -12,9 +12,10 @@ use crate::ReplicaId;
 /// A replica that lacks rows and is served by a complete *backing replica* on the same node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Alias {
-    /// The partition of the backing replica. It comes earlier in the preference list.
+    /// The partition of the replica that stores the rows in place of the alias. It precedes the
+    /// alias in the preference list.
     pub keeper: PartitionId,
-    /// Whether the alias stores writes, and why.
+    /// Whether this replica stores writes itself or leaves them to its backing replica, and why.
     pub state: AliasState,
 }
 
@@ -23,15 +24,16 @@ pub struct Alias {
 pub enum AliasState {
     /// The alias stores nothing; writes go only to its backing replica on the same node.
     Idle,
-    /// The alias stores writes, because a handoff or a resize needs it to become complete.
+    /// The alias stores writes itself instead of relying on another replica on this node, because a
+    /// handoff or a resize needs it to have all rows.
     Filling,
-    /// The alias still stores writes, because the node's on-disk replica record still lists it as
-    /// complete.
+    /// The replica is becoming an alias, which stores no rows. It still stores writes for now,
+    /// because the record on this node's disk still lists it as a complete replica.
     Retiring,
 }
 
-/// The replicas on this node that are incomplete or are aliases, derived from the node's replica
-/// record. If there are none, a lookup costs only an atomic load.
+/// The replicas on this node that may lack rows: incomplete replicas, and aliases (which use the
+/// rows of another local replica). If there are none, a lookup costs only an atomic load.
 #[derive(Default)]
 pub struct Gaps {
     any_incomplete: AtomicBool,
@@ -43,8 +45,8 @@ pub struct Gaps {
 struct Tables {
     incomplete: BTreeSet<ReplicaId>,
     aliases: BTreeMap<ReplicaId, Alias>,
-    /// For each range, the number of idle aliases (replicas that store no rows) whose backing
-    /// replica is the range's first replica.
+    /// For each range, the number of replicas that store no rows (idle aliases) and rely on the
+    /// range's first replica to store them.
     idle_of_first: BTreeMap<PartitionId, u8>,
 }
 
@@ -64,7 +66,7 @@ impl Gaps {
         !self.any_incomplete.load(Ordering::Acquire)
     }
 
-    /// The incomplete replicas, without the aliases.
+    /// The replicas that may lack rows, excluding aliases.
     pub fn all(&self) -> BTreeSet<ReplicaId> {
         self.tables.read().incomplete.clone()
     }
@@ -78,33 +80,37 @@ impl Gaps {
         tables.aliases.get(&ReplicaId { partition, range }).copied()
     }
 
-    /// Whether the replica of `range` on `partition` is an idle alias.
+    /// Whether the replica of `range` on `partition` is an idle alias: it stores nothing, because
+    /// another replica on the same node has the rows.
     pub fn is_idle(&self, partition: PartitionId, range: PartitionId) -> bool {
         let alias = self.alias(partition, range);
         alias.is_some_and(|alias| alias.state == AliasState::Idle)
     }
 
-    /// The aliases in one state, each with the partition of its backing replica.
+    /// Returns the aliases that are in `state`, each with the partition of the replica that stores
+    /// its rows.
     pub fn aliases(&self, state: AliasState) -> Vec<(ReplicaId, PartitionId)> {
         let tables = self.tables.read();
         let aliases = tables.aliases.iter().filter(|(_, one)| one.state == state);
         aliases.map(|(id, alias)| (*id, alias.keeper)).collect()
     }
 
-    /// Whether any alias is in this state.
+    /// Whether any alias (a replica whose rows another replica on this node stores) is in `state`.
     pub fn has_aliases(&self, state: AliasState) -> bool {
         let tables = self.tables.read();
         tables.aliases.values().any(|alias| alias.state == state)
     }
 
-    /// A bit mask of the ranges for which `partition` is an idle alias. Bit `i` stands for the
-    /// range that is `i` places before `partition` on the ring.
+    /// A bit mask of the ranges whose rows `partition` does not store, because another replica on
+    /// the same node has them. Bit `i` stands for the range that is `i` places before `partition`
+    /// on the ring.
     pub fn idle_positions(&self, size: RingSize, partition: PartitionId) -> u8 {
         let is_idle = |at: &u16| self.is_idle(partition, size.before(partition, *at));
         (1..8).filter(is_idle).fold(0, |bits, at| bits | 1 << at)
     }
 
-    /// The number of idle aliases that are backed by the first replica of `range`.
+    /// The number of replicas of `range` that store no rows, because they use the rows of the
+    /// range's first replica.
     pub fn idle_aliases_of_first(&self, range: PartitionId) -> u8 {
         if !self.any_alias.load(Ordering::Acquire) {
             return 0;
@@ -113,8 +119,9 @@ impl Gaps {
         tables.idle_of_first.get(&range).copied().unwrap_or(0)
     }
 
-    /// Replaces all entries after the node's replica record has changed. Returns whether any alias
-    /// stopped being idle. Such an alias has missed earlier writes, and stores writes from now on.
+    /// Replaces the lists of incomplete replicas and of aliases, after the node's replica record
+    /// has changed. Returns whether any alias that stored nothing must start storing writes. Such
+    /// an alias has missed the earlier writes.
     pub fn replace(
         &self,
         incomplete: BTreeSet<ReplicaId>,

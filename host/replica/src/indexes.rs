@@ -46,7 +46,7 @@ impl Observer for Indexes {
         self.changes.record_batch(batch);
         self.stamps.note_batch(batch);
         self.backups.note_batch(batch);
-        // The remaining indexes are always in use, so they share one pass over the batch.
+        // The remaining indexes are always enabled, so update them all in one loop over the batch.
         let (mut has_deletion, mut has_task) = (false, false);
         for change in batch.changes() {
             has_deletion |= deletes_private(&change);
@@ -104,14 +104,16 @@ impl Indexes {
         self.key_counters.clear();
     }
 
-    /// Swaps the indexes that commands read, for two replicas whose rows are being swapped.
+    /// Swaps the hash trees, tag digests and task index with those of `other`. Call this when two
+    /// replicas swap their rows.
     pub(crate) fn swap(&mut self, other: &mut Indexes) {
         mem::swap(&mut self.trees, &mut other.trees);
         mem::swap(&mut self.tags, &mut other.tags);
         self.tasks.swap(&mut other.tasks);
     }
 
-    /// Watches the tag with this hash, so that its next change is reported to the timer schedule.
+    /// Watches the tag with this hash for blocked commands. The tag's next change is reported to
+    /// the service's `Agenda`.
     pub(crate) fn watch(&mut self, hash: u64) {
         self.watched.add(hash, self.tasks.agenda());
     }

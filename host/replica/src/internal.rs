@@ -62,8 +62,8 @@ pub(crate) fn counts(key: &[u8], object: &ObjectRef<'_>) -> bool {
     object.is_live() && !is_private(key) && !(is_internal_key(key) && object.versions().any(is_own))
 }
 
-/// Returns the liveness change that the store's key count should apply. Private rows are not
-/// counted, so for them the result is "no change".
+/// Returns the change in a row's liveness as the store's key count should see it. The key count
+/// excludes a guest's private rows, so for those rows the result is "no change".
 #[inline]
 pub(crate) fn counted(key: &[u8], live: Liveness) -> Liveness {
     if is_private(key) { UNCOUNTED } else { live }
@@ -75,7 +75,7 @@ pub(crate) fn is_uncounted_value(key: &[u8], object: &[u8]) -> bool {
         || is_private(key) && ObjectRef::parse(object).is_ok_and(|object| object.is_live())
 }
 
-/// Whether a change leaves a private row without a value.
+/// Whether a change deletes a private row (a row that a guest hides from clients).
 #[inline]
 pub(crate) fn deletes_private(&Change { row, object, .. }: &Change<'_>) -> bool {
     is_private(row.key) && object.is_none_or(|one| !is_uncounted_value(row.key, one))

@@ -1,8 +1,9 @@
-//! Counts a range's keys and sums their expiry deadlines. A count is maintained only while it has
-//! readers.
+//! Counts a range's keys and sums their expiry deadlines. A count is maintained only while it is
+//! being queried.
 //!
-//! A [`KeyCounter`] is filled by an incremental scan, and every commit updates the scanned part.
-//! That costs a read for each write, so an unused counter is dropped.
+//! A [`KeyCounter`] is filled by an incremental scan. Every commit updates the count for the keys
+//! that have already been scanned. That costs a read for each write, so an unused counter is
+//! dropped.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -18,8 +19,9 @@ use crate::{cursor, internal};
 /// The row and byte limits for one step of the scan that counts keys.
 const STEP_ROWS: usize = 1024;
 const STEP_BYTES: usize = 1024 * 1024;
-/// A key counter is dropped once the number of writes since it was last read exceeds the range's
-/// row count plus this margin. By then, keeping it updated has cost more than a new scan would.
+/// The margin for dropping an unused key counter. The counter is dropped once the writes since it
+/// was last read outnumber the range's rows by this margin. By then, keeping it updated has cost
+/// more than a new scan would.
 const UNREAD_WRITES_MAX: u64 = 65_536;
 
 /// The key count of one or more ranges. Field order is wire format.
@@ -101,12 +103,13 @@ struct Tally {
     /// The range's key count at the last scan step, if the replica knew it without scanning. It is
     /// reported until the scan completes.
     known_keys: Option<u64>,
-    /// The number of further writes after which the counter is dropped, unless it is read first.
+    /// The number of further writes after which this key counter is discarded. Reading the counter
+    /// resets this number.
     writes_left: u64,
 }
 
 impl KeyCounter {
-    /// The count as of the last commit. Reading it keeps the counter alive.
+    /// Returns the key count as of the last commit, and postpones the expiry of this counter.
     pub fn read(&self) -> KeyCount {
         let mut tally = self.0.lock();
         tally.renew();

@@ -10,11 +10,12 @@ use vnode_store::{Commit, StoreError};
 use crate::memo::{Memo, Sweep};
 use crate::rows::{Observer, RowStore};
 
-/// The maximum size of the position row's value: three integers of up to 9 bytes each, and an
-/// option's tag.
+/// The maximum size of the value in the row that stores the log position: three integers of up to 9
+/// bytes each, and one byte for an `Option` discriminant.
 const POSITION_BYTES_MAX: usize = 28;
 
-/// A replica's place in the replication log. It has no position while the service is causal.
+/// A replica's state in the replication log of a strong service. The position is `None` while the
+/// service is causal.
 #[derive(Default)]
 pub(crate) struct StrongLog {
     /// The cluster's id. A log position is valid only in the cluster that wrote it.
@@ -41,7 +42,7 @@ impl StrongLog {
         Ok(position)
     }
 
-    /// Switches to causal mode, and stages the removal of the stored position.
+    /// Switches to causal mode, and stages the removal of the stored log position.
     pub(crate) fn close(&mut self, store: &mut RowStore) -> Result<(), StoreError> {
         self.position = None;
         self.written.clear();
@@ -74,7 +75,8 @@ impl StrongLog {
         Some(self.position?.next(self.term?))
     }
 
-    /// Stages a stored reply as part of the next log entry.
+    /// Stages the row that stores the reply for an idempotency token, as part of the next log
+    /// entry.
     pub(crate) fn stage_memo(
         &mut self,
         store: &mut RowStore,

@@ -16,8 +16,8 @@ use crate::{cursor, internal};
 
 /// The minimum time for which the reply to a command with an idempotency token is stored.
 pub const MEMO_RETENTION: Duration = Duration::from_secs(15 * 60);
-/// Each time this many replies have been stored, the next [`SWEEP_ROWS`] rows are scanned and
-/// expired replies are removed.
+/// How often expired idempotency replies are removed: after this many new replies are stored, the
+/// next [`SWEEP_ROWS`] rows are scanned for expired ones.
 const SWEEP_EVERY: u32 = 8;
 const SWEEP_ROWS: usize = 256;
 
@@ -29,7 +29,7 @@ pub struct Memo {
 }
 
 impl Memo {
-    /// The location of the stored reply with the id `name`, among the rows with this hash.
+    /// Returns the row key of the stored reply with the id `name`. The row is stored under `hash`.
     pub fn new(hash: u64, name: u128) -> Memo {
         // Encode the id in hexadecimal so that the key has no braces. A client then cannot use a
         // hash tag to address the same row.
@@ -53,13 +53,13 @@ pub(crate) fn is_memo(key: &[u8]) -> bool {
     name.is_some_and(|name| name.iter().all(u8::is_ascii_hexdigit))
 }
 
-/// The progress of the sweep that removes expired stored replies.
+/// The progress of the scan that removes the expired replies stored for idempotency tokens.
 #[derive(Default)]
 pub(crate) struct Sweep {
     memos: u32,
     /// The cursor of the last row seen; empty at the start of the range.
     reached: Vec<u8>,
-    /// Replies stored before this position have expired.
+    /// Stored replies have expired if they were written before this log position.
     expired: Option<Position>,
     /// A log position and the time at which the log reached it. Replies stored before that position
     /// expire once the retention period has passed.
@@ -71,8 +71,8 @@ impl Sweep {
     /// the retention period has passed.
     fn observe(&mut self, position: Position, now: Instant) {
         self.expired = match self.ageing {
-            // The position went backwards, so the node has joined another cluster whose terms are
-            // unrelated. Start over.
+            // The log position went backwards, so the node has joined another cluster with
+            // unrelated terms. Reset the expiry cutoff.
             Some((ageing, _)) if position < ageing => None,
             Some((_, since)) if now.duration_since(since) < MEMO_RETENTION => return,
             ageing => ageing.map(|(position, _)| position),
@@ -80,8 +80,8 @@ impl Sweep {
         self.ageing = Some((position, now));
     }
 
-    /// Counts a reply that is stored at `position`. Stages the next step of the sweep for expired
-    /// replies, if that step is due.
+    /// Counts a reply that is stored for an idempotency token at log position `position`. After
+    /// every `SWEEP_EVERY` replies, also stages the removal of some expired replies.
     pub(crate) fn count_memo(
         &mut self,
         store: &mut RowStore,

@@ -52,7 +52,7 @@ pub(crate) fn install(
     })
 }
 
-/// Encodes the range's hash tree. A range without rows needs no tree and returns no bytes.
+/// Encodes the range's hash tree. The result is empty if the range has no rows.
 pub(crate) fn summarize(store: &mut RowStore, trees: &mut Trees) -> Option<Vec<u8>> {
     let mut summary = Vec::new();
     if has_rows_in_range(store)? {
@@ -61,7 +61,8 @@ pub(crate) fn summarize(store: &mut RowStore, trees: &mut Trees) -> Option<Vec<u
     Some(summary)
 }
 
-/// The spans in which the rows differ from those of the copy that sent `summary`.
+/// Compares the local rows with another replica's `summary` of its hash tree leaves, and returns
+/// the spans that differ.
 pub(crate) fn compare(
     store: &mut RowStore,
     trees: &mut Trees,
@@ -123,9 +124,9 @@ pub(crate) fn whole_range(store: &RowStore) -> Span {
     hash_span(first, last)
 }
 
-/// Stages the rows of `batches` and `page` that belong to this replica's range. If the page
-/// would remove too many rows for one commit, stages only some of the removals and returns
-/// false.
+/// Stages the rows of `batches` and `page` that belong to this replica's range, and the removal of
+/// all other local rows in the page's spans. If there are too many removals for one commit, stages
+/// only some of the removals and returns false.
 pub(crate) fn stage(
     store: &mut RowStore,
     batches: &[strong::Batch],

@@ -14,7 +14,8 @@ pub enum RangeOperation {
 /// The counters for one kind of range operation.
 #[derive(Debug, Default)]
 pub struct RangeTotals {
-    /// The number of range calls that the guest has made. Each call handles one page.
+    /// The number of range reads or range deletes that the guest has called. Each call handles one
+    /// page of rows.
     pub calls: AtomicU64,
     /// The number of rows returned or deleted.
     pub rows: AtomicU64,

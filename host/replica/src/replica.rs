@@ -73,8 +73,8 @@ impl Replica {
         self.rows.writer().actor()
     }
 
-    /// The dot that was reserved when the replica was opened. It is unique across replicas and
-    /// across reopenings.
+    /// The dot (unique write id) that was reserved when the replica was opened. No other replica
+    /// gets the same dot, and neither does this replica when it is reopened.
     pub fn first_dot(&self) -> vnode_store::Dot {
         self.rows.first_dot()
     }
@@ -120,8 +120,8 @@ impl Replica {
         self.misses().map_or(0, |misses| misses.count())
     }
 
-    /// Allows reads to block on the disk again. Returns the disk loads needed by the reads that
-    /// failed while blocking was disallowed.
+    /// Allows reads to block on the disk again. If any reads failed while blocking was disallowed,
+    /// returns the data that must be loaded from disk for them.
     pub fn take_misses(&mut self) -> Vec<Load> {
         self.misses().map(Misses::take).unwrap_or_default()
     }
@@ -149,7 +149,8 @@ impl Replica {
         }
     }
 
-    /// The counter of a range, created on first use. Each call advances its scan by one step.
+    /// The key counter of a range, created on first use. Each call advances the scan that counts
+    /// the range's keys by one step.
     pub fn count_keys(&mut self, range: PartitionId) -> Result<Arc<KeyCounter>, StoreError> {
         let (known_keys, range) = (self.live_rows(range), (self.ring_size(), range));
         self.indexes
@@ -157,8 +158,8 @@ impl Replica {
             .count(self.rows.backend_mut(), range, known_keys)
     }
 
-    /// Makes this replica count its future range operations in `counters`. Dry-run replicas are not
-    /// given counters.
+    /// Sets the counters in which this replica counts its range reads and deletes. Dry-run replicas
+    /// are not given counters.
     pub fn count_ranges_in(&mut self, counters: Arc<RangeCounters>) {
         self.range_counters = Some(counters);
     }
@@ -170,8 +171,8 @@ impl Replica {
         }
     }
 
-    /// The watch version of a row. If `whole_tag` is true, the version covers all rows with the
-    /// same hash.
+    /// Returns the version of a row that `WATCH` compares. If `whole_tag` is true, the version
+    /// covers all rows with the same hash.
     pub fn stamp(&mut self, row: RowKey<'_>, whole_tag: bool) -> Stamp {
         self.indexes
             .stamps
@@ -183,7 +184,8 @@ impl Replica {
         self.rows.next_dot()
     }
 
-    /// The timestamp for a version that the caller builds itself; it is later than `seen`.
+    /// Returns a hybrid logical clock timestamp that is later than `seen`. For callers that build
+    /// an object's version themselves.
     pub fn tick(&mut self, seen: Option<Hlc>, now_ms: u64) -> Hlc {
         self.rows.writer_mut().tick(seen, now_ms)
     }
@@ -306,7 +308,8 @@ impl Replica {
         self.rows.backend_mut().drop_rows(max_rows)
     }
 
-    /// Makes this a dry-run replica, which commits nothing and takes no dots from its store.
+    /// Makes this a dry-run replica, which commits nothing and consumes none of its store's write
+    /// sequence numbers.
     pub fn set_dry_run(&mut self) {
         self.rows.writer_mut().set_dry_run();
     }

@@ -103,7 +103,7 @@ impl RowStore {
         &self.holdings
     }
 
-    /// Sets which ranges the partition stores, and checks for rows of other ranges.
+    /// Sets which ranges the partition stores, and checks whether it has rows of any other range.
     pub(crate) fn hold(&mut self, n: u16, idle: u8) {
         self.holdings.set(n, idle, self.store.as_mut());
     }
@@ -388,8 +388,9 @@ impl RowStore {
         commit.map(Some)
     }
 
-    /// Swaps this replica's stored rows with those of `other`. In a dry run, also copies the actor,
-    /// sequence number, clock and row bookkeeping (`holdings`) from `other`.
+    /// Swaps this replica's stored rows with those of `other`. If this replica is used for a dry
+    /// run, also copies from `other` its actor, sequence number, clock and set of stored ranges
+    /// (`holdings`).
     pub(crate) fn swap(&mut self, other: &mut RowStore) {
         other.writer.learn_seq(other.store.as_mut());
         mem::swap(&mut self.store, &mut other.store);

@@ -1,8 +1,8 @@
-//! Watch versions (*stamps*) for optimistic locking: a key keeps its watch version until it
-//! changes.
+//! The versions (*stamps*) that `WATCH` compares for optimistic locking. A key keeps its version
+//! until the key is modified.
 //!
-//! Watch versions are kept in memory and never reused. If one is forgotten, or was issued by
-//! another replica, the key merely appears to have changed.
+//! These versions are kept in memory and never reused. If a version was evicted, or was issued by
+//! another replica, the key is treated as modified, which is safe.
 
 use std::collections::BTreeMap;
 
@@ -13,21 +13,21 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::is_internal_key;
 
-/// The maximum number of watch versions that a replica keeps. When the limit is reached, the
-/// replica discards all of them.
+/// The maximum number of key versions that a replica tracks for `WATCH`. When the limit is reached,
+/// the replica discards all of them.
 const STAMPS_MAX: usize = 16 * 1024;
 
-/// A watch version: identifies the state of a key at one time.
+/// The version of a key that `WATCH` records, so that a later change of the key can be detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Stamp {
-    /// Identifies the replica that issued this watch version. It changes each time that the replica
-    /// is opened.
+    /// Identifies the replica that issued this `Stamp`. The value changes each time that the
+    /// replica is opened.
     opening: (u64, u64),
     number: u64,
 }
 
-/// The current watch version numbers, keyed by row hash and key digest. An entry without a key
-/// digest covers the whole tag.
+/// The current version numbers that `WATCH` compares, keyed by row hash and key digest. An entry
+/// without a key digest is the version of a whole tag.
 #[derive(Default)]
 pub(crate) struct Stamps {
     numbers: BTreeMap<(u64, Option<u64>), u64>,
@@ -35,8 +35,9 @@ pub(crate) struct Stamps {
 }
 
 impl Stamps {
-    /// Drops the watch versions that a write batch invalidates. Changes to internal and private
-    /// rows do not invalidate a tag's version.
+    /// Forgets the versions that `WATCH` compares for each key and tag that `batch` changes, so
+    /// that they count as modified. Rows that clients cannot see (internal and private rows) do not
+    /// count as a change to their tag.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch) {
         if self.numbers.is_empty() {
@@ -54,8 +55,8 @@ impl Stamps {
         self.numbers.clear();
     }
 
-    /// Returns the watch version of a row, or of its tag if `whole_tag` is set. `dot` must differ
-    /// each time that the replica is opened.
+    /// Returns the version that `WATCH` compares for a row, or for its whole tag if `whole_tag` is
+    /// set. `dot` must be different each time the replica is opened.
     pub(crate) fn stamp(&mut self, dot: Dot, row: RowKey<'_>, whole_tag: bool) -> Stamp {
         let Stamps { numbers, issued } = self;
         let whole_tag = whole_tag && !is_internal_key(row.key);

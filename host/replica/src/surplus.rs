@@ -8,14 +8,15 @@ use vnode_store::{RowKey, Scan, Store};
 
 use crate::{internal, position};
 
-/// The ranges that a partition should store, and whether it may hold rows of others.
+/// The ranges that a partition should store, and whether it may also hold rows of other ranges.
 pub(crate) struct Holdings {
     ring_size: RingSize,
     partition: PartitionId,
     /// The number of replicas of each key.
     n: u16,
-    /// A bit set of the ranges for which this partition is an idle alias. Bit `i` stands for the
-    /// range that starts `i` partitions before this partition.
+    /// A bit set of the ranges whose rows this partition does not store, because another replica on
+    /// the same node stores them. Bit `i` stands for the range that starts `i` partitions before
+    /// this partition.
     idle: u8,
     surplus: bool,
 }

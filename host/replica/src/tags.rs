@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::cursor;
 
-/// A tag with at most this many rows is cheap to scan again.
+/// A full digest cache first evicts the tags with at most this many rows, because their digests are
+/// cheap to recompute.
 const SMALL_ROWS: usize = 16;
 /// The maximum number of cached tag digests. When the cache is full, it drops the digests of tags
 /// with few rows. If that frees too little, it drops all digests.
@@ -21,7 +22,8 @@ const CACHED_MAX: usize = 4096;
 /// The maximum number of rows in one step of a scan.
 const STEP_ROWS: usize = 1024;
 
-/// The digests of tags, by the tag's hash and the coordinating replica's actor.
+/// Cached digests of the rows of each tag. The map key is the tag's hash and the coordinating
+/// replica's actor id.
 #[derive(Default)]
 pub(crate) struct TagDigests(BTreeMap<(u64, u64), Cached>);
 
@@ -66,7 +68,7 @@ impl TagDigests {
         Ok(())
     }
 
-    /// The digest of the rows with this hash, ignoring the writes of `actor`.
+    /// The digest of the rows with this key hash, ignoring the writes of `actor`.
     pub(crate) fn digest(
         &mut self,
         store: &mut dyn Store,

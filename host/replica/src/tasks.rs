@@ -49,8 +49,8 @@ use crate::{ReplicaError, internal};
 /// The key of the row that stores the sequence number of a tag's last sent message.
 const LAST_SEQ_KEY: &[u8] = b"\xffhost:sent";
 
-/// Identifies one version of a task's row. The result of running this version is ignored if the row
-/// has changed meanwhile.
+/// Identifies one version of a task's row. If the row changes while the task runs, the result of
+/// that run is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub struct TaskVersion {
     /// The task.
@@ -68,13 +68,14 @@ pub struct StoredTask {
     pub task: Task,
 }
 
-/// The outcome of a task attempt, or an operator's action on it. Variant order is wire format.
+/// The outcome of a task attempt, or an operator's action on the task. The order of the variants is
+/// part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Settlement {
     /// The task ran successfully.
     Succeeded,
-    /// An attempt failed with this error. The second field is set only if the task itself caused
-    /// the failure. It is the number of such failures after which the task becomes a dead letter.
+    /// An attempt failed. The first field is the error. The second is set only if the task itself
+    /// caused the failure: it is the number of failures after which the task becomes a dead letter.
     Failed(String, Option<u32>),
     /// An operator retries a dead letter. A message goes to the end of its queue.
     Revived,
@@ -97,7 +98,7 @@ fn read(key: &[u8], object: &[u8]) -> Option<(Row, u64)> {
 /// A task read from the store, plus metadata that is used only inside the replica.
 struct Found {
     stored: StoredTask,
-    /// The task's identity; see [`Cause`].
+    /// The id from which the ids of the tasks that this task creates are derived; see [`Cause`].
     identity: u64,
     written_ms: u64,
     bytes: usize,
@@ -108,8 +109,8 @@ fn values<T: Decode<()>>(key: &[u8], object: &[u8]) -> impl Iterator<Item = T> {
 }
 
 impl Found {
-    /// Builds the row for the next run of a repeating timer. A run's identity depends on its place
-    /// in the schedule, so skipping earlier runs does not change it.
+    /// Builds the row for the next run of a repeating timer. A run's id is derived from its
+    /// position in the schedule, so the id is the same even if earlier runs were skipped.
     fn succeeded(self, now_ms: u64) -> Option<Row> {
         let (task, periods) = self.stored.task.succeeded(now_ms)?;
         let identity = Some(self.identity.wrapping_add(periods));
@@ -123,7 +124,7 @@ pub(crate) fn is_task(row: RowKey<'_>) -> bool {
     TaskId::of_row(row).is_some()
 }
 
-/// Whether a batch changes a task or stores the receipt of a message.
+/// Whether a write batch changes a task, or stores the record that a message was delivered.
 pub(crate) fn are_changed_by(batch: &Batch) -> bool {
     let mut rows = batch.changes().map(|change| change.row);
     rows.any(|row| is_task(row) || inbox::is_receipt(row.key))
@@ -233,9 +234,10 @@ impl<'a> TaskWriter<'a> {
                         seq: self.next_seq(hash, &mut last_seq)?,
                         nonce: 0,
                     };
-                    // The receiver drops a strong service's message if it has already seen the
-                    // nonce. A derived identity can repeat, so it cannot serve as that nonce. Such
-                    // a message gets a fresh nonce, and its identity is stored separately.
+                    // In a strong service, the receiver drops a message whose nonce it has already
+                    // seen. The identity derived from the sending command can repeat, so it cannot
+                    // be that nonce. The message therefore gets a fresh nonce, and its identity is
+                    // stored separately.
                     let is_deduplicated = id.kind == Kind::Message && self.store.is_strong();
                     let (nonce, identity) = match descendants.next(id) {
                         Some(derived) if !is_deduplicated => (derived, None),

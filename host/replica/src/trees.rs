@@ -31,7 +31,8 @@ impl Trees {
         self.by_range.clear();
     }
 
-    /// The leaves of a range's tree. An incomplete tree is first advanced by one step.
+    /// Returns the leaves of a range's hash tree, or `None` if the tree is still being built. A
+    /// call on an unfinished tree first performs one step of the build.
     pub(crate) fn leaves(
         &mut self,
         range: PartitionId,
@@ -70,7 +71,7 @@ impl Trees {
         }
     }
 
-    /// Updates the trees for a batch that is about to be applied to `store`.
+    /// Updates the hash trees for a write batch that is about to be applied to `store`.
     pub(crate) fn update(
         &mut self,
         batch: &Batch,

@@ -15,7 +15,8 @@ const WATCHED_MAX: usize = 64 * 1024;
 pub(crate) struct Watched(BTreeSet<u64>);
 
 impl Watched {
-    /// Reports the watched tags that an applied write batch changed. Internal rows are ignored.
+    /// Notifies `agenda` of each tag that `batch` changed and that a blocked command is waiting on.
+    /// Changes to the host's internal rows are ignored.
     #[inline]
     pub(crate) fn note_batch(&mut self, batch: &Batch, agenda: &Agenda) {
         if self.0.is_empty() {

@@ -129,7 +129,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Switches to a new actor, unless the current one has not written yet.
+    /// Switches to a new actor id, unless the current id has not been used for any write.
     pub(crate) fn change_actor(&mut self, store: &mut dyn Store) -> Result<(), StoreError> {
         if !self.unused {
             self.actor = store.change_actor()?;

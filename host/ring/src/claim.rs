@@ -31,15 +31,16 @@ pub use self::safety::{Cure, Safety, Spread, safety};
 use self::spacing::{Assignment, Spacing};
 use crate::ring::NodeName;
 
-/// The maximum number of partition evaluations in one run of the ring claim. That is about a second
-/// of work, and far more than a typical ring needs.
+/// The maximum number of partition evaluations in one run of the algorithm that assigns partitions
+/// to nodes. That is about a second of work, and far more than a typical ring needs.
 const EVALUATIONS_MAX: usize = 300_000;
 
-/// The maximum number of iterations of the ring claim, which usually converges in two or three.
+/// The maximum number of iterations of the algorithm that assigns partitions to nodes. It usually
+/// converges in two or three.
 const STEPS_MAX: usize = 16;
 
-/// Limits how many rotations of a new layout are tried: the number of rotations times the ring size
-/// stays within this value.
+/// Limits the search for the best rotation of a new ring layout: the number of rotations tried,
+/// times the ring size, is at most this value.
 const ROTATIONS_MAX: usize = 1 << 24;
 
 /// A node that may own partitions.
@@ -54,7 +55,7 @@ pub struct Claimer {
     pub weight: u16,
 }
 
-/// Why a ring claim failed.
+/// Why partitions could not be assigned to nodes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClaimError {
     /// No node has a weight above 0, so none can own a partition.
@@ -122,8 +123,8 @@ fn assign(members: &Members, before: &Assignment, n: usize) -> Assignment {
     ring
 }
 
-/// Runs one iteration of the claim. It builds one ring by adjusting `before` and another from
-/// scratch, and returns the better of the two.
+/// Runs one iteration of the partition assignment algorithm. It builds one ring by adjusting
+/// `before` and another from scratch, and returns the better of the two.
 fn step(
     members: &Members,
     spacing: &Spacing<'_>,

@@ -20,8 +20,9 @@ pub struct CoverageVnode {
     pub partition: PartitionId,
     /// The partition's owner.
     pub node: NodeName,
-    /// The keyspace filter: the vnode covers exactly the keys whose *first replica* is on one of
-    /// these partitions. In ring order, never empty. [`RingSize::hash_range`] gives the hashes.
+    /// The ranges that this vnode covers, in ring order; never empty. A key is covered only if its
+    /// *first replica* is on one of these partitions. [`RingSize::hash_range`] gives the hashes of
+    /// each range.
     pub ranges: Vec<PartitionId>,
 }
 

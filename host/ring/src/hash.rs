@@ -220,7 +220,8 @@ mod tests {
 
     #[test]
     fn v1_hash_matches_fixed_test_vectors() {
-        // Computed independently of this code: sha1(be32(2) "kv" be32(2) "k1") and so on.
+        // The expected hashes were computed independently of this code. The first is sha1(be32(2)
+        // "kv" be32(2) "k1").
         let table = [
             ("kv", "k1", "e6756b99a1a504fb57d4649d6008c850e03bf6ce"),
             ("", "", "05fe405753166f125559e7c9ac558654f107c7e9"),

@@ -179,7 +179,8 @@ impl RingSize {
     #[must_use]
     pub fn range_of(self, prefix: u64) -> PartitionId {
         let segment = prefix >> self.segment_bits();
-        // At most 12 bits remain; the mask only makes the conversion infallible.
+        // `segment` has at most 12 bits. The mask does not change it, and only shows that the
+        // conversion cannot fail.
         let segment = u16::try_from(segment & 0xffff).unwrap_or_default();
         self.at(segment.wrapping_add(1))
     }
@@ -226,7 +227,8 @@ impl RingSize {
 
     /// The partition's 160-bit index as big-endian bytes.
     fn index(self, partition: PartitionId) -> [u8; HASH_BYTES] {
-        // N is 2^k with k at most 12, so partition * 2^(160-k) touches only the top 16 bits.
+        // The ring size is 2^k with k at most 12, so only the top 16 bits of the index, partition *
+        // 2^(160-k), can be non-zero.
         let top = self.after(partition, 0).number() << (u16::BITS - self.partitions.ilog2());
         let [high, low] = top.to_be_bytes();
         let mut index = [0; HASH_BYTES];

@@ -116,7 +116,7 @@ pub enum MapEvent {
         /// The final owner of each partition, in ring order.
         owners: Vec<NodeName>,
     },
-    /// An operator marks a node as down: it is not expected back soon.
+    /// An operator has marked a node as down, because the node is not expected to return soon.
     MarkedDown(NodeName),
     /// A member has started or is reachable again.
     Returned {
@@ -129,9 +129,9 @@ pub enum MapEvent {
     /// rejected if any attempt number is outdated.
     HandedOver(BTreeMap<PartitionId, u64>),
     /// The current owner abandons these handoff attempts, and each transfer gets a new attempt
-    /// number. Outdated attempts are ignored.
+    /// number. Entries with an outdated attempt number are ignored.
     TransfersRenewed(BTreeMap<PartitionId, u64>),
-    /// An exiting node has left the cluster.
+    /// A node with the status `Exiting` has finished leaving the cluster.
     Left(NodeName),
     /// An operator replaces the transfer limits, which can also pause transfers.
     TransfersLimited(TransferLimits),
@@ -161,7 +161,8 @@ pub enum MapEvent {
     },
     /// A change to the services. Release 0.1.0 cannot decode this event.
     Service(Box<ServiceEvent>),
-    /// A node reconfigures ranges of strong services. Outdated changes are ignored.
+    /// A node changes the primary or the in-sync set of some ranges of strong services. Outdated
+    /// changes are ignored.
     Reconfigured(Vec<Proposal>),
     /// A change to the named user.
     User(String, Box<UserEvent>),

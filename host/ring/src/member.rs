@@ -50,8 +50,8 @@ impl MemberStatus {
         )
     }
 
-    /// Whether the ring claim assigns partitions to a member with this status. As in Riak, this
-    /// includes down members, which are expected to return.
+    /// Whether a member with this status is assigned partitions. As in Riak, this includes down
+    /// members, which are expected to return.
     #[must_use]
     pub fn claims(self) -> bool {
         matches!(self, MemberStatus::Valid | MemberStatus::Down)
@@ -107,7 +107,7 @@ pub struct Card {
 pub struct Member {
     /// The member's status.
     pub status: MemberStatus,
-    /// The member's self-description.
+    /// The member's Raft id, addresses and guests.
     pub card: Card,
     /// The member's failure domain, such as a rack.
     pub location: Option<String>,

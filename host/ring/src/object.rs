@@ -42,7 +42,7 @@ pub enum ObjectError {
         #[source]
         source: bincode::error::DecodeError,
     },
-    /// This build does not support the leading format number.
+    /// The input starts with a format version that this build does not support.
     #[error(
         "cannot read the {what}: it has format {found}, but this build reads format {expected}; \
          use a build that supports format {found}"
@@ -85,7 +85,7 @@ pub enum ObjectError {
          another replica"
     )]
     UncoveredVersion {
-        /// The dot of the version that the context does not cover.
+        /// The dot of the version that is missing from the object's causal context.
         dot: Dot,
     },
     /// A client's context token fails its checksum: it is damaged, or belongs to another key.

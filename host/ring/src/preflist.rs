@@ -102,8 +102,8 @@ pub fn preflist_from(
         .skip(width)
         .map(|(_, node)| node)
         .filter(|node| up(node));
-    // Pass `usize::MAX` as the number of live owners. The real number would let the ring walk stop
-    // early, but computing it costs as much as the whole walk.
+    // `stand_ins` takes the number of live owners, so that it can stop walking the ring early.
+    // Counting them costs as much as the whole walk, so pass `usize::MAX` instead.
     let stand_ins = stand_ins(others, listed, absent.len(), usize::MAX);
     let fallbacks = absent
         .into_iter()

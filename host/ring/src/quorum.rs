@@ -67,9 +67,9 @@ impl Quorum {
 /// One requirement of a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requirement {
-    /// The number of answers: r or w.
+    /// The number of replica responses (`r` or `w`).
     Answers,
-    /// The number of answers from owners: pr or pw.
+    /// The number of responses from partition owners (the `pr` or `pw` parameter).
     Primaries,
     /// The number of durable writes: dw.
     Durable,
@@ -78,7 +78,7 @@ pub enum Requirement {
 }
 
 impl Requirement {
-    /// All requirements, in the order in which shortages are reported.
+    /// All quorum requirements, in the order in which unmet ones are reported.
     pub const ALL: [Requirement; 4] = [
         Requirement::Answers,
         Requirement::Primaries,
@@ -113,7 +113,7 @@ pub enum QuorumError {
     /// A quorum requires more replicas than `n`, so it cannot be met even when all nodes are up.
     #[error("a quorum of {wanted} {requirement} cannot be met with n={n}; ask for at most {n}")]
     AboveReplicas {
-        /// The requirement that is too high.
+        /// The quorum parameter whose value exceeds the number of replicas.
         requirement: Requirement,
         /// The requested number of replicas.
         wanted: u8,
@@ -134,15 +134,15 @@ pub enum Answer {
     /// missed all earlier writes, so its answer counts only once every owner has answered or
     /// failed.
     Absent,
-    /// The replica refused, failed or timed out. After [`Answer::Applied`], it means that the write
-    /// will not become durable.
+    /// The replica refused the request, failed or timed out. If the replica answered
+    /// [`Answer::Applied`] earlier, this answer means that the write will not become durable.
     Failed,
 }
 
 /// The state of a quorum request. [`Outcome::Enough`] and [`Outcome::Impossible`] are final.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The outcome depends on pending answers.
+    /// Whether the quorum will be met depends on responses that have not arrived yet.
     Waiting,
     /// The quorum is met.
     Enough,

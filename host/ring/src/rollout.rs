@@ -35,7 +35,8 @@ pub(crate) use self::versions::{ClusterState, apply_event};
 use crate::index::PartitionId;
 use crate::ring::{NodeName, Ring};
 
-/// The share of the ring, in percent, that runs the new version after each wave.
+/// For each wave of a rollout, the percentage of the ring that runs the new version after that
+/// wave.
 const WAVES: [u8; 3] = [25, 50, 100];
 
 /// One version of a service's guest.
@@ -70,7 +71,8 @@ pub struct RolloutOptions {
     pub all_at_once: bool,
     /// How long each stage is observed before the rollout advances, in milliseconds.
     pub soak_ms: u64,
-    /// The operator accepts that one of the two versions cannot read what the other writes.
+    /// Whether the operator forced the rollout, accepting that one of the two versions cannot read
+    /// what the other writes.
     pub forced: bool,
     /// Commands whose replies are expected to differ from the old version's.
     pub expected: Expected,
@@ -148,7 +150,7 @@ pub enum RolloutEvent {
         id: u64,
         /// The number of the rollout step that the node reports on.
         step: u32,
-        /// The node.
+        /// The reporting node.
         node: NodeName,
         /// The result, with the reason for a failure.
         outcome: Result<(), String>,
@@ -225,7 +227,8 @@ impl Rollout {
         reported: BTreeMap<NodeName, u32>,
     ) -> Rollout {
         let size = ring.size().get();
-        // Round down, to keep the canary set small.
+        // Round the number of canary partitions down, to expose as few partitions as possible to
+        // the new version.
         let part = u32::from(size) * u32::from(terms.canary_percent) / 100;
         let canaries = u16::try_from(part).unwrap_or(size).max(1);
         let order = Order::new(ring, terms.n, terms.w, canaries);
@@ -285,7 +288,7 @@ impl Rollout {
         self.order.moved(stage)
     }
 
-    /// Whether the node has completed the current step.
+    /// Whether `node` has completed the rollout's current step.
     #[must_use]
     pub fn has_reported(&self, node: &NodeName) -> bool {
         self.reported
@@ -317,7 +320,8 @@ impl Rollout {
         stages
     }
 
-    /// The stage after `stage`, skipping waves that would move no partition.
+    /// The rollout stage after `stage`. Skips any wave that would switch no further partition to
+    /// the new version.
     fn next(&self, stage: Stage) -> Option<Stage> {
         let waves = |after: u8| {
             let moved = self.order.moved(stage);
@@ -386,8 +390,8 @@ impl Rollout {
             // A node could not switch to the new version. Roll back, so that all nodes run the old
             // version.
             Err(why) if !self.stage.is_over() => self.roll_back(&format!("{node}: {why}")),
-            // Ignore the failure, because the rollout is already over. Only the failed node reports
-            // it.
+            // Ignore the node's failure, because the rollout is already over. The failure is
+            // reported only on that node.
             Err(_) => {}
         }
         Ok(())

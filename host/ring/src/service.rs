@@ -47,8 +47,8 @@ pub struct Entry {
     /// Whether an operator has set the service's settings. If not, they follow the command-line
     /// flags of the nodes that were started with the service.
     pub pinned: bool,
-    /// The number of replicas that each key had before the service's first write. It is 0 if the
-    /// service already ran on a node before the cluster map recorded the service.
+    /// The service's replica count `n` at its creation, before any write. It is 0 if the service
+    /// already ran on a node before it was added to the cluster map.
     pub founding_replicas: u16,
     /// Whether any version of the guest was able to create timers or messages. If so, the service's
     /// rows may contain pending ones.
@@ -94,9 +94,9 @@ struct Upgrade {
 pub enum Guarding {
     /// The rollout was never guarded.
     Off,
-    /// The guard is active.
+    /// Commands run in both guest versions, and the old version's result is used.
     On,
-    /// The guard was lifted after enough commands had been compared.
+    /// Enough commands have been compared, so the old version has stopped checking the new one.
     Lifted,
 }
 
@@ -116,7 +116,7 @@ pub struct Deployment {
 /// A service that ran on a node before the cluster map recorded it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Adoption {
-    /// The service as it runs on the node from which it is adopted.
+    /// The service's guest and settings on the node that already runs it.
     pub deployment: Deployment,
     /// The generation of the service's rows.
     pub generation: u32,
@@ -150,11 +150,12 @@ pub enum ServiceEvent {
         begun: RolloutEvent,
         /// The names of the new version's commands.
         commands: BTreeSet<String>,
-        /// Whether the rollout is guarded.
+        /// Whether the rollout is guarded: each command runs in both guest versions, and the
+        /// results are compared.
         guarded: bool,
     },
-    /// Ends the guard of a rollout, because enough commands have been compared between the two
-    /// versions. The fields are the service name and the rollout id.
+    /// A rollout stops running each command in both guest versions, because enough commands have
+    /// been compared. The fields are the service name and the rollout id.
     GuardLifted(String, u64),
     /// A service's conversion from causal to strong is complete: the owner of each range has
     /// collected the range's rows. The fields are the service, an epoch and the owners. The event
@@ -162,10 +163,11 @@ pub enum ServiceEvent {
     Converted(String, u64, Vec<MemberId>),
     /// A node reports that a version of the service can create timers or messages.
     UsesTasks(String),
-    /// An operator starts to restore a service from a backup. The service is added without rows.
+    /// An operator starts restoring a service from a backup. The service is added with no rows.
     RestoreBegun(Restoration),
-    /// The restore with this id has loaded all rows. The map gives each restored service's
-    /// unprefixed command names, or `None` to leave the service in the removed state.
+    /// The restore with this id has loaded all rows. For each restored service, the second field
+    /// gives the commands that clients can call without the service prefix, or `None` if the
+    /// service stays removed.
     RestoreFinished(u64, BTreeMap<String, Option<BTreeSet<String>>>),
 }
 
@@ -262,8 +264,8 @@ impl Services {
         if generation <= current {
             return (generation < current).then_some(&self.get(name)?.purged_on);
         }
-        // A generation above the service's current one can only belong to a restore that has not
-        // completed.
+        // A restore gives the service a new generation number. A generation above the current one
+        // therefore belongs to a restore that has not completed.
         let (_, staged) = self.staged(name)?;
         let is_purged = generation <= staged.generation && self.stored_as(stored).is_none();
         is_purged.then_some(&staged.purged_on)

@@ -40,7 +40,8 @@ impl Split {
         fits.then_some(Split { from, to, n })
     }
 
-    /// The mapping for vnodes that hold one range each, as those of strong services do.
+    /// Creates the mapping from old to new partitions for vnodes that hold one range each, as in
+    /// strong services.
     #[must_use]
     pub fn of_ranges(from: RingSize, to: RingSize) -> Option<Split> {
         Split::new(from, to, 1)
@@ -103,7 +104,8 @@ impl Split {
         self.target(source, hash)
     }
 
-    /// Like [`target`](Self::target), for all rows of a range of the new ring.
+    /// Like [`target`](Self::target), but returns the target partition for a whole `range` of the
+    /// new ring.
     #[must_use]
     pub fn target_of_range(&self, source: PartitionId, range: PartitionId) -> PartitionId {
         let behind = |target: PartitionId| {
@@ -175,7 +177,8 @@ mod tests {
         RingSize::new(partitions).unwrap()
     }
 
-    /// Every doubling and halving among rings that are small enough to check exhaustively.
+    /// Generates every doubling and halving of the ring, for ring sizes that are small enough to
+    /// check exhaustively.
     fn splits() -> impl Iterator<Item = Split> {
         let pairs = [8, 16, 32, 64].into_iter().flat_map(|small| {
             let (a, b) = (size(small), size(small).next_generation(small * 2).unwrap());

@@ -96,12 +96,12 @@ enum Rule {
     WaitForAll,
     /// Rule 5: a read also waits until the members confirm the term.
     ConfirmReads,
-    /// Rule 5: a node confirms only the term that is in its own map.
+    /// Rule 5: a node confirms a primary's term only if its own cluster map has the same term.
     ConfirmOwnTerm,
     /// Rule 6: the copy with the highest log position becomes primary.
     Furthest,
-    /// Rule 6: if some members do not respond, a new primary does not assume that a single
-    /// restarted copy has every acknowledged write.
+    /// Rule 6: if some members do not respond, a new primary does not rely on a single replica that
+    /// has restarted to have every acknowledged write.
     Evidence,
     /// Rule 6: a primary that knows that its disk was restored from an old image does not trust
     /// restarted copies to have every acknowledged write, even if there are two of them.

@@ -34,7 +34,7 @@ pub enum TreeError {
         /// The input's length in bytes.
         found: usize,
     },
-    /// This build does not support the leading format number.
+    /// The input starts with a format version that this build does not support.
     #[error(
         "cannot read the leaves of a hash tree: they have format {found}, but this build reads \
          format {FORMAT}; use a build that supports format {found}"
@@ -69,7 +69,7 @@ impl From<&ObjectRef<'_>> for TreeRow {
 pub struct Leaves(Box<[u64]>);
 
 impl Leaves {
-    /// The leaves of a range without rows.
+    /// The leaf hashes for an empty range: all zero.
     fn empty() -> Leaves {
         Leaves(vec![0; LEAVES.into()].into())
     }

@@ -75,8 +75,8 @@ fn primary_stops_running_commands_for_its_term_after_proposing_a_new_primary() {
     settle(&mut primary, &mut follower);
     assert_eq!(proposed(&primary), Some(vec![2, 1]));
 
-    // Change the preferred primary back to the current primary, while the handover that it proposed
-    // is still uncommitted.
+    // Make the current primary the preferred primary again. Its proposal to hand over to another
+    // node is still uncommitted.
     assert!(primary.configure(context(1, [1, 2])).is_empty());
     settle(&mut primary, &mut follower);
     assert_eq!(primary.admission(), Admission::Wait);

@@ -480,8 +480,8 @@ fn check_step(
     for (node, member) in before.members() {
         match after.members().get(node) {
             Some(now) if now.status != member.status => {
-                // A node that owns nothing goes from valid through leaving to exiting in a single
-                // commit.
+                // A node that owns no partitions changes from `Valid` to `Exiting` in a single
+                // commit, so its `Leaving` status is never visible.
                 let through =
                     (member.status, now.status) == (MemberStatus::Valid, MemberStatus::Exiting);
                 assert!(through || member.status.may_become(now.status), "{event:?}");

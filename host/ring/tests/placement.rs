@@ -98,8 +98,8 @@ proptest! {
             prop_assert_eq!(&fallback.kind, &kind);
         }
 
-        // A node appears twice in the list only if the list already has every partition owner that
-        // is up.
+        // A fallback reuses a node that is already in the list only if the list contains every node
+        // that is up and owns a partition.
         let owners_up = ring.nodes().into_iter().filter(|node| up.contains(*node)).count();
         let mut listed: BTreeSet<&NodeName> = head.iter().map(|r| &r.node).collect();
         let fresh = list.iter().skip(head.len()).filter(|r| listed.insert(&r.node)).count();

@@ -164,8 +164,8 @@ fn quorums(n: u8) -> impl Iterator<Item = Quorum> {
         .filter(|quorum| quorum.check().is_ok() && !(quorum.spread && quorum.nodes > 0))
 }
 
-/// One combination of the replicas' responses, with its transitions to the next state for each
-/// further response.
+/// One combination of the replicas' responses, and the state that each possible next response leads
+/// to.
 struct State {
     futures: (Counts, BTreeSet<Counts>),
     next: Vec<(usize, Answer, usize)>,

@@ -1,4 +1,5 @@
-//! The services in the cluster map, and the decisions of a guarded rollout.
+//! Tests of the service entries in the cluster map, and of the decisions that a guarded rollout
+//! makes.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,9 +21,9 @@ use crate::versions::Obstacle;
 /// Number of component bytes sent in one RPC. Larger parts would delay liveness messages on the
 /// same link.
 const PART_BYTES: usize = 64 << 10;
-/// Timeout of the RPC that fetches one part.
+/// Timeout of the RPC that fetches one chunk of a guest component.
 const PART_WITHIN: Duration = Duration::from_secs(10);
-/// How long a component is protected from cleanup while its deploy is not in the cluster map yet.
+/// How long cleanup keeps an uploaded component whose deployment is not in the cluster map yet.
 const PINNED_FOR: Duration = Duration::from_secs(300);
 
 /// The components that are protected from cleanup because a deploy is in progress, by digest. Each
@@ -198,8 +198,9 @@ impl RolloutManager {
         needed
     }
 
-    /// Blocks component cleanup while the returned guard is held. The guard holds the digests of
-    /// the components that the last cleanup kept. Clearing that set forces the next cleanup to run.
+    /// Prevents the deletion of unused components while the returned guard is held. The guard
+    /// contains the digests of the components that the last cleanup kept. Clearing that set forces
+    /// the next cleanup to run.
     pub async fn keep_versions(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.kept_versions.lock().await
     }

@@ -212,9 +212,9 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Wraps an event so that the cluster map refuses it if a service's rollout would overlap with
-    /// its conversion to strong consistency. The event is left unwrapped unless every member
-    /// supports this check.
+    /// Wraps an event so that the cluster map rejects it if it would make a service's rollout
+    /// overlap with that service's conversion to strong consistency. Returns the event unwrapped if
+    /// any member does not support this check.
     fn exclusive(&self, event: ServiceEvent) -> MapEvent {
         match self.has_leases() {
             true => LeaseEvent::Exclusive(Box::new(event)).into(),
@@ -222,8 +222,9 @@ impl RolloutManager {
         }
     }
 
-    /// Tests an event against a copy of this node's cluster map, before the event's component is
-    /// stored. If the event is refused, the next cleanup removes the compiled component.
+    /// Checks that an event is valid by applying it to a copy of this node's cluster map. Called
+    /// before the event's component is stored. If the event is refused, the next cleanup removes
+    /// the compiled component.
     async fn try_event(&self, event: &MapEvent) -> Result<(), ProposeError> {
         let tried = self.runtime.view().map().as_ref().clone().apply(event);
         if tried.is_err() {

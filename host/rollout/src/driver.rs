@@ -30,7 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub struct Gate {
     /// The id of the rollout that was assessed. A newer rollout may have begun since.
     pub rollout: u64,
-    /// The gate's state: `waiting`, `watching`, `too little traffic`, `guarding` or `good`.
+    /// The state of the checks that the rollout must pass to advance: `waiting`, `watching`,
+    /// `too little traffic`, `guarding` or `good`.
     pub state: String,
     /// A human-readable explanation of `state`.
     pub text: String,
@@ -40,15 +41,15 @@ pub struct Gate {
     pub new: Sample,
     /// The old version's counters during the observation period.
     pub old: Sample,
-    /// The counts from comparing the new version with the old one since the rollout began. The old
-    /// version runs as a shadow on the canaries.
+    /// The results of comparing the two guest versions since the rollout began. For this
+    /// comparison, the canary vnodes also run the old version and discard its output.
     pub compared: Tally,
 }
 
 /// The monitoring state of one rollout stage.
 struct StageWatch {
-    /// Identifies what is being observed: the rollout id, the stage, and whether all nodes have
-    /// completed the step. The observation restarts when any of these changes.
+    /// The rollout id, its stage, and whether all nodes have completed the current step. Monitoring
+    /// of the stage restarts when any of these changes.
     of: (u64, Stage, bool),
     since: Instant,
     baseline: Baseline,
@@ -130,9 +131,9 @@ impl RolloutManager {
         }
     }
 
-    /// Observes a stage of a rollout, and rolls back as soon as the gate fails. The soak time
-    /// starts when all nodes have completed the step. When it has elapsed, the rollout advances to
-    /// the next stage.
+    /// Monitors a rollout stage, and rolls back as soon as a health threshold is exceeded. The
+    /// observation period starts when all nodes have applied the stage. When the period ends, the
+    /// rollout advances to the next stage.
     async fn watch(
         &self,
         view: &View,
@@ -200,8 +201,9 @@ impl RolloutManager {
                     "only {commands} commands have run, but {wanted} are needed to \
                                     evaluate the new version"
                 );
-                // After twice the soak time, advance despite the low traffic. A guarded rollout
-                // stays guarded until enough commands have been compared.
+                // Advance after twice the observation period, even though too few commands have
+                // run. A guarded rollout keeps running commands in both versions until enough
+                // results have been compared.
                 (gate("too little traffic", text), watched >= soak * 2)
             }
             Verdict::TooLittle { .. } => (
@@ -259,7 +261,7 @@ impl RolloutManager {
         )
     }
 
-    /// Records a failed gate, and proposes to roll the rollout back.
+    /// Records the failed health check `gate`, and proposes a rollback of the rollout.
     pub(crate) async fn roll_back(&self, service: &str, rollout: &Rollout, gate: Gate) {
         let (id, why) = (rollout.id, format!("{}: {}", rollout.stage, gate.text));
         self.gates().insert(service.to_owned(), gate);
@@ -292,12 +294,14 @@ impl RolloutManager {
         self.gates().insert(service.to_owned(), gate);
     }
 
-    /// The gate of a service's rollout, if this node drives it.
+    /// The status of the checks that a service's rollout must pass to advance. Available only on
+    /// the node that drives the rollout.
     pub fn gate_here(&self, service: &str) -> Option<Gate> {
         self.gates().get(service).cloned()
     }
 
-    /// Fetches the gate of a service's rollout from the claimant, if it is reachable.
+    /// Fetches the health assessment of a service's rollout from the Raft leader, if the leader is
+    /// reachable.
     pub async fn gate(&self, service: &str) -> Option<Gate> {
         let view = self.runtime.view();
         let claimant = view.claimant()?;

@@ -68,9 +68,9 @@ impl RolloutManager {
         divergence.or_else(|| slower(&findings.commands, limits.time_percent))
     }
 
-    /// Evaluates a stage of a guarded rollout. Only the command counts and memory use in `samples`
-    /// are considered. The errors and latencies of a guarded vnode cannot be attributed to the new
-    /// version, because the vnode runs both versions.
+    /// Evaluates a stage of a guarded rollout, in which each vnode runs both guest versions. Only
+    /// the command counts and memory use in `samples` are considered, because such a vnode's errors
+    /// and latencies cannot be attributed to the new version.
     pub(crate) async fn judge_guarded(
         &self,
         view: &View,
@@ -91,8 +91,8 @@ impl RolloutManager {
         (findings.total(), verdict)
     }
 
-    /// Monitors a rollout that has switched every partition to the new version and is still
-    /// guarded.
+    /// Monitors a rollout that has switched every partition to the new version, but still runs both
+    /// versions to compare them.
     pub(crate) async fn watch_guard(&self, view: &View, service: &str, rollout: &Rollout) {
         let (findings, complete) = self.findings(view, service, rollout.id).await;
         let gate = |state: &str, text: String| Gate {

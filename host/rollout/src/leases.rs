@@ -18,8 +18,8 @@ use crate::deploy::DeployError;
 /// A lease expires after this time without a renewal. The lease holder retries a failed request for
 /// the same length of time.
 const EXPIRE_AFTER: Duration = Duration::from_secs(30);
-/// The shorter expiry time used while another operation waits for the lease. The CLI renews a lease
-/// every two seconds.
+/// The time after which an unrenewed lease expires if another operation is waiting for it. The CLI
+/// renews its lease every two seconds.
 const YIELD_AFTER: Duration = Duration::from_secs(6);
 /// Minimum time between implicit renewals of a lease. A request that loads rows also renews the
 /// lease, because some clients send no explicit renewals.

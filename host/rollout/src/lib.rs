@@ -45,7 +45,7 @@ use self::swap::Pauses;
 pub struct RolloutManager {
     runtime: Arc<Runtime>,
     components: Arc<ComponentStore>,
-    /// The gate of each rollout that this node drives, by service.
+    /// The latest health assessment of each rollout that this node drives, by service name.
     gates: Mutex<BTreeMap<String, Gate>>,
     /// The digests of the components that the last cleanup kept because they were in use.
     kept_versions: tokio::sync::Mutex<BTreeSet<String>>,

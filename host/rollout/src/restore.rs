@@ -147,8 +147,9 @@ impl RolloutManager {
                     .await
             }
         }?;
-        // Also wait for the temporary names under which the services were loaded. A node reports
-        // such a name as applied only after it has deleted the rows of the replaced service.
+        // Also wait until the nodes have applied the change to the temporary services into which
+        // the rows were loaded. A node reports that change as applied only after it has deleted the
+        // rows of the replaced service.
         let names = names.iter().map(String::as_str);
         for name in names.chain(loaded_by(&before, id)) {
             // Only log a failure here. The restore has already finished, and a slow or down node

@@ -97,7 +97,8 @@ fn final_version(view: &View, service: &Service) -> Option<Arc<GuestVersion>> {
     guest_version.guest.migrates().then_some(guest_version)
 }
 
-/// Whether every vnode runs this version unguarded. A guarded vnode still writes the old schema.
+/// Whether every vnode runs only this version, without comparing it with the old one. A vnode that
+/// still compares the two versions writes the old schema.
 fn runs_everywhere(runtime: &Runtime, service: &Service, version: &Arc<GuestVersion>) -> bool {
     let (assignment, scheduler) = (Assignment::plain(Arc::clone(version)), &runtime.scheduler);
     runtime.ring_size().partitions().all(|partition| {

@@ -106,7 +106,8 @@ pub async fn purge(rollouts: Arc<RolloutManager>) {
 #[derive(Default)]
 pub(crate) struct AllProgress {
     services: BTreeMap<String, Progress>,
-    /// The newest epoch whose purges are complete.
+    /// The newest cluster map epoch for which this node has deleted the rows of all purged
+    /// services.
     purged_at: u64,
 }
 

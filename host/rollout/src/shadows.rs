@@ -45,7 +45,8 @@ struct ShadowTable {
     /// For each service, the id of its rollout and the results of comparing both versions on that
     /// rollout's canaries.
     canaries: BTreeMap<String, (u64, Arc<Comparison>)>,
-    /// The comparison that each shadowed vnode reports to, by the vnode's cell number.
+    /// For each vnode that runs a shadow guest, the `Comparison` that collects its results. The key
+    /// is the vnode's cell number.
     placed: BTreeMap<usize, Arc<Comparison>>,
     /// The totals of past comparisons that are no longer stored, by service and command.
     past: BTreeMap<(String, String), Tally>,
@@ -56,7 +57,7 @@ struct ShadowTable {
 pub struct ShadowRun {
     /// The serving version, against which the shadow is compared.
     pub running: Arc<GuestVersion>,
-    /// The shadow version and its comparison results.
+    /// The guest version under test, and the results of comparing it with the serving version.
     pub comparison: Arc<Comparison>,
     /// The partitions whose commands the shadow receives.
     pub partitions: BTreeSet<PartitionId>,
@@ -79,7 +80,7 @@ impl ShadowTable {
         }
     }
 
-    /// Marks the requested shadow of a service as ended.
+    /// Marks the shadow run that an operator requested for `service` as ended.
     fn end(&mut self, service: &str, why: &str) {
         if let Some(requested) = self.requested.get_mut(service) {
             let ran = requested.comparison.since.elapsed().min(requested.within);
@@ -137,7 +138,7 @@ impl RolloutManager {
         Ok(())
     }
 
-    /// Stops the operator-requested shadow of a service.
+    /// Stops the shadow run that an operator started for a service.
     pub fn end_shadow(&self, service: &Service) {
         let mut table = self.shadows.lock();
         table.end(service.name(), "an operator stopped the shadow run");
@@ -145,7 +146,7 @@ impl RolloutManager {
         self.shadows.changed.send_replace(());
     }
 
-    /// The current or last operator-requested shadow of a service.
+    /// Returns the current or most recent shadow run that an operator requested for a service.
     pub fn shadow(&self, service: &Service) -> Option<ShadowRun> {
         let mut table = self.shadows.lock();
         // End an expired shadow run now, so that callers do not have to wait for the background
@@ -204,7 +205,8 @@ impl RolloutManager {
             let stays = |new: &Arc<Comparison>| Arc::ptr_eq(new, &old);
             if !desired.get(&number).is_some_and(stays) {
                 let ended = self.with_held_vnode(number, Vnode::end_shadow).await;
-                // If the cell's vnode has been removed, its shadow is already gone.
+                // Also forget the shadow if its vnode has been removed, because removing a vnode
+                // ends its shadow.
                 if ended.is_ok() || self.runtime.scheduler.cells().is_vacant(number) {
                     self.shadows.lock().placed.remove(&number);
                 }
@@ -232,8 +234,8 @@ impl RolloutManager {
         any
     }
 
-    /// Returns the cell number of each vnode that should run a shadow, and the comparison that the
-    /// shadow reports to.
+    /// Lists the vnodes that should run a shadow guest version. Each entry has the vnode's cell
+    /// number and the `Comparison` that collects the shadow's results.
     fn desired_shadows(&self, view: &View, service: &Service) -> Vec<(usize, Arc<Comparison>)> {
         let versions = view.map().versions().get(service.name());
         let rollout = versions.and_then(Versions::under_way);

@@ -41,7 +41,7 @@ impl Pauses {
         self.total_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// The count of each bucket, and the sum of all pauses in microseconds.
+    /// Returns the count in each histogram bucket, and the total pause time in microseconds.
     pub fn counts(&self) -> ([u64; PAUSE_BUCKETS_US.len() + 1], u64) {
         let counts = self.buckets.each_ref();
         let counts = counts.map(|count| count.load(Ordering::Relaxed));
@@ -49,7 +49,7 @@ impl Pauses {
     }
 }
 
-/// A guard that keeps a cell's commands queued until it is dropped.
+/// A guard that pauses a vnode's commands. They stay queued until the guard is dropped.
 pub(crate) struct CommandHold<'a> {
     rollouts: &'a RolloutManager,
     number: usize,
@@ -85,8 +85,8 @@ impl RolloutManager {
         let held = CommandHold::new(self, number);
         self.await_vnode(number).await?;
         failpoint("swap-held");
-        // Swap on a blocking thread, because the swap runs guest code, which must not block a
-        // control thread.
+        // Switch the guest version on the blocking pool, because the switch runs guest code, which
+        // must not block a control thread.
         let swapped = run_blocking(move || {
             let cells = &runtime.scheduler.cells();
             let starts = cells.lock(number).is_some_and(|cell| cell.is_owned());

@@ -35,7 +35,7 @@ const PAGE_WITHIN: Duration = Duration::from_secs(30);
 /// Timeout for all nodes to switch back to the old version.
 const RETURN_WITHIN: Duration = Duration::from_secs(5);
 
-/// One page of a node's undo record.
+/// One page of a node's list of the keys whose writes a rollback can undo.
 #[derive(Default, Serialize, Deserialize)]
 pub struct UndoPage {
     /// The keys, each with whether it has been restored.
@@ -48,7 +48,8 @@ pub struct UndoPage {
 /// The keys that a new guest version wrote in commands that were not compared with the old version.
 #[derive(Default)]
 pub struct Writes {
-    /// The keys, each with whether it has been restored.
+    /// Maps each key that the new guest version wrote to whether its earlier value has been
+    /// restored.
     pub keys: BTreeMap<Vec<u8>, bool>,
     /// Reasons why `keys` may be incomplete.
     pub gaps: Vec<String>,
@@ -213,8 +214,8 @@ impl RolloutManager {
             return self.restore_strong(service, guard, range, keys).await;
         }
         let holders = view.holders(range, service.n());
-        // Restore only on the coordinating replica, because no other replica is certain to have
-        // seen every later write.
+        // Restore the earlier values only on the coordinating replica, because no other replica is
+        // certain to have seen every later write.
         let coordinator = view.coordinator(range, service.n());
         let Some(Holder { partition, .. }) = coordinator.filter(|one| view.is_here(one)) else {
             return Ok(());

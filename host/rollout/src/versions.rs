@@ -20,7 +20,8 @@ use vnode_wasm::Guest;
 
 use crate::{RolloutManager, schemas};
 
-/// The pause before unfinished work is tried again, unless the map changes first.
+/// The delay before retrying a failed switch of guest versions, and between checks of a shadow run.
+/// A change of the cluster view ends the delay early.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a vnode does not run its assigned version.
@@ -159,7 +160,7 @@ impl RolloutManager {
                 failpoint("swap-done");
                 self.report(service, rollout, Ok(())).await
             }
-            // Report nothing to the claimant yet; the caller retries.
+            // Do not report this failure to the Raft leader yet, because the caller retries.
             (_, None, Some(why)) | (None, Some(why), _) => {
                 tracing::warn!(
                     service = service.name(),
@@ -200,7 +201,8 @@ impl RolloutManager {
         }
     }
 
-    /// The order in which partitions are swapped. A rollback reverses the order of the rollout.
+    /// The order in which partitions switch their guest version. A rollback reverses the order of
+    /// the rollout.
     fn order(&self, rollout: Option<&Rollout>) -> Vec<PartitionId> {
         let size = self.runtime.ring_size();
         let in_use = |rollout: &Rollout| {
@@ -252,8 +254,8 @@ impl RolloutManager {
         if let Some(rollout) = versions.under_way()
             && rollout.to.digest == **version.digest()
             && needs_dry_run(rollout, &version.guest)
-            // Skip the dry run if the vnode already serves this version and only its guard or
-            // settings change.
+            // Skip the migration dry run if the vnode already serves this guest version, so that
+            // only its rollout guard or its settings change.
             && !cell().is_some_and(|cell| is_serving(cell.figures()))
         {
             let mut views = self.runtime.router.views();
@@ -283,8 +285,8 @@ impl RolloutManager {
         started.map_err(Obstacle::Unfit)?;
         failpoint("version-here");
         self.add_version(service, guest);
-        // Force the next component cleanup, because the cluster may have abandoned this version
-        // while it was being fetched.
+        // Force the next cleanup of unused guest components to run. The cluster may have abandoned
+        // this version while it was being fetched.
         self.keep_versions().await.clear();
         Ok(())
     }

@@ -458,7 +458,7 @@ impl Task {
         }
     }
 
-    /// The commands that clients may call, as this executor knows them.
+    /// This executor's copy of the table of commands that clients may call.
     #[inline]
     fn command_table(&self) -> Rc<CommandTable> {
         self.executor.borrow().routes().command_table()

@@ -16,14 +16,14 @@ use tokio::time::Instant;
 
 use self::discipline::{Basis, Discipline, Sample, TOLERANCE_MS};
 
-/// Provides the node's time, and a monotonic clock that is also in milliseconds since 1970.
+/// Provides the node's wall-clock time and a monotonic clock. Both are in milliseconds since 1970.
 pub struct Clock {
     system: Box<dyn Fn() -> u64 + Send + Sync>,
     started: Instant,
     started_ms: u64,
     discipline: Mutex<Discipline>,
-    /// How far the node's time is ahead of [`Clock::steady_ms`]. It is copied from `discipline`, so
-    /// that readers need no lock.
+    /// How far the node's time is ahead of [`Clock::steady_ms`]. The value is a copy of the one in
+    /// the `discipline` field, so that readers need not lock that field.
     offset_ms: AtomicI64,
     basis: watch::Sender<Basis>,
 }
@@ -143,12 +143,12 @@ impl Clock {
         self.change(|discipline| discipline.update(self.uptime_ms(now), system, &peers, others));
     }
 
-    /// Marks the time as unchecked, because the node has joined another cluster.
+    /// Marks this node's time as unverified. Called when the node has joined another cluster.
     pub fn distrust(&self) {
         self.change(|discipline| discipline.distrust(self.uptime_ms(Instant::now())));
     }
 
-    /// Accounts for time during which the machine was suspended.
+    /// Adjusts the node's time after the machine was suspended for the duration `slept`.
     pub fn note_sleep(&self, slept: Duration) {
         let slept_ms = i64::try_from(slept.as_millis()).unwrap_or(0);
         let system = difference((self.system)(), self.steady_ms());

@@ -134,7 +134,8 @@ impl Connection {
 pub struct Connections {
     runtime: Arc<Runtime>,
     inbox: Arc<Inbox>,
-    /// All clients read through this buffer, so an idle client needs none of its own.
+    /// A read buffer that all of this executor's clients share, so that an idle client needs no
+    /// buffer of its own.
     read_buffer: Vec<u8>,
     live: Slab<Rc<Connection>>,
     dirty: Vec<Rc<Connection>>,

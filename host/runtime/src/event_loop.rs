@@ -1,4 +1,5 @@
-//! An executor's main loop: waits for events, starts the tasks of new connections, and runs passes.
+//! An executor's main loop: waits for events, starts the tasks of new connections, runs the vnodes
+//! that have commands, and writes their replies.
 
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
@@ -22,9 +23,10 @@ use crate::{Runtime, client};
 /// a request during a yield, which saves a wake-up. Measured: 10% more commands per second with 50
 /// unpipelined clients.
 const YIELDS: u32 = 3;
-/// Replaces [`YIELDS`] while few clients are active, because wake-ups then dominate latency. These
-/// yields take about 50 us in total. With many clients, this many yields would shrink batches. The
-/// simulator wakes up instantly and does not use this.
+/// How many times an executor thread yields before it sleeps while few clients are active, instead
+/// of [`YIELDS`]. Wake-ups then dominate latency, and these yields take about 50 us in total. With
+/// many clients, so many yields would shrink batches. The simulator does not use this value,
+/// because its wake-ups are instant.
 const YIELDS_FOR_FEW: u32 = 50;
 /// How often an executor checks for timed-out commands, while some command waits for another node.
 const OVERDUE_EVERY: Duration = Duration::from_millis(100);
@@ -55,7 +57,8 @@ async fn let_others_run() {
     tokio::task::yield_now().await;
 }
 
-/// The executor's main task: waits for work, then runs passes until none is left.
+/// The executor's main task. It waits for work, then runs vnodes and writes their replies until no
+/// work is left.
 async fn drive(
     executor: Rc<RefCell<Executor>>,
     inbox: Arc<Inbox>,
@@ -64,7 +67,8 @@ async fn drive(
 ) {
     let mut ticker = tokio::time::interval(TICK_EVERY);
     let mut overdue = tokio::time::interval(OVERDUE_EVERY);
-    // This timer is polled only while requests wait, so missed ticks must not fire in a burst.
+    // This timer is polled only while requests are waiting, so it often misses ticks. Do not fire
+    // the missed ticks in a burst.
     overdue.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut held = tokio::time::interval(HOLD);
     held.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -51,8 +51,9 @@ use crate::{Runtime, join_all};
 
 /// Time for all guests of an executor to terminate gracefully.
 const TERMINATE_WITHIN: Duration = Duration::from_secs(2);
-/// Maximum rounds of running vnodes in one pass. A round can create more work for local vnodes,
-/// such as a replica's merge or a command whose read quorum is now met.
+/// How many times an executor may run its vnodes before it writes the replies. Running them once
+/// can create more local work, such as a replica's merge or a command whose read quorum has just
+/// been met.
 const ROUNDS: usize = 4;
 /// How many command ids an executor reserves at once, to avoid contention on the shared counter.
 const IDS: u64 = 1024;
@@ -159,9 +160,9 @@ impl Executor {
         replicator.reads_first(self.routes().view(), spec, range, consistency)
     }
 
-    /// Prepares a pass: does the periodic upkeep if it is due, and handles the messages from other
-    /// threads. Messages that carry a new connection are added to `arrivals` instead, because each
-    /// connection needs its own task.
+    /// Runs before each iteration of the executor's loop. Does the periodic upkeep if it is due,
+    /// and handles the messages from other threads. A message that carries a new connection is
+    /// added to `arrivals` instead, because each connection needs its own task.
     #[inline(never)] // `make costs` finds it by name.
     pub(crate) fn receive(&mut self, inbox: &Inbox, arrivals: &mut Vec<Message>) {
         let now = Instant::now();
@@ -221,8 +222,8 @@ impl Executor {
         dispatcher.retry_returned();
         for _ in 0..ROUNDS {
             self.runner.run_due(dispatcher, now);
-            // Applying a follower's answer sends that follower its next request. So apply the
-            // answers after running the vnodes, and the next request includes their new writes.
+            // Process the followers' responses after running the vnodes. Each response triggers the
+            // next request to that follower, which can then include the vnodes' new writes.
             self.runner.apply_answers(dispatcher);
             dispatcher.finish_round();
             if dispatcher.is_pass_done() {
@@ -277,8 +278,7 @@ impl Executor {
         ends
     }
 
-    /// Terminates the guests in the cells that this executor is responsible for, within a time
-    /// limit.
+    /// Terminates the guests of this executor's vnodes, within a time limit.
     fn terminate(&self) {
         let cells = self.runtime.scheduler.cells();
         let until = Instant::now() + TERMINATE_WITHIN;

@@ -23,11 +23,11 @@ const SKEW_MARGIN_MS: u64 = 5_000;
 /// The delay before a sweep is retried on a vnode that is busy, or that is not the primary of its
 /// strong range.
 const RETRY_AFTER_MS: u64 = 3_000;
-/// The pause after a sweep step, as a multiple of the step's duration. It limits sweeps to a tenth
-/// of a core.
+/// The pause after each step of removing expired rows, as a multiple of the step's duration. It
+/// limits that work to a tenth of a core.
 const PAUSE_FACTOR: u32 = 9;
 
-/// Sweeps the partitions that are due, for as long as the node runs.
+/// Removes expired rows from each partition when its next scan is due. Runs until the node stops.
 pub async fn sweep(runtime: Arc<Runtime>) {
     let mut surveyed = BTreeSet::new();
     loop {
@@ -84,7 +84,8 @@ async fn sweep_partition(runtime: &Arc<Runtime>, service: &Service, partition: P
     }
 }
 
-/// Sweeps one page of a vnode's rows. Returns the result and the time taken. Blocks the thread.
+/// Removes the expired rows from one page of a vnode's rows. Returns the result and the time taken.
+/// Blocks the thread.
 fn step(runtime: &Runtime, cell: usize, now_ms: u64) -> (Option<Page>, Duration) {
     let (begun, mut replies) = (Instant::now(), Replies::default());
     let cells = runtime.scheduler.cells();

@@ -150,7 +150,7 @@ fn check_replica_answer(bytes: &[u8]) {
     drop(trace::untraced(answer));
 }
 
-/// The golden vectors of each format.
+/// The fuzzer's seed inputs: the golden test vectors of each message format.
 pub fn seeds() -> Vec<Vec<u8>> {
     let of_format = |(format, (_, file, kind)): (u8, Format)| {
         let vectors = seeds::golden(file, kind).into_iter();

@@ -1,8 +1,8 @@
-//! States the order of this crate's modules, and checks their imports against it.
+//! Lists this crate's modules in dependency order, and checks their imports against that order.
 //!
 //! The items of `lib.rs`, such as [`Runtime`](crate::Runtime), are available to all modules. Tests
-//! may import anything. A `pub use` only keeps a released path, so it does not count, but no module
-//! may import through it.
+//! may import anything. A `pub use` exists only to keep a released path working, so it is not
+//! checked, but no module may import through it.
 
 #[path = "../../vnode/src/module_order/checker.rs"]
 mod checker;
@@ -19,7 +19,8 @@ const ORDER: &str = "
     connection executor client event_loop
     expiry tasks backup install compat fuzz";
 
-/// The files that import from a later module, because a released type names one of its types.
+/// The files that may violate `ORDER`. Each defines a released API type that refers to a type in a
+/// later module.
 const EXCEPTIONS: [(&str, &str, &str); 3] = [
     (
         "peer/rpc.rs",
@@ -38,7 +39,8 @@ const EXCEPTIONS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// The released paths that only re-export items of a later module.
+/// Public paths that are kept for compatibility. They only re-export items from a module that comes
+/// later in `ORDER`.
 const ALIASES: [&str; 5] = [
     "registry::install",
     "replication::handover",
@@ -52,7 +54,8 @@ fn is_test_file(file: &str) -> bool {
         .any(|name| matches!(name, "tests" | "fixture"))
 }
 
-/// The code to which the order applies: all but the tests and the re-exports.
+/// Returns the part of a source file whose imports are checked: everything except tests and
+/// re-exports.
 fn checked_part(code: &str) -> String {
     let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap();
     without_lines(code, "pub use ")

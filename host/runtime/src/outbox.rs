@@ -25,13 +25,14 @@ pub(crate) struct Outbox {
     /// All chunks except the last one, oldest first.
     full: VecDeque<Vec<u8>>,
     last: Vec<u8>,
-    /// Bytes of the oldest chunk that are already written.
+    /// The number of bytes of the oldest chunk that have already been written.
     written: usize,
     full_bytes: usize,
 }
 
 impl Outbox {
-    /// Returns the buffer to append the next reply to. A reply is never split across chunks here.
+    /// Returns the buffer to append the next reply to. Starts a new chunk first if the current
+    /// chunk is full.
     pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         if self.last.len() >= CHUNK_BYTES {
             let chunk = std::mem::replace(&mut self.last, Vec::with_capacity(CHUNK_BYTES));

@@ -47,7 +47,8 @@ pub struct PubSub {
 pub struct Figures {
     /// The number of messages published by commands that ran on this node.
     pub published: u64,
-    /// The number of pub/sub notices that may not have reached a peer although the peer was up.
+    /// The number of broadcasts (publications and tag changes) that may not have reached a peer
+    /// although the peer was up.
     pub lost_notices: u64,
     /// The number of subscribers that were dropped because they were too slow.
     pub dropped_subscribers: u64,
@@ -133,7 +134,7 @@ impl PubSub {
 }
 
 impl Notice {
-    /// The approximate memory that the notice takes in a queue.
+    /// The approximate size of the notification in a queue, in bytes.
     fn bytes(&self) -> usize {
         const OVERHEAD: usize = 64;
         match self {

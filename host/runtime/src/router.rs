@@ -105,7 +105,8 @@ impl Router {
         self.calls.load(Ordering::Acquire) == 0
     }
 
-    /// Counts a command that runs as a task, until the guard is dropped.
+    /// Counts a command that runs as an async task as in progress, until the returned guard is
+    /// dropped.
     fn begin_call(&self) -> CallGuard<'_> {
         self.calls.fetch_add(1, Ordering::AcqRel);
         CallGuard(&self.calls)

@@ -43,8 +43,8 @@ impl Topology {
         self.frozen.contains(&partition)
     }
 
-    /// Removes from the frozen set each partition for which `stays` returns false. Called on an
-    /// ownership change, which unfreezes the cells of the affected partitions.
+    /// Removes from the frozen set each partition for which `stays` returns false. Called when
+    /// partitions change owner, because that change unfreezes their vnodes.
     pub fn retain_frozen(&mut self, stays: impl Fn(PartitionId) -> bool) {
         self.frozen.retain(|partition| stays(*partition));
     }
@@ -74,7 +74,8 @@ impl Scheduler {
         self.topology.lock()
     }
 
-    /// Waits until no thread is running a cell's vnode. Returns at once if the cell has no vnode.
+    /// Waits until no thread is running the vnode with this cell index. Returns at once if there is
+    /// no such vnode.
     pub async fn vnode_returned(&self, number: usize) {
         let is_taken = || self.cells.lock(number).is_some_and(|cell| cell.is_taken());
         while is_taken() && !self.cells.is_vacant(number) {
@@ -87,12 +88,12 @@ impl Scheduler {
         &self.inboxes
     }
 
-    /// One cell for each partition of each service.
+    /// The table of vnode slots (cells), with one for each partition of each service.
     pub fn cells(&self) -> &VnodeTable {
         &self.cells
     }
 
-    /// The number of a vnode's cell.
+    /// The index of a vnode's cell (the slot that holds the vnode and its mailbox).
     pub fn cell(&self, service: usize, partition: PartitionId) -> usize {
         self.cells.number(service, partition)
     }
@@ -107,15 +108,15 @@ impl Scheduler {
         self.cells.lock(self.cell(service.into(), partition))
     }
 
-    /// The numbers of a partition's cells, one for each service.
+    /// The indexes of a partition's vnode slots (cells), one for each service.
     pub fn cells_of(&self, partition: PartitionId) -> impl Iterator<Item = usize> {
         self.cells
             .services()
             .map(move |service| self.cell(service, partition))
     }
 
-    /// The executor that is responsible for a cell. It starts and stops the cell's vnode, and
-    /// receives the messages that other threads send to the cell.
+    /// The executor that is responsible for the vnode with this cell number. That executor starts
+    /// and stops the vnode, and receives the messages that other threads send to it.
     pub fn executor_of(&self, cell: usize) -> usize {
         cell % self.inboxes.len().max(1)
     }
@@ -125,7 +126,7 @@ impl Scheduler {
         self.inboxes.get(self.executor_of(cell))
     }
 
-    /// Makes an executor check a cell for work.
+    /// Makes an executor check whether the vnode in this cell has queued work.
     pub fn wake(&self, cell: usize) {
         self.send(cell, Message::Look(cell));
     }

@@ -58,8 +58,8 @@ struct State {
     is_unhealthy: bool,
     /// The members whose stores refuse new data.
     full: Vec<MemberId>,
-    /// The number of active [suspensions](control::suspend_if_alone), each of which keeps strong
-    /// commands from running.
+    /// The number of active [suspensions](control::suspend_if_alone). Commands of strong services
+    /// do not run while it is above zero.
     suspensions: usize,
 }
 
@@ -210,7 +210,8 @@ pub fn retire(runtime: &Runtime, cell: usize, vnode: &mut vnode::Vnode) {
     deliver(runtime, cell, replies);
 }
 
-/// Makes an executor deliver the replies that a vnode produced outside a pass.
+/// Makes an executor deliver the replies that a vnode produced outside the executor's normal
+/// processing loop.
 pub fn deliver(runtime: &Runtime, cell: usize, replies: Replies) {
     runtime
         .scheduler

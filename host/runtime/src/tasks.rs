@@ -40,7 +40,7 @@ use self::slots::Slots;
 use crate::Runtime;
 use crate::router::submit::{Submission, submit};
 
-/// The pause before a range that did not answer is polled again.
+/// The delay before a range that did not answer is polled for due tasks again.
 const RETRY_AFTER_MS: u64 = 100;
 /// The longest sleep while a task is pending, in case the wall clock jumps.
 const SLEEP_MAX_MS: u64 = 1_000;
@@ -147,12 +147,13 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
         runtime.clock.trusted().await;
         let now_ms = runtime.clock.now_ms();
         if now_ms + SLEEP_MAX_MS < std::mem::replace(&mut last_ms, now_ms) {
-            // The clock has jumped backwards, which would prolong every lease and backoff. Poll all
-            // ranges again to prevent that.
+            // The clock has jumped backwards, which would prolong every lease and backoff. To
+            // prevent that, poll all ranges for due tasks again.
             views.mark_changed();
         }
-        // While the local disk is read-only, other replicas serve this node's causal ranges and do
-        // not update the local timer schedule. Poll these ranges periodically instead.
+        // While the local disk is read-only, other replicas serve this node's causal ranges, so the
+        // local timer schedule is not updated. Poll these ranges periodically for due tasks
+        // instead.
         let is_causal = service.mode() == Mode::Causal;
         if is_causal && runtime.peer_health.is_read_only() {
             led.keys()
@@ -172,8 +173,8 @@ async fn dispatch_kind((runtime, service): (Arc<Runtime>, Arc<Service>), kind: K
         tokio::select! {
             biased;
             Ok(()) = views.changed() => {
-                // Poll every range again, since another node may have run a range's tasks in a view
-                // that this loop never saw.
+                // Check every range for due tasks again. This loop may have missed a cluster view
+                // in which another node ran a range's tasks.
                 let ranges = led_ranges(&views.borrow_and_update(), &service).into_iter();
                 let now_ms = runtime.clock.now_ms();
                 let since_ms = |range| led.get(&range).copied().unwrap_or(now_ms);

@@ -71,7 +71,8 @@ pub struct Amount {
 /// A node's limits on transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum concurrent outgoing transfers of each kind, so that other kinds cannot block hints.
+    /// The maximum number of concurrent outgoing transfers of each kind. Each kind is limited
+    /// separately, so that other transfers cannot block hinted handoff.
     pub out_max: u16,
     /// Maximum concurrent incoming transfers of each kind.
     pub in_max: u16,

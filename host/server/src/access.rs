@@ -60,7 +60,7 @@ pub(crate) async fn warn_of_exposure(node: Arc<Shared>) {
     }
 }
 
-/// Returns one warning for each way to use this node without credentials.
+/// Returns a warning for each way in which this node can be accessed without credentials.
 pub(crate) fn warnings(node: &Shared, has_users: bool) -> Vec<String> {
     let (addresses, config) = (node.addresses, &node.config);
     let mut warnings = Vec::new();

@@ -43,7 +43,7 @@ pub struct Shared {
     pub addresses: Addresses,
     /// When the node started.
     pub started: Instant,
-    /// Notified to drain and stop the node.
+    /// The signal that makes the node drain and stop.
     pub drain: tokio::sync::Notify,
 }
 

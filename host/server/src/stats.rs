@@ -132,7 +132,7 @@ pub(crate) struct RecentCommands {
 #[derive(Debug, Default)]
 struct History {
     records: VecDeque<Record>,
-    /// For each recent sample, the totals of the commands that ran during it.
+    /// For each recent sampling interval, the totals of the commands that ran in that interval.
     commands: VecDeque<ByCommand>,
 }
 

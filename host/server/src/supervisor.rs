@@ -14,7 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use vnode_cluster::task::catch_panic;
 
-/// Delay before the first restart. It doubles with each panic in a row.
+/// The delay before a task that has panicked is restarted. It doubles with each consecutive panic.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// A task that has run for this long since its last panic counts as recovered.

@@ -27,7 +27,7 @@ const TARGET: &str = "wasm32-wasip2";
 pub(super) enum Purpose {
     /// A build for deployment, which uses the project's release profile.
     Release,
-    /// For `host dev`, with line tables so that traps show source locations.
+    /// A build for `host dev`. It has line tables, so that traps show source locations.
     Dev,
 }
 

@@ -271,8 +271,8 @@ struct Swapper {
 }
 
 impl Swapper {
-    /// Runs a forced rollout of a component to all partitions at once, and waits for it to finish.
-    /// Returns the component's digest, or `None` if that version is already running.
+    /// Rolls a component out to all partitions at once, with `force` set, and waits for the rollout
+    /// to finish. Returns the component's digest, or `None` if that version is already running.
     fn swap(&self, file: &Path) -> anyhow::Result<Option<String>> {
         let terms = Terms {
             service: Some(self.service.clone()),

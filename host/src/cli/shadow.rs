@@ -79,8 +79,8 @@ fn run_shadow(
     Ok(body)
 }
 
-/// Chooses the default service. If the node has exactly one service, returns its name. Otherwise
-/// exactly one service must have a shadow report, and that service is chosen.
+/// Chooses the service to use if the operator names none: the node's only service, or else the only
+/// service that has a shadow run report.
 fn shadowed_service(client: &Client) -> anyhow::Result<String> {
     let body: Services = client.fetch("/v1/services")?;
     let mut names: Vec<String> = body.services.into_iter().map(|one| one.name).collect();

@@ -32,7 +32,8 @@ const HASH_SEEDS: u64 = 4;
 pub(super) struct Run<'a> {
     guest: &'a Arc<Guest>,
     none_left_out: BTreeSet<u16>,
-    /// Commands that failed the arguments check. Later checks skip them.
+    /// Commands that failed the conformance check of their arguments. Later checks skip these
+    /// commands.
     broken: RefCell<BTreeSet<u16>>,
 }
 

@@ -46,8 +46,8 @@ fn samples(
         steps.rotate_left(middle);
         for (nth, step) in steps.iter().enumerate() {
             rig.play(step);
-            // Sample the stored values after every step of the first writer, but only after every
-            // second step and the last step of the other writers.
+            // For the first writer, sample the stored values after every step. For the other
+            // writers, sample only after every second step and after the last step.
             if nth % 2 == 0 || writer == 0 || nth + 1 == steps.len() {
                 for ((_, key), values) in rig.values()? {
                     let known = samples.entry(key).or_default();
@@ -63,8 +63,8 @@ fn samples(
     Ok(samples)
 }
 
-/// Returns the maximum number of samples per key after the given writer has run. The limit grows
-/// with the writer's index, so that early writers leave room for later ones.
+/// Returns the maximum number of sampled values per key once writer number `writer` has run. The
+/// limit grows with that number, so that early writers leave room for later ones.
 fn per_writer(writer: u64) -> usize {
     VALUES_MAX * usize::try_from(writer + 1).unwrap_or(1) / 3
 }

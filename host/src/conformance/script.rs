@@ -54,7 +54,8 @@ const ALL_KINDS: [ArgKind; 6] = [
     ArgKind::Huge,
 ];
 
-/// Generates scripts for a guest's commands, with arguments within its size limits.
+/// Generates test scripts that call a guest's commands. The generated arguments respect the guest's
+/// size limits.
 pub(super) struct Commands<'a> {
     descriptor: &'a Descriptor,
     limits: &'a Limits,

@@ -47,10 +47,11 @@ pub struct Acknowledge {
     /// The journal's sync progress, for acknowledgements that must wait for the disk under any
     /// durability setting. `None` for the memory backend.
     disk: Option<watch::Receiver<Durable>>,
-    /// The store whose journal [`hurry`](Self::hurry) syncs. The reference is dangling if there is
-    /// no journal.
+    /// The store whose journal is synced by [`hurry`](Self::hurry). If there is no journal, this
+    /// weak reference points to nothing.
     store: Weak<Shared>,
-    /// The current value of `progress` and `disk`; `None` if there is no journal.
+    /// The latest sync progress, as published through `progress` and `disk`. `None` if there is no
+    /// journal.
     latest: Option<Arc<LatestDurable>>,
 }
 
@@ -66,8 +67,9 @@ pub enum Verdict {
 }
 
 impl Acknowledge {
-    /// Creates the handle. Ordinary acknowledgements wait for `progress`. Acknowledgements that
-    /// must be on disk under any durability setting wait for `disk`. `None` means no waiting.
+    /// Creates the handle. Ordinary acknowledgements wait on `progress`. Those that need the write
+    /// on disk regardless of the durability setting wait on `disk`. If a receiver is `None`, its
+    /// acknowledgements do not wait.
     pub(super) fn new(
         progress: Option<watch::Receiver<Durable>>,
         disk: Option<watch::Receiver<Durable>>,
@@ -120,7 +122,7 @@ impl Acknowledge {
     }
 
     /// Waits until another commit may be ready to acknowledge, or the disk has failed. Never
-    /// returns if the durability setting does not make acknowledgements wait.
+    /// returns if the durability setting acknowledges commits without waiting for the disk.
     pub async fn changed(&mut self) {
         let gone = match &mut self.progress {
             Some(progress) => progress.changed().await.is_err(),

@@ -9,7 +9,8 @@
 
 use super::{KEY_BYTES_MAX, OBJECT_BYTES_MAX, RowKey, StoreError};
 
-/// The capacity that a cleared batch keeps, so that one large batch does not pin its memory.
+/// The maximum buffer capacity that a batch keeps when it is cleared, so that the memory of one
+/// large batch is freed.
 const KEPT_BYTES_MAX: usize = 256 * 1024;
 
 const WAS_LIVE: u8 = 1;

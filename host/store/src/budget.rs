@@ -13,8 +13,8 @@ use super::StoreError;
 pub struct MemoryLimits {
     /// The memory limit for rows that commands write.
     pub commands: u64,
-    /// The limit for rows that arrive from other replicas. It is higher than the limit for
-    /// commands.
+    /// The memory limit for rows that arrive from other replicas. It is higher than the limit for
+    /// rows that commands write.
     pub replicas: u64,
 }
 
@@ -63,7 +63,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Records that one partition changed its size.
+    /// Updates the total of used bytes after a partition's size has changed from `before` to
+    /// `after`.
     pub(super) fn record(&self, before: usize, after: usize) {
         if after > before {
             self.used

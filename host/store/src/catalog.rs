@@ -40,7 +40,7 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// The next write id, or `None` once the lease is used up.
+    /// The next write id, or `None` once the reserved sequence numbers are used up.
     pub(super) fn take(&mut self) -> Option<Dot> {
         if self.next >= self.end {
             return None;
@@ -77,7 +77,7 @@ impl Incarnation {
     }
 }
 
-/// The file format. TOML has no unsigned 64-bit numbers, so they are stored as text.
+/// The format of the catalog file. TOML has no unsigned 64-bit numbers, so they are stored as text.
 #[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct File {

@@ -213,7 +213,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Makes hosts that do not support `level` refuse the directory from now on.
+    /// Raises the directory's format version, so that hosts that do not support `level` refuse to
+    /// open it.
     fn require(&mut self, level: FeatureLevel) -> Result<(), DataDirError> {
         self.update(|identity| identity.format = identity.format.max(level.get().into()))
     }

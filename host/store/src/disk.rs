@@ -48,7 +48,8 @@ pub(super) struct Shared {
     pub(super) slots: Mutex<Slots>,
     pub(super) flush: Flush,
     pub(super) space: Space,
-    /// The memory used by the rows of all partitions that no flush has picked up yet, in bytes.
+    /// The memory, in bytes, used by written rows that are not yet being flushed, summed over all
+    /// partitions.
     pub(super) dirty: AtomicU64,
     /// The number of open stores, which share the cache's budget.
     pub(super) open: AtomicUsize,
@@ -149,7 +150,8 @@ impl Slot {
         self.overlay.lock()
     }
 
-    /// Reserves the slot for one store. Returns false if another store has it.
+    /// Claims this partition's slot for one store. Returns false if another store has already
+    /// claimed it.
     pub(super) fn take(&self) -> bool {
         !self.taken.swap(true, Ordering::AcqRel)
     }
@@ -167,7 +169,8 @@ pub(super) struct DiskStore {
     lease: Lease,
     cache: RowCache,
     misses: Misses,
-    /// A copy of the overlay's totals, which only this store changes. Reading it takes no lock.
+    /// A copy of the partition's row count and size, which can be read without locking the overlay.
+    /// Only this store changes these totals.
     totals: Totals,
     /// The buffer for the object that `get` returns.
     object: Vec<u8>,
@@ -177,7 +180,8 @@ pub(super) struct DiskStore {
 }
 
 impl DiskStore {
-    /// Creates a store on a slot that the caller has reserved.
+    /// Creates a partition's store. The caller must have reserved `slot`, which holds the
+    /// partition's recent rows.
     pub(super) fn new(
         shared: Arc<Shared>,
         slot: Arc<Slot>,
@@ -358,7 +362,7 @@ impl Store for DiskStore {
         overlay.totals.commit = commit.0;
         self.totals = overlay.totals;
         let after = overlay.active.footprint() as u64;
-        // The counter is updated under the overlay's lock, so that a flush subtracts exactly what
+        // Update `dirty` while holding the overlay's lock, so that a flush subtracts exactly what
         // was added. If the rows shrank, the wrapping addition subtracts the difference.
         if after != before {
             self.shared

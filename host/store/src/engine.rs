@@ -378,8 +378,9 @@ impl Disk {
         let catalog = Catalog::open(catalog_path)?;
         parts.check(path, catalog.partitions().next().is_some())?;
         if parts.first_segment.is_none() && tables_path.exists() {
-            // The first start was interrupted, and fjall cannot open its half-written files. No
-            // rows are lost: writes are accepted only once the first segment exists.
+            // The node's first start was interrupted, and fjall cannot open the half-written files,
+            // so delete them. No rows are lost, because writes are accepted only once the first
+            // journal segment exists.
             fs::remove_dir_all(&tables_path).map_err(io_error("remove", &tables_path))?;
         }
         vnode_cluster::directory::create(&journal_path)

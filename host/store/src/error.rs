@@ -34,7 +34,7 @@ pub enum StoreError {
     /// The file was written by a newer version of this program.
     #[error("{path} has format {found}, but this program reads up to {known}; start the newer program", path = path.display())]
     Newer {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
         /// The file's format version.
         found: u32,

@@ -89,8 +89,8 @@ impl Flush {
         self.lock().failure.clone()
     }
 
-    /// Blocks a write of `bytes` until a flush has freed memory. If the write still fits into the
-    /// remaining buffer, it waits only for a limited time.
+    /// Blocks a write of `bytes` until a flush has freed memory. The wait has a time limit, after
+    /// which the write proceeds if it fits into the remaining buffer, and otherwise fails.
     pub(super) fn wait_for_room(&self, shared: &Shared, bytes: usize) -> Result<(), StoreError> {
         let start = Instant::now();
         let mut state = self.lock();
@@ -194,8 +194,8 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
         std::thread::sleep(MERGE_POLL);
     }
     if owed.is_none() && shared.space.is_full() && !make_room(shared) {
-        // The flush does not fit on the disk, so it is skipped. The rows stay unfrozen, so that
-        // deletes can still shrink them until the flush fits.
+        // Skip the flush, because it does not fit on the disk. The in-memory rows are not frozen,
+        // so that deletes can still shrink them until the flush fits.
         return Ok(());
     }
     let sealed = match *owed {
@@ -235,8 +235,8 @@ fn cycle(shared: &Shared, owed: &mut Option<u64>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether the unflushed rows fit on the disk. Releases the reserve file if that is needed to make
-/// them fit.
+/// Whether the unflushed rows fit on the disk. If they do not fit at first, releases the disk space
+/// that is reserved for emergencies and checks again.
 fn make_room(shared: &Shared) -> bool {
     let slots = shared.slots();
     let sizes = slots.iter().map(|(_, slot)| slot.lock().active.bytes());
@@ -263,7 +263,7 @@ pub(super) fn merge(shared: &Shared) {
         let idle = match merged {
             Ok(true) => Duration::ZERO,
             Ok(false) => relief.unwrap_or_else(|| reclaimer.poll(shared, runs)),
-            // Try to reclaim disk space anyway. That may succeed even though compaction failed.
+            // Compaction failed, but reclaiming disk space may still succeed, so try it.
             Err(_) => {
                 reclaimer.poll(shared, runs);
                 MERGE_RETRY

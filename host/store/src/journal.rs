@@ -91,7 +91,7 @@ pub(super) struct State {
     /// All commits up to and including this number must be synced now, regardless of the durability
     /// setting.
     pub(super) sync_to: u64,
-    /// A flush is waiting for the current segment to be sealed.
+    /// A flush is waiting for the current journal segment to be sealed.
     pub(super) seal_wanted: bool,
     /// The journal accepts no more commits.
     pub(super) closed: bool,

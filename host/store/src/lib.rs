@@ -102,7 +102,8 @@ pub struct Dot {
 /// The size of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// The number of live rows, as declared by the write batches.
+    /// The number of rows that are not tombstones, according to the counts that the write batches
+    /// supplied.
     pub live: u64,
     /// The total size of keys and objects in bytes, including tombstones.
     ///
@@ -184,7 +185,7 @@ impl Page {
 /// and `Near` shortly before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ahead {
-    /// The first stage: prefetches the index entry that locates the row.
+    /// The first prefetch stage, which loads the row's index entry into the CPU cache.
     Far,
     /// The second prefetch stage, which loads the row itself into the CPU cache.
     Near,
@@ -202,9 +203,9 @@ pub trait Store: Send {
     /// again is harmless.
     fn get(&mut self, row: RowKey<'_>) -> Result<Option<&[u8]>, StoreError>;
 
-    /// Prefetches the row with this hash into the CPU cache. Called once for each stage of
-    /// [`Ahead`], some time apart. It only speeds up the next [`get`](Store::get) or
-    /// [`apply`](Store::apply).
+    /// Prefetches the row with this hash into the CPU cache. The caller makes one call for each
+    /// stage of [`Ahead`], with other work in between. The only effect is a faster next
+    /// [`get`](Store::get) or [`apply`](Store::apply).
     fn expect(&self, hash: u64, ahead: Ahead);
 
     /// Controls whether reads wait for the disk. `None` if reads never need the disk.

@@ -1,9 +1,9 @@
 //! The overlay: one partition's recent rows, which are in the journal and in memory but may not be
 //! in the tables yet.
 //!
-//! Writes go to the active rows. A flush freezes them and writes them to the tables. They stay
-//! readable until the next freeze or their next write, so that recent writes are read from memory.
-//! The overlay does no I/O.
+//! Writes go to the active rows. A flush freezes the active rows and writes them to the tables. A
+//! frozen row stays in memory until it is overwritten or the next flush begins, so that recent
+//! writes can be read without the disk. The overlay does no I/O.
 
 use std::sync::Arc;
 
@@ -32,12 +32,12 @@ struct Frozen {
 }
 
 impl Frozen {
-    /// Handles the first write to a row since the freeze. Returns the row's size as [`Rows::put`]
-    /// does.
+    /// Handles the first write to a row since these rows were frozen for a flush. Returns the row's
+    /// size as [`Rows::put`] does.
     ///
-    /// The active rows shadow the frozen copy of the row after this write, so that copy is freed if
-    /// it has been flushed to the tables. Otherwise, keys that are overwritten continuously would
-    /// be in memory twice.
+    /// The write makes the frozen copy of the row obsolete, so that copy is freed if it has been
+    /// flushed to the tables. Otherwise, keys that are overwritten continuously would be in memory
+    /// twice.
     fn supersede(&mut self, row: RowKey<'_>) -> Option<Option<usize>> {
         let size = self
             .rows
@@ -136,7 +136,7 @@ impl Overlay {
         }
     }
 
-    /// The rows that the last flush froze. Scans read them too.
+    /// The rows that were made read-only when the last flush began. Scans must include them.
     pub(super) fn frozen(&self) -> Option<&Rows> {
         self.frozen.as_ref().map(|frozen| &*frozen.rows)
     }

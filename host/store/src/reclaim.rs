@@ -14,8 +14,8 @@ use super::disk::Shared;
 use super::space::Level;
 use super::tables::{Sample, Walk};
 
-/// The time between two garbage estimates. It is short in unit tests, so that reclamation runs
-/// during every test.
+/// The interval between estimates of the garbage in the tables. It is short in unit tests, so that
+/// every test exercises space reclamation.
 const INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 3000 });
 /// The pause after reclamation fails. It is long because each failed attempt may cost a whole
 /// compaction.
@@ -23,19 +23,20 @@ const RETRY: Duration = Duration::from_secs(300);
 /// The time limit of one garbage removal round while disk space is low. Also the length of the
 /// pause after a round that frees nothing.
 const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
-/// The time limit of one round of table rewriting (thinning) while disk space is not short. Each
-/// round ends by reopening the tables, which blocks reads.
+/// The time limit for one round of rewriting tables to remove garbage, when the disk has enough
+/// free space. Each round ends by reopening the tables, which blocks reads.
 const PASS_MAX: Duration = Duration::from_secs(30);
 /// The percentage of garbage at which space is reclaimed. At this level, a compaction rewrites at
 /// most three live bytes for each byte that it frees.
 const GARBAGE_PERCENT: u64 = 25;
-/// The percentage of garbage at which space is reclaimed under heavy writes. It is higher because
-/// leveled compaction then removes garbage anyway.
+/// The percentage of garbage that triggers space reclamation under heavy writes. It is higher than
+/// `GARBAGE_PERCENT`, because leveled compaction removes garbage anyway under such load.
 const GARBAGE_PERCENT_BUSY: u64 = 75;
-/// The number of garbage estimates for which a sign of heavy writes is remembered.
+/// How long the store counts as busy after heavy writes are detected, measured in runs of the
+/// periodic garbage estimate.
 const BUSY_ESTIMATES: u32 = 3;
-/// The journal counts as growing quickly if it would reach its limit within this many garbage
-/// estimation intervals.
+/// The journal is considered fast-growing if it would reach its size limit within this many
+/// intervals. One interval is the time between two estimates of the store's garbage.
 const BUSY_JOURNAL_INTERVALS: u64 = 32;
 
 /// A breakdown of disk usage, in bytes.
@@ -78,9 +79,9 @@ impl Threshold {
 }
 
 impl Usage {
-    /// The usage without the garbage that only a flush can reclaim. It applies while the writers
-    /// are about to trigger a flush themselves. Otherwise a small set of keys that is overwritten
-    /// constantly would be flushed and compacted at every estimate.
+    /// Returns the disk usage without the garbage that only a flush can reclaim. The reclaimer uses
+    /// this figure while new writes are about to trigger a flush anyway. Otherwise, constantly
+    /// overwriting a few keys would cause a flush and a compaction after every garbage estimate.
     fn before_due_flush(self) -> Usage {
         Usage {
             superseded: 0,
@@ -121,12 +122,13 @@ pub(super) struct Reclaimer {
     walk: Walk,
     last: Step,
     due: Instant,
-    /// The flush count that the next estimate expects. A higher count means that writers have
-    /// triggered a flush since the last estimate.
+    /// The expected number of flushes at the next garbage estimate. A higher number means that
+    /// writers have triggered a flush since the last estimate.
     flushes: u64,
-    /// The number of upcoming garbage estimates for which the write load still counts as heavy.
+    /// The write load counts as heavy until this many more garbage estimates have been made.
     busy_for: u32,
-    /// The number of upcoming garbage estimates for which the journal counts as growing quickly.
+    /// The number of future garbage estimates that will still assume that the journal is growing
+    /// quickly.
     growing_for: u32,
     /// The size of the journal at the last estimate.
     journal: u64,
@@ -146,9 +148,9 @@ impl Reclaimer {
         }
     }
 
-    /// Rewrites tables one at a time without their garbage, if the disk is nearly full or an
+    /// Rewrites tables one at a time to remove their garbage, if the disk is nearly full or an
     /// earlier call left tables to examine. Returns how long to wait before the next call, or
-    /// `None` if [`poll`](Self::poll) may run.
+    /// `None` if the caller may run [`poll`](Self::poll) instead.
     pub(super) fn relieve(&mut self, shared: &Shared) -> Option<Duration> {
         let space = &shared.space;
         if space.level() == Level::Roomy && !self.walk.is_under_way() {

@@ -20,8 +20,8 @@ use super::error::io_error;
 use super::journal::{Head, MARK, MARKER_KEY, SEGMENT_HEAD, segment_head};
 use super::sealed::sync_directory;
 
-/// The highest number accepted for a segment's first commit. No real store reaches it. The limit
-/// keeps later commit numbers from overflowing.
+/// The highest commit number that recovery accepts at the start of a journal segment. No real store
+/// reaches it. The limit keeps later commit numbers from overflowing.
 const FIRST_COMMIT_MAX: u64 = u64::MAX / 2;
 
 /// The state of the journal after recovery.

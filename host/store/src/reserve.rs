@@ -12,10 +12,10 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::space::free_bytes;
 
 const FILE: &str = "reserve";
-/// The minimum size of the reserve file.
+/// The minimum size of the file that reserves disk space for emergencies.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
-/// If the disk has less free space than this when the node starts, the whole reserve file is
-/// deleted.
+/// The free disk space that a node needs to start. With less, the node deletes its reserve file to
+/// free space.
 const START_BYTES: u64 = 4 << 20;
 
 /// Deletes the reserve file of the store in `directory` if the disk has too little free space for
@@ -33,7 +33,7 @@ pub(super) fn release_for_start(directory: &Path) {
 #[derive(Debug)]
 pub(super) struct Reserve {
     path: PathBuf,
-    /// The size of the file, or `None` once it was released.
+    /// The size of the file, or `None` once its disk space has been released.
     bytes: Option<u64>,
 }
 

@@ -25,8 +25,8 @@ const AROUND: usize = 3;
 /// The most rows by which a chunk's capacity grows at once. Doubling would leave about half of all
 /// capacity unused.
 const GROWTH_ROWS: usize = 32;
-/// The number of rows that a search walks from an estimated position before it bisects the chunk.
-/// The estimate is poor in a chunk that has large tags.
+/// How many rows a search scans linearly from the estimated position before it switches to binary
+/// search. The estimate is poor if many rows in the chunk share a tag, and so a hash.
 const WALK_MAX: usize = 12;
 /// The size of a CPU cache line, in bytes.
 const CACHE_LINE: usize = 64;
@@ -41,8 +41,8 @@ type Place = (usize, Result<usize, usize>);
 /// the estimate is within a few rows.
 fn interpolate(rows: usize, bounds: (u64, u64), hash: u64) -> usize {
     let (from, to) = bounds;
-    // The lowest bits of a hash distance are dropped, so that multiplying it by a chunk's length
-    // cannot overflow.
+    // Drop the lowest bits of the difference between two hashes, so that multiplying it by a
+    // chunk's length cannot overflow.
     let distance = |hash: u64| hash.saturating_sub(from) >> (CHUNK_ROWS.ilog2() + 1);
     let guess = distance(hash) * rows as u64 / distance(to).max(1);
     let last = rows.saturating_sub(1);
@@ -181,8 +181,8 @@ impl Rows {
     /// A chunk's first hash, and an upper bound for its hashes.
     fn bounds(&self, chunk: usize) -> (u64, u64) {
         let from = self.firsts.get(chunk).copied().unwrap_or(0);
-        // Prefers the next chunk's first hash as the bound, because reading this chunk's last row
-        // would touch another cache line.
+        // Use the next chunk's first hash as the upper bound if possible, because reading this
+        // chunk's last row would touch another cache line.
         let to = self.firsts.get(chunk + 1).copied().or_else(|| {
             let last = self.chunks.get(chunk)?.last()?;
             Some(last.hash().saturating_add(1))
@@ -447,9 +447,10 @@ mod tests {
             }
         }
 
-        /// A sketch is the eight bytes after a key's tag, used to speed up comparisons. If keys
-        /// have text before their tag, the sketches may sort differently from the keys. The test
-        /// looks up each row before changing it, so that the change starts from a cached position.
+        /// Row lookups speed up comparisons with a *sketch*: the eight bytes after a key's tag. If
+        /// keys have text before their tag, the sketches may sort differently from the keys. The
+        /// test looks up each row before changing it, so that the change starts from a cached
+        /// position.
         #[test]
         fn row_lookup_in_a_large_tag_works_when_keys_have_different_text_before_the_tag(
             steps in prop::collection::vec((0_u64..3, 0_u8..3, 0_u16..300, 0_u8..5), 1..1500),

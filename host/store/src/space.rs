@@ -25,20 +25,21 @@ use super::{DiskSettings, StoreError};
 /// tables. The sizes never go below [`TABLE_BYTES_MIN`].
 const TABLES_PER_DISK: u64 = 256;
 const TABLE_BYTES_MIN: u64 = 256 << 10;
-/// The free space that is kept for deletes (the headroom), as a number of tables. An ordinary merge
-/// writes about sixteen tables.
+/// The free disk space that is reserved for deletes, as a multiple of the table size. For
+/// comparison, an ordinary compaction writes about sixteen tables.
 const HEADROOM_TABLES: u64 = 24;
 /// The headroom (free space kept for deletes) is capped at the store's size plus this many bytes.
 /// The cap matters only for small stores.
 const HEADROOM_BYTES_MIN: u64 = 8 << 20;
-/// The maximum size of the reserve file, as a number of tables.
+/// The maximum size of the file that reserves disk space, as a multiple of the table size.
 const RESERVE_TABLES: u64 = 4;
-/// Below this much free space the next write may fail, so the reserve file is released.
+/// The free disk space, in bytes, below which the store releases its reserve file, because the next
+/// write might otherwise fail.
 const LAST_BYTES: u64 = 512 << 10;
 /// The minimum number of bytes that writers may append to a full store between two rounds of
 /// reclamation.
 const ALLOWANCE_MIN: u64 = 64 << 10;
-/// How long a write to a full store waits for the reclaimer to allow more bytes.
+/// How long a write waits for disk space to be reclaimed when the store is full.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The size and the free bytes of the file system of `path`, if it reports them.
@@ -53,7 +54,8 @@ pub(super) fn free_bytes(path: &Path) -> u64 {
     file_system(path).map_or(u64::MAX, |(_, free)| free)
 }
 
-/// Scales buffers and tables down for a small disk, so that flushes and merges fit the headroom.
+/// Reduces the buffer, journal and table sizes on a small disk, so that flushes and merges fit in
+/// the free space that the store reserves.
 pub(super) fn fit_to_disk(settings: DiskSettings, path: &Path) -> DiskSettings {
     let size = file_system(path).map_or(u64::MAX, |(size, _)| size);
     let most = (size / TABLES_PER_DISK).max(TABLE_BYTES_MIN);
@@ -76,8 +78,8 @@ pub(super) enum Level {
 }
 
 impl Level {
-    /// Computes the next level from `room`, the free disk space. With hysteresis: a full store
-    /// needs an extra margin of free space before it accepts new data again.
+    /// Computes the store's new fullness level from `room`, the free disk space. A full store needs
+    /// an extra margin of free space before it accepts new data again (hysteresis).
     fn next(self, room: u64, headroom: u64) -> Level {
         let margin = if self >= Level::Full { headroom / 8 } else { 0 };
         match room {
@@ -94,7 +96,7 @@ impl Level {
 pub(super) struct Space {
     path: PathBuf,
     table_bytes: u64,
-    /// The largest object that a command may add; 0 while the store is full.
+    /// The size in bytes of the largest object that a command may add; 0 while the store is full.
     object_bytes_max: AtomicU64,
     state: Mutex<State>,
     granted: Condvar,
@@ -106,7 +108,7 @@ struct State {
     free: u64,
     headroom: u64,
     reserve: Reserve,
-    /// Bytes written to the journal since the last measurement.
+    /// Bytes written to the journal since the free disk space was last measured.
     unmeasured: u64,
     /// The free disk space at the start of the running compaction; 0 if none is running. That space
     /// is available again once the compaction ends.
@@ -173,7 +175,8 @@ impl Space {
         }
     }
 
-    /// Notes a write to the journal. Returns whether it is time to [measure](Self::measure).
+    /// Counts bytes that were written to the journal. Returns whether it is time to
+    /// [measure](Self::measure) the free disk space again.
     pub(super) fn note_written(&self, bytes: u64) -> bool {
         let mut state = self.state.lock();
         state.lent = state.lent.saturating_sub(bytes);
@@ -210,8 +213,8 @@ impl Space {
                 free_bytes = state.free,
                 "the disk is full; refusing new data"
             );
-            // Set the count of deleted bytes to its maximum to force a flush. Deletes made before
-            // the disk became full were not counted.
+            // Force a flush by setting the count of deleted bytes to its maximum. The real count is
+            // unknown, because deletes are counted only while the disk is full.
             state.deleted = u64::MAX;
         } else {
             tracing::info!(free_bytes = state.free, "the disk has free space again");
@@ -220,8 +223,8 @@ impl Space {
         self.grant();
     }
 
-    /// Resizes the reserve file to about an eighth of the store's size (`stored`), if the disk has
-    /// enough free space.
+    /// Resizes the file that reserves space for a full disk to about an eighth of the store's size
+    /// (`stored`), if the disk has enough free space.
     pub(super) fn fit_reserve(&self, stored: u64) {
         let bytes = (stored / 8).next_power_of_two();
         let bytes = bytes.min(RESERVE_TABLES * self.table_bytes);
@@ -230,7 +233,8 @@ impl Space {
         reserve.resize(bytes.max(reserve::BYTES_MIN), spare / 2);
     }
 
-    /// Releases the reserve file. Returns whether that freed any disk space.
+    /// Releases the disk space that the store had reserved for a full disk. Returns whether any
+    /// space was freed.
     pub(super) fn release_reserve(&self) -> bool {
         self.state.lock().reserve.release()
     }
@@ -251,8 +255,9 @@ impl Space {
     }
 
     /// Decides whether a full store accepts a write batch of `bytes` that changes the size of its
-    /// rows by `growth` bytes. If writers have used up their allowance of bytes, calls
-    /// `wake_reclaimer` and waits for a new allowance.
+    /// rows by `growth` bytes. A full store allows only a limited number of bytes between two
+    /// rounds of space reclamation. If that allowance is used up, calls `wake_reclaimer` and waits
+    /// for a new one.
     pub(super) fn admit(
         &self,
         (bytes, growth): (u64, i64),

@@ -24,8 +24,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// With durability `never`, records are passed to the operating system after this time, without a
 /// sync.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
-/// After this much idle time, the journal appends a marker record to confirm that all earlier
-/// records are durable.
+/// The idle time after which the journal appends a marker record. The marker confirms that all
+/// earlier records are durable.
 const QUIET: Duration = Duration::from_millis(100);
 /// A segment is extended by this many zeros at a time, which later records overwrite. Syncing a
 /// file whose size is unchanged is much faster.
@@ -44,7 +44,7 @@ pub(super) struct Writer {
     allocated: u64,
     /// Records taken from the journal's buffer that are not in the file yet.
     pending: Vec<u8>,
-    /// Last commit in `pending` or in the file.
+    /// The number of the last commit that is in `pending` or in the file.
     target: u64,
     /// Whether the file has bytes that are not synced yet.
     unsynced: bool,
@@ -286,7 +286,8 @@ impl Writer {
             self.pending
                 .extend_from_slice(&head.encode(journal.salt, checksum(journal.salt, &[])));
             self.write(journal)?;
-            // The marker record alone does not need a sync.
+            // No sync is needed if the only unsynced record is the marker that confirms the
+            // durability of earlier records.
             self.unsynced = false;
         }
         self.unmarked = false;

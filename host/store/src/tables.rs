@@ -46,8 +46,9 @@ const RUNS_PER_MERGE: u8 = 8;
 /// The maximum number of uncompacted (level 0) sorted runs. At this limit, flushes wait for
 /// compaction.
 const RUNS_MAX: usize = 24;
-/// Replaces [`RUNS_MAX`] during a full compaction, or while the disk has no space for the next
-/// compaction. The limit is higher because slower reads are better than refused writes.
+/// The limit on sorted runs that applies instead of [`RUNS_MAX`] during a full compaction, or while
+/// the disk has no space for the next compaction. It is higher because slower reads are better than
+/// refused writes.
 const RUNS_MAX_UNMERGED: usize = 128;
 /// How long a compaction waits for reads to finish with the tables that it has replaced.
 const READS_WITHIN: Duration = Duration::from_millis(200);
@@ -63,7 +64,7 @@ const GC_WATERMARK: SeqNo = SeqNo::MAX;
 pub(super) struct Tables {
     path: PathBuf,
     settings: DiskSettings,
-    /// `None` only while the tables are being reopened.
+    /// The open tables; `None` only while they are being reopened.
     open: RwLock<Option<Open>>,
     /// Whether a failed table write has left a partial file. The file takes up space until the
     /// tables are reopened.
@@ -151,8 +152,9 @@ impl Open {
         retired.is_empty()
     }
 
-    /// The target size of the tables that a merge writes. fjall merges at most 50 times this size
-    /// at once, so the size is raised if much larger tables remain from an earlier setting.
+    /// The target size of the tables that a compaction writes. The size is raised if much larger
+    /// tables remain from an earlier setting, because fjall compacts at most 50 times this size at
+    /// once.
     fn table_bytes(&self, settings: &DiskSettings) -> u64 {
         let version = self.rows.tree.current_version();
         let largest = version
@@ -372,7 +374,8 @@ impl Tables {
     pub(super) fn merge(&self) -> Result<bool, StoreError> {
         self.remove_partial_files()?;
         let (table_bytes, merge_bytes) = self.call("merge", |open| {
-            // Deleting replaced tables first may free the space that the merge needs.
+            // First delete the tables that earlier merges have replaced. That may free the space
+            // that this merge needs.
             open.delete_retired();
             let table_bytes = open.table_bytes(&self.settings);
             Ok((table_bytes, open.merge_bytes(table_bytes)))
@@ -467,7 +470,8 @@ impl Tables {
         *open = None;
         let changed = change();
         let opened = Open::new(&self.path, &self.settings, &self.cancellation);
-        // If reopening failed, set this flag so that the next merge tries again.
+        // If reopening failed, set `has_partial_files`, so that the next merge tries to reopen the
+        // tables again.
         self.has_partial_files
             .store(opened.is_err(), Ordering::Relaxed);
         self.publish(open.insert(opened?));

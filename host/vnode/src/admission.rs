@@ -10,10 +10,12 @@ use crate::trial::Trial;
 /// The vnode state that determines how its next request is served.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Status {
-    /// Whether the vnode is on an executor, which must neither start a guest nor wait for the disk.
+    /// Whether the vnode is running on an executor thread, which must neither start a guest nor
+    /// wait for the disk.
     pub(crate) is_inline: bool,
     pub(crate) guest: Readiness,
-    /// Whether a guard or a shadow compares guest versions.
+    /// Whether commands also run on a second guest version for comparison, in a rollout or a shadow
+    /// run.
     pub(crate) is_compared: bool,
     /// Whether only strong replication may change the rows.
     pub(crate) is_strong: bool,
@@ -25,15 +27,17 @@ pub(crate) struct Status {
 #[derive(Clone, Copy)]
 pub(crate) struct Head<'a> {
     pub(crate) op: Op<'a>,
-    /// Whether the request is an invocation that needs the typed interface.
+    /// Whether the request is a guest command that must run through the typed interface instead of
+    /// the batch interface.
     pub(crate) is_typed: bool,
-    /// Whether the request has a read quorum, and no quorum read has covered its whole tag yet.
+    /// Whether the request has a read quorum, and the rows of its tag have not all been read from a
+    /// quorum yet.
     pub(crate) lacks_tag_read: bool,
     pub(crate) is_traced: bool,
 }
 
 impl Head<'_> {
-    /// Whether the request is ordered with the commands, but cannot use the batch interface.
+    /// Whether the request must run in order with the commands, but cannot be part of a batch call.
     #[inline]
     pub(crate) fn is_unbatched(&self) -> bool {
         self.is_typed || matches!(self.op, Op::Serial(_))
@@ -95,8 +99,8 @@ pub(crate) enum Next {
     Offload,
     /// The request runs on the blocking pool, which starts the guest first.
     Start,
-    /// Run the command after a quorum read of the whole tag. The earlier read covered only the
-    /// declared keys, because the command was expected to use the batch interface.
+    /// Run the command after a quorum read of all rows with its tag. The earlier quorum read
+    /// covered only the command's declared keys, which is enough only for the batch interface.
     ReadTag,
     /// Run the command through the typed interface, in a separate commit.
     Alone,
@@ -120,8 +124,8 @@ pub(crate) fn next_step(status: &Status, head: &Head<'_>) -> Next {
     match head.op {
         _ if is_inline && needs_disk => Next::Offload,
         Op::Write(_) | Op::Look(_) if status.is_strong => Next::RefuseCausal,
-        // The blocking pool runs every command through the typed interface, which needs a quorum
-        // read of the whole tag.
+        // Read the whole tag from a quorum first. On the blocking pool, every command runs through
+        // the typed interface, which can access any row of the tag.
         Op::Look(_) if !is_inline && head.lacks_tag_read => Next::ReadTag,
         Op::Look(_) | Op::Read(_) | Op::Write(_) | Op::Replicate(_) | Op::Event(_) => Next::Serve,
         Op::Serial(_) => Next::Serial,

@@ -11,9 +11,9 @@ use smallvec::SmallVec;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CommandArgs {
     buffer: Bytes,
-    /// Four inline ranges cover most commands. Do not reduce this to three: a request would then
-    /// have a size that mimalloc 3 always allocates on its slow path, because it exactly fills a
-    /// block of its size class.
+    /// Stores up to four argument ranges inline, which covers most commands. Do not reduce this to
+    /// three: a request would then exactly fill a block of its size class, and mimalloc 3 always
+    /// allocates such sizes on its slow path.
     ranges: SmallVec<[Range<u32>; 4]>,
     caller: Option<Arc<str>>,
 }

@@ -16,7 +16,8 @@ use crate::replica::DONE;
 use crate::request::Request;
 use crate::runner::GuestRunner;
 
-/// The argument of `Work::Backup` and `Work::Rows`. Variant order is wire format.
+/// The argument of `Work::Backup` and `Work::Rows`. The order of the variants is part of the wire
+/// format.
 #[derive(Debug, Encode, Decode)]
 pub enum BackupRequest {
     /// Reads a page of rows.
@@ -31,12 +32,13 @@ pub enum BackupRequest {
     Import(Vec<u8>),
 }
 
-/// A vnode's reply to a [`BackupRequest`]. Variant order is wire format.
+/// A vnode's reply to a [`BackupRequest`]. The order of the variants is part of the wire format.
 #[derive(Debug, Encode, Decode)]
 pub enum BackupAnswer {
     /// The request succeeded.
     Done,
-    /// The request refers to a backup reader or a message hold that the vnode does not know.
+    /// The vnode has no record of the backup reader, or of the pause in message delivery, that the
+    /// request refers to.
     Lost,
     /// A page of rows, and whether the replica that it was read from is complete.
     Page(RowPage, bool),

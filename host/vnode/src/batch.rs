@@ -40,14 +40,15 @@ pub struct Call {
     mirror: Mirror,
     /// The commands encoded in `frames`.
     staged: VecDeque<Box<Request>>,
-    /// The portion of `staged` that belongs to each vnode, in the same order.
+    /// Divides `staged` by vnode: one entry for each vnode's commands, in the same order as
+    /// `staged`.
     parts: VecDeque<Part>,
     touched: Touched,
     shared_instances: SharedInstances,
     /// Guest versions whose vnodes must not share guest calls, each with the time at which that ban
     /// ends.
     unshared: Vec<(Weak<GuestVersion>, Instant)>,
-    /// The commands of the vnode that is currently applying the guest's answers.
+    /// The commands of the vnode whose answers from the guest are currently being applied.
     requests: Vec<Box<Request>>,
     /// The answers that the host refused, by index in `requests`.
     refused: VecDeque<(usize, Failure)>,
@@ -60,9 +61,9 @@ struct Part {
     commands: usize,
     /// Whether a command overwrites a key that an earlier command in the call wrote.
     replaces: bool,
-    /// Whether a key's value could not be included in a frame. If the guest then defers a command
-    /// to the typed interface, the missing value may be the only reason. The command is therefore
-    /// not recorded as always needing that interface.
+    /// Whether a key's value was left out of the batch call's input. If the guest then asks to
+    /// rerun a command through the typed interface, the missing value may be the only reason. The
+    /// command is therefore not recorded as always needing that interface.
     unread: bool,
 }
 
@@ -81,8 +82,8 @@ impl Call {
         self.staged.len()
     }
 
-    /// The number of commands in this guest call that belong to the vnode whose answers are applied
-    /// next.
+    /// One guest call can carry the commands of several vnodes. Returns the number of commands of
+    /// the vnode whose results are applied next.
     pub(crate) fn commands_of_part(&self) -> usize {
         self.parts.front().map_or(0, |part| part.commands)
     }
@@ -97,11 +98,11 @@ impl Call {
         }
     }
 
-    /// Moves commands from the mailbox into the call, after the commands of other vnodes, and writes
-    /// their frames. Returns whether any command was moved.
+    /// Moves commands from the mailbox into the pending guest call, after the commands of other
+    /// vnodes, and encodes them. Returns whether any command was moved.
     ///
-    /// Stops at the size limits, at a request that `is_batched` rejects, and at a command whose keys
-    /// conflict with an earlier write of this vnode.
+    /// Stops at the size limits, at a request that `is_batched` rejects, and at a command whose
+    /// keys conflict with an earlier write of this vnode.
     pub(crate) fn fill(
         &mut self,
         runner: &mut GuestRunner,
@@ -243,8 +244,9 @@ impl Call {
         runner.drop_instance(error, budget);
     }
 
-    /// Drops the instance of `serving` after a shared call has failed. After a timeout, the vnodes
-    /// of the `assigned` version stop sharing calls for a while.
+    /// Handles the failure of a guest call that several vnodes shared: drops the shared instance of
+    /// the `serving` version. If the call timed out, the vnodes of the `assigned` version also stop
+    /// sharing calls for a while.
     pub(crate) fn abort_shared(
         &mut self,
         (assigned, serving): (&Arc<GuestVersion>, &Arc<GuestVersion>),

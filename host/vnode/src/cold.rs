@@ -25,14 +25,16 @@ use crate::op::{Op, ReplicaRead, ReplicaWrite};
 use crate::request::{Request, Work};
 use crate::runner::{GuestRunner, Site};
 
-/// After an uncached row has interrupted a typed command, the vnode runs its typed commands on a
-/// disk thread for this long. This limits interruptions, each of which restarts the guest.
+/// After a command in the typed interface is interrupted by a cache miss, the vnode runs such
+/// commands on a disk thread for this long. This limits interruptions, each of which restarts the
+/// guest.
 const TYPED_ON_DISK_FOR: Duration = Duration::from_secs(1);
 
 type IsDone = Arc<AtomicBool>;
 
-/// A vnode's state for reading uncached (*cold*) rows: its pending disk reads, and whether such a
-/// row has recently interrupted a typed command.
+/// A vnode's state for reading uncached (*cold*) rows. It tracks the pending disk reads, and
+/// whether a call through the typed interface was recently interrupted because it needed such a
+/// row.
 #[derive(Default)]
 pub(crate) struct Cold {
     /// The disk loads that waiting requests depend on, by [`Need::id`]. A request runs once its
@@ -48,7 +50,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Blocks until the rows are read. The vnode must be scheduled afterwards.
+    /// Reads the rows from disk, blocking until done. The caller must then schedule the vnode.
     pub fn run(self) {
         self.reads.into_iter().for_each(|read| read());
         self.is_done.store(true, Ordering::Release);
@@ -264,7 +266,8 @@ impl Cold {
         until.is_some()
     }
 
-    /// Records that a typed command has needed a row that is only on disk.
+    /// Records that a command in the typed interface was interrupted because it needed a row from
+    /// disk. Such commands then run on a disk thread for a while.
     pub(crate) fn note_interruption(&mut self) {
         self.typed_on_disk_until = Some(Instant::now() + TYPED_ON_DISK_FOR);
     }

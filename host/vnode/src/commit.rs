@@ -93,8 +93,8 @@ impl Outbox<'_> {
             .submit((runner, self.order), commit, answers, self.replies);
     }
 
-    /// Like [`conclude`](Self::conclude), for a single request with its own commit. The caller
-    /// passes `ended`, because the reply does not always show whether or how the guest ran.
+    /// Like [`conclude`](Self::conclude), for a single request with its own commit. `ended` says
+    /// whether the guest ran and how its call ended, which the reply does not always show.
     pub(crate) fn conclude_one(
         &mut self,
         runner: &mut GuestRunner,
@@ -114,7 +114,7 @@ impl Outbox<'_> {
         self.conclude(runner, Ok(commit), std::iter::once(finished));
     }
 
-    /// Refuses a command that has not run. Its reply depends on no commit.
+    /// Refuses a command that has not run. The error reply does not wait for any commit.
     pub(crate) fn refuse(
         &mut self,
         version: &GuestVersion,

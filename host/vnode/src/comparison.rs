@@ -46,7 +46,8 @@ pub struct Seen {
     pub vnodes: BTreeMap<PartitionId, Standing>,
 }
 
-/// The state of a vnode's shadow.
+/// The state of a vnode's shadow: the second guest instance that repeats its commands for
+/// comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The shadow is running.
@@ -58,7 +59,7 @@ pub enum Standing {
     GivenUp(String),
 }
 
-/// The shadow results for one command.
+/// The results of comparing the shadow version with the serving version on one command.
 #[derive(Clone, Default)]
 pub struct Command {
     /// Counts, timings and the first example of a difference.
@@ -75,7 +76,7 @@ pub(crate) struct Sample {
     pub(crate) differences: Vec<Difference>,
     /// Whether the shadow version refused the command.
     pub(crate) refused: bool,
-    /// How long the serving version took.
+    /// How long the serving guest version took to run the call.
     pub(crate) running: Duration,
     /// How long the shadow version took to run the call.
     pub(crate) shadow: Duration,
@@ -144,8 +145,8 @@ impl Comparison {
         }
     }
 
-    /// Records a failure of the shadow. `command` is `None` if the guest call had several different
-    /// commands.
+    /// Records a failure of the shadow guest version. `command` is `None` if the failed guest call
+    /// contained several different commands.
     pub(crate) fn fail(&self, command: Option<&str>, failed: Failed) {
         let mut seen = self.seen.lock();
         let tally = match command {
@@ -183,7 +184,7 @@ impl Command {
 }
 
 impl Seen {
-    /// The totals over all commands, including unattributed failures.
+    /// The totals over all commands, including failures that cannot be attributed to one command.
     pub fn total(&self) -> Tally {
         let each = self
             .commands

@@ -28,8 +28,8 @@ pub(crate) fn start(
     started.map_err(|failed| failed.1)
 }
 
-/// Moves the rows of `owner`, the serving instance's state, into `instance`. Then calls `run`, and
-/// moves the rows back.
+/// Lends the vnode's rows to `instance` while `run` executes. `owner` is the state of the serving
+/// instance, which normally holds the rows.
 pub(crate) fn with_rows<T>(
     instance: &mut Instance,
     owner: &mut VnodeState,

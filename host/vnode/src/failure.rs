@@ -40,7 +40,7 @@ pub enum Failure {
     Deadline {
         /// The command.
         command: String,
-        /// The budget that was exceeded.
+        /// The time budget that the command exceeded.
         budget: Duration,
     },
     /// The vnode's mailbox is full.
@@ -112,7 +112,7 @@ pub enum Failure {
     /// The node that should run the command is unreachable.
     #[error("{node} cannot be reached; retry")]
     Unreachable {
-        /// The node.
+        /// The unreachable node.
         node: String,
     },
     /// No node that can serve the partition is up.

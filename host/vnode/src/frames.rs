@@ -17,8 +17,8 @@ use crate::shared_instances::SharedInstances;
 /// soft limit: commands are added until it is reached, so the last command may exceed it.
 pub(crate) const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// A batch call that the serving guest version has already answered. Another version can repeat the
-/// call from this data.
+/// The input of a batched guest call that the serving guest version has already answered. Another
+/// version can use it to repeat the call.
 pub(crate) struct GuestCall<'a> {
     pub(crate) requests: &'a [Box<Request>],
     pub(crate) frames: &'a [u8],
@@ -28,7 +28,8 @@ pub(crate) struct GuestCall<'a> {
     pub(crate) shared_instances: &'a mut SharedInstances,
 }
 
-/// The frames of a call, encoded again for the new version of a guarded rollout.
+/// A second encoding of a guest call's commands. A guarded rollout passes it to the new guest
+/// version, to compare the results of both versions.
 #[derive(Default)]
 pub(crate) struct Mirror {
     frames: FrameWriter,

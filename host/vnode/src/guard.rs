@@ -27,16 +27,17 @@ use crate::guest_version::GuestVersion;
 pub struct Assignment {
     /// The guest version assigned to the partition.
     pub version: Arc<GuestVersion>,
-    /// The guard of the rollout that switched this partition to `version`. `None` if that rollout
-    /// is unguarded or has finished.
+    /// The state for comparing the old and the new guest version during the rollout of `version`.
+    /// `None` if that rollout is unguarded (does not run each command in both versions) or has
+    /// finished.
     pub guard: Option<Arc<Guard>>,
     /// The old guest version, which serves commands while the guard compares the versions. `None`
     /// once the comparison has ended.
     pub reference: Option<Arc<GuestVersion>>,
 }
 
-/// The id of the rollout that guards a vnode, and whether the old version still serves that vnode's
-/// commands.
+/// A vnode's state in a guarded rollout: the rollout's id, and whether the old guest version still
+/// serves the vnode's commands.
 pub type GuardState = Option<(u64, bool)>;
 
 impl Assignment {
@@ -49,7 +50,8 @@ impl Assignment {
         }
     }
 
-    /// The guard state that a vnode reports once it has adopted this assignment.
+    /// The value that a vnode reports once it has adopted this assignment: the guarded rollout's
+    /// id, and whether the old version still serves. `None` if the assignment has no guard.
     pub fn guard_state(&self) -> GuardState {
         let guard = self.guard.as_ref()?;
         Some((guard.rollout, self.reference.is_some()))
@@ -60,7 +62,8 @@ impl Assignment {
 /// role among its commands (`Compared < Declared < New`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
-    /// The old version serves the command, and the new version must produce the same result.
+    /// The old version serves the command. The new version also runs it, and must produce the same
+    /// result.
     Compared,
     /// The new version serves the command, because the rollout declares that its result may differ.
     /// If the new version fails, the old version runs the command.
@@ -86,7 +89,7 @@ pub struct Guard {
 }
 
 struct Seen {
-    /// The findings for each command, by command number.
+    /// The results of comparing the two guest versions, indexed by command number.
     commands: Vec<CommandRecord>,
     failure: Option<String>,
 }
@@ -101,7 +104,8 @@ struct CommandRecord {
 }
 
 impl Guard {
-    /// Creates the guard of the rollout with this id.
+    /// Creates the `Guard` that compares the `old` and `new` guest versions during the rollout with
+    /// id `rollout`.
     pub fn new(rollout: u64, old: &GuestVersion, new: &GuestVersion, expected: &Expected) -> Guard {
         let (mut roles, mut commands, mut writes) = (Vec::new(), Vec::new(), BTreeSet::new());
         for (number, comparable) in (0..).zip(new.comparable(old)) {
@@ -246,8 +250,8 @@ impl Guard {
         self.with_record(command, |record| record.noise = record.noise.max(noise));
     }
 
-    /// Returns the largest difference seen between two runs of a command on the old version, and
-    /// whether the two versions are known to differ on that command.
+    /// Returns two facts about a command: the largest difference seen when the old guest version
+    /// ran it twice, and whether the old and new versions have given different results for it.
     pub(crate) fn known(&self, command: u16) -> (Distance, bool) {
         let known = |record: &mut CommandRecord| (record.noise, record.compared.tally.differ > 0);
         self.with_record(command, known).unwrap_or_default()

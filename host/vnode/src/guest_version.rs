@@ -1,8 +1,8 @@
 //! One version of a service's guest on this node: its commands, their quorums and their counters.
 //! Commands are indexed by the service's command numbers.
 //!
-//! Only the counters and the record of which commands need the typed interface ever change. An
-//! upgrade or a change of settings gives the vnode another [`GuestVersion`].
+//! A [`GuestVersion`] is immutable, except for the counters and the record of which commands need
+//! the typed interface. An upgrade or a change of settings replaces it with a new one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -175,7 +175,8 @@ impl GuestVersion {
             .is_none_or(|own| own.typed.load(Ordering::Relaxed))
     }
 
-    /// Remembers that a command needs the typed interface.
+    /// Records that a command cannot run in a batch, and must be called through the typed
+    /// interface.
     pub fn set_typed(&self, command: u16) {
         if let Some(own) = self.own(command) {
             own.typed.store(true, Ordering::Relaxed);

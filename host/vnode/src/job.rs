@@ -19,7 +19,8 @@ use crate::transaction::{self, Step};
 /// The arguments of a command, as the typed interface takes them.
 pub(crate) type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// A request as a command of the typed interface; `None` if `version` lacks the command.
+/// Converts a request to a command for the guest's typed interface; `None` if `version` lacks the
+/// command.
 #[inline]
 pub(crate) fn command_of<'a>(
     version: &'a GuestVersion,
@@ -42,8 +43,8 @@ pub(crate) fn command_of<'a>(
     })
 }
 
-/// A command, a transaction or one page of a coverage command. An ordinary command's reply is
-/// treated as a page with one item.
+/// A unit of work for a guest: a command, a transaction or one page of a coverage command. So that
+/// all three have the same result type, a command's reply is treated as a page with one item.
 pub(crate) struct Job<'a> {
     /// The command's number in its service.
     pub(crate) number: u16,
@@ -55,8 +56,8 @@ pub(crate) struct Job<'a> {
     /// For a command with an idempotency token, the row in which its reply is stored. That row is
     /// committed together with the command's writes.
     pub(crate) memo: Option<&'a Memo>,
-    /// For a timer, message or blocking command: its origin, its cause, and the hash of its first
-    /// key. `None` for an ordinary command.
+    /// For a timer, message or blocking command: why the command runs, the identity of the task
+    /// that triggered it (if any), and the hash of its first key. `None` for an ordinary command.
     pub(crate) origin: Option<(Origin, Option<Cause>, u64)>,
     /// The commands to run, if the job is a transaction. In that case the `command` field was only
     /// used for routing, and is not run.
@@ -64,7 +65,7 @@ pub(crate) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// A single command without an origin or a token.
+    /// Creates a job for a single command that has no `Origin` and no idempotency token.
     pub(crate) fn plain(
         number: u16,
         command: CommandRef<'a>,

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use self::checker::{backward_imports, imports, rank, sources};
 
-/// A module and its submodules may import only from the modules before it.
+/// The crate's modules in dependency order. A module and its submodules may import only from the
+/// modules listed before it.
 const ORDER: &str = "
     args trace stats failure request seeds order op caller tag strong replica origin
     guest_version figures guard comparison service dry_run runner transaction tasks backup

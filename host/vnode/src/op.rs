@@ -67,7 +67,7 @@ pub(crate) enum ReplicaRead<'a> {
     Backup(&'a [u8]),
 }
 
-/// A write by causal replication, handoff or tombstone GC.
+/// A write request that comes from causal replication, handoff or tombstone GC.
 #[derive(Clone, Copy)]
 pub(crate) enum ReplicaWrite<'a> {
     Merge(Rows<'a>),
@@ -122,7 +122,7 @@ impl Invocation<'_> {
     }
 }
 
-/// Why a command runs. Variant order is wire format.
+/// What triggered a command. The order of the variants is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Origin {
     /// A client sent the command, and the client can be blocked if the command has to wait.

@@ -27,9 +27,9 @@ const SWEEP_MIN: usize = 64;
 /// The token that [`mark_unstored`] puts on a command.
 static UNSTORED: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
 
-/// Marks a command that cannot run locally, because the store has refused the rows that its quorum
-/// read fetched. Its vnode then treats it like a command that follows a refused write. Returns
-/// false, and does not mark the command, if no other command has to follow it.
+/// Marks a command that cannot run locally, because the local store refused to save the rows that
+/// its quorum read fetched. The vnode then handles the command as if an earlier write to its tag
+/// had been refused. Returns false, without marking it, if the command has no ordering constraint.
 #[doc(hidden)]
 pub fn mark_unstored(request: &mut Request) -> bool {
     let is_ordered = place(request).is_some();
@@ -46,8 +46,9 @@ pub fn mark_unstored(request: &mut Request) -> bool {
 struct Lane {
     hash: u64,
     sender: Sender,
-    /// The read quorum; `None` for the lane of writes that the local store has refused. Later
-    /// commands must follow those writes, whatever their own quorum.
+    /// The read quorum of the lane's commands. It is `None` for the lane of writes that the local
+    /// store has refused: later commands must be ordered after those writes, whatever their own
+    /// quorum.
     quorum: Option<u8>,
 }
 
@@ -70,11 +71,13 @@ enum Sender {
 /// id.
 type Rank = (Instant, u64);
 
-/// A command's key in [`Order::away`]. A rank of `None` sorts before every command of the lane.
+/// The key under which [`Order::away`] stores a command. A `None` rank sorts before every command
+/// with the same `Lane`.
 type Place = (Lane, Option<Rank>);
 
-/// A command's position in its lane. Returns `None` for a command from an internal task: such a
-/// task awaits each reply before it sends a dependent command, so it needs no ordering.
+/// A command's position among the commands that must stay in order with it. Returns `None` for a
+/// command from an internal task: such a task awaits each reply before it sends a dependent
+/// command, so it needs no ordering.
 fn place(request: &Request) -> Option<Place> {
     let sender = match *request.reply_to.sender() {
         ReplyTo::Connection {
@@ -102,7 +105,8 @@ fn carries(request: &Request, token: &Weak<()>) -> bool {
     matches!(&request.reply_to, ReplyTo::Detour(own) if Arc::as_ptr(&own.token) == token.as_ptr())
 }
 
-/// Removes `token` from a request's reply address. Returns whether the request carried it.
+/// Removes the ordering token `token` from a request's reply address. Returns whether the request
+/// had that token.
 fn take_token(request: &mut Request, token: &Weak<()>) -> bool {
     let is_carried = carries(request, token);
     if is_carried && let ReplyTo::Detour(own) = &mut request.reply_to {
@@ -113,10 +117,12 @@ fn take_token(request: &mut Request, token: &Weak<()>) -> bool {
 
 /// The state of an earlier command that blocks a later command from running.
 pub(crate) enum Earlier {
-    /// The earlier command is waiting for its read quorum, and holds this token.
+    /// The earlier command is waiting for its read quorum. The weak reference stays alive during
+    /// that wait.
     Away(Weak<()>),
-    /// The earlier command is a write that the local store refused, or was forwarded to another
-    /// replica after such a write.
+    /// The earlier command could not run locally. It is either a write that the local store
+    /// refused, or a command that was forwarded to another replica to stay in order behind a
+    /// refused write.
     Unstored,
 }
 
@@ -128,8 +134,8 @@ pub(crate) struct Order {
 }
 
 impl Order {
-    /// Reserves a command's place in the execution order when it leaves the vnode without having
-    /// run, for example for a quorum read.
+    /// Reserves a command's place in the execution order. Called when the command leaves the vnode
+    /// before it has run, for example to wait for a quorum read.
     pub(crate) fn leave(&mut self, request: &mut Request) {
         if let Some(place) = place(request) {
             self.reserve(place, request);
@@ -140,7 +146,7 @@ impl Order {
     /// write, later commands with the same sender and tag are forwarded too.
     pub(crate) fn leave_unstored(&mut self, request: &mut Request) {
         if let Some(place @ (lane, rank)) = place(request) {
-            // Wakes the commands that are postponed behind this one, so that they follow it.
+            // Wake the commands that wait for this write, so that they are forwarded after it.
             self.release(place, request);
             self.reserve((lane.unstored(), rank), request);
         }
@@ -189,8 +195,9 @@ impl Order {
             }
             self.away.remove(&last);
         }
-        // This command may itself have been sent after a refused write, and returned because no
-        // other replica could run it. Release the place that it reserved then.
+        // This command may have been forwarded earlier because it followed a refused write, and
+        // returned because no other replica could run it. In that case, release the place in the
+        // execution order that it reserved when it was forwarded.
         self.release((unstored, rank), request);
         while let Some((&first, token)) = self.away.range((lane, None)..=place).next() {
             if first != place && is_alive(token) {
@@ -206,8 +213,8 @@ impl Order {
         Ok(())
     }
 
-    /// Removes the reservation for `place`. If `request` holds that reservation's token, removes
-    /// the token from it.
+    /// Stops tracking the waiting command at `place`. If `request` holds that command's ordering
+    /// token, removes the token from `request`.
     fn release(&mut self, place: Place, request: &mut Request) {
         if let Some(token) = self.away.remove(&place) {
             take_token(request, &token);

@@ -1,8 +1,7 @@
-//! Handles the commit bookkeeping and the replies of timers, messages and blocking commands. Both
-//! depend on the command's [`Origin`].
+//! Handles commits and replies for the commands that the host itself starts or reruns: timers,
+//! messages and blocking commands. The handling depends on the command's [`Origin`].
 //!
-//! The host starts or reruns these commands itself. They are routed, queued and replicated like a
-//! client's command.
+//! These commands are routed, queued and replicated like a client's command.
 
 use vnode_protocol::resp::value::Value;
 use vnode_protocol::resp::wire::ReplyLimits;
@@ -17,8 +16,9 @@ pub use crate::op::codec::timeout_of_wait;
 use crate::op::codec::wait_reply;
 
 impl Origin {
-    /// Returns a receipt if the command must be skipped, because it has already run or its task has
-    /// changed. `hash` is the hash of the command's first key.
+    /// Checks whether the command must be skipped, because its message was already delivered or its
+    /// task has changed. If so, returns the result to report instead. `hash` is the hash of the
+    /// command's first key.
     pub(crate) fn earlier_receipt(
         self,
         replica: &mut Replica,
@@ -31,8 +31,8 @@ impl Origin {
         })
     }
 
-    /// Finishes a successful command according to its origin. Stages the origin's own writes, such
-    /// as a message receipt, in the command's commit, and replaces the command's reply. Returns
+    /// Finishes a successful command according to its `Origin`. Adds any bookkeeping writes, such
+    /// as a message receipt, to the command's commit, and replaces the command's reply. Returns
     /// false for a blocking command that must wait.
     pub(crate) fn conclude(
         self,

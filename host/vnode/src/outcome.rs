@@ -33,7 +33,7 @@ pub(crate) struct Outcome {
     pub(crate) reply: Reply,
     /// Maps each written key to its resulting values. A deleted key has an empty list.
     pub(crate) effects: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
-    /// The lifetimes of the written values that expire.
+    /// The lifetimes of the written values. Values that never expire are omitted.
     pub(crate) lifetimes: Lifetimes,
     /// The command's timers, messages and publications.
     pub(crate) deferred: Vec<Deferred>,
@@ -63,8 +63,8 @@ impl Outcome {
         })
     }
 
-    /// The outcome of a typed command that has just been committed or refused. `None` if the store
-    /// has rejected its writes, or they cannot be read.
+    /// The outcome of a command that ran through the typed interface and has just been committed or
+    /// refused. `None` if the store rejected the command's writes, or they cannot be read.
     pub(crate) fn of_done(state: &VnodeState, done: &Done<CoveragePage>) -> Option<Outcome> {
         let (reply, commit) = match done {
             Done::Ok(reply, commit) => (reply, commit),
@@ -82,9 +82,9 @@ impl Outcome {
         Some(outcome)
     }
 
-    /// The outcome of an answer from the batch interface. Values are converted to their stored
-    /// form, because two versions may write different schemas and still store the same bytes.
-    /// `None` if a conversion fails.
+    /// Converts a guest's answer from the batch interface to an `Outcome`. Values are converted to
+    /// their stored form, because two guest versions may write different schemas and still store
+    /// the same bytes. Returns `None` if a conversion fails.
     pub(crate) fn of_answer(
         vnode: &mut VnodeState,
         spec: &CommandSpec,

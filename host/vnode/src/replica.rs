@@ -73,7 +73,7 @@ pub enum Summed {
     NotYet,
     /// The root hash of the replica's tree equals the requester's root hash.
     Same,
-    /// The roots differ. Contains the leaves of the replica's hash tree.
+    /// The root hashes differ. The variant contains the leaves of the replica's hash tree.
     Leaves(Leaves),
 }
 

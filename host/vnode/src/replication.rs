@@ -20,8 +20,8 @@ use crate::strong::{Event, Status};
 
 /// How a vnode's commits reach the other replicas.
 pub(crate) enum Replication {
-    /// The vnode does not take part in strong replication. `has_log` is true if the vnode took part
-    /// earlier. It is cleared when the service is causal again.
+    /// The vnode does not take part in strong replication. `has_log` is true if the vnode did so
+    /// earlier, and is reset once the service is causal again.
     Causal {
         has_log: bool,
     },
@@ -36,7 +36,8 @@ pub(crate) struct Answered<'a> {
     pub(crate) wrote: bool,
 }
 
-/// Follow-up work that a series of events has requested. It is done once for the whole series.
+/// The follow-up work that replication events have requested. It is accumulated over a batch of
+/// events and performed once, after the last event.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Upkeep {
     is_notified: bool,
@@ -44,8 +45,8 @@ pub(crate) struct Upkeep {
 }
 
 impl Replication {
-    /// Hands the replies of several requests to replication, which decides when to send them. The
-    /// requests must share a `commit`, a range and their consistency settings.
+    /// Passes the replies of several requests to the replication layer, which decides when to send
+    /// them. The requests must have the same `commit`, range and consistency settings.
     #[inline]
     pub(crate) fn submit<'a>(
         &mut self,
@@ -66,7 +67,8 @@ impl Replication {
         }
     }
 
-    /// Whether the vnode is causal and has no strong replication log to maintain.
+    /// Whether the vnode belongs to a causal service and has no replication log left from strong
+    /// mode.
     #[inline]
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self, Replication::Causal { has_log: false })
@@ -106,8 +108,8 @@ impl Replication {
         self.is_strong() || !awaits_rows(runner)
     }
 
-    /// Passes the service's newest layout to the replication state machine. Returns whether the
-    /// layout has changed.
+    /// Passes the service's newest layout (each range's current and target members) to the
+    /// replication state machine. Returns whether the layout has changed.
     pub(crate) fn follow_layout(
         &mut self,
         runner: &mut GuestRunner,
@@ -187,8 +189,8 @@ impl Replication {
         }
     }
 
-    /// Does the work that `upkeep` requests, and then sends the strong state machine's pending
-    /// messages.
+    /// Performs the maintenance work that `upkeep` specifies, and then sends the pending messages
+    /// of the strong replication protocol.
     pub(crate) fn advance(
         &mut self,
         runner: &mut GuestRunner,

@@ -135,7 +135,7 @@ pub enum Work {
     /// Runs the command without replicating its writes, because every replica runs the command
     /// itself.
     Each,
-    /// A digest read: reads the local digests of the command's keys, to start its quorum read.
+    /// Starts a command's quorum read by reading the local digests of the command's keys.
     Look,
     /// Merges objects. Arguments: the rows of a [`Batch`](vnode_store::Batch), and optionally their
     /// [checksum](crate::replica::page_checksum).
@@ -165,8 +165,8 @@ pub enum Work {
     /// Runs the command at most once. If a request with the same id has already run, returns the
     /// stored reply of that request.
     Once,
-    /// A token reservation: stores the argument as the reply for this request id, unless a reply is
-    /// already stored. Returns the stored reply.
+    /// Reserves an idempotency token: stores the argument as the reply for this request id, unless
+    /// a reply is already stored. Returns the stored reply.
     Claim,
     /// Serves a request from the primary of a strong range. Argument: a
     /// [`vnode_ring::strong::Request`].
@@ -175,8 +175,8 @@ pub enum Work {
     Notify,
     /// Serves a task request. Argument: a [`TaskRequest`](crate::tasks::TaskRequest).
     Tasks,
-    /// Returns a key's watch version, for a [`Transaction`](crate::transaction::Transaction).
-    /// Argument: the key.
+    /// Returns the version of a key that `WATCH` compares, for a
+    /// [`Transaction`](crate::transaction::Transaction). Argument: the key.
     Watch,
     /// Serves a backup request for the range. Argument: a
     /// [`BackupRequest`](crate::backup::BackupRequest).
@@ -198,7 +198,8 @@ impl Work {
         }
     }
 
-    /// Whether the request is background work that reads many rows without naming them.
+    /// Whether the request is background work that scans many rows, rather than reading specific
+    /// keys.
     pub fn scans(self) -> bool {
         match self {
             Work::Page | Work::Leaves | Work::Leaf | Work::Tombstones => true,
@@ -296,8 +297,8 @@ pub struct Request {
     pub now_ms: u64,
     /// The command's cluster-wide id.
     pub id: u64,
-    /// Forces this request through the typed interface. Its quorum read, if any, must then cover
-    /// all rows of its tag.
+    /// Whether the request must use the guest's typed (one command per call) interface. If so, any
+    /// quorum read for the request must cover all rows of its tag.
     pub alone: bool,
     /// Whether the vnode serves the request as owner or as fallback.
     pub role: Role,
@@ -413,8 +414,8 @@ impl Request {
         self.reply_to = ReplyTo::Detour(Box::new(Detour { to, token }));
     }
 
-    /// Removes all [`Detour`]s from the reply address and drops their tokens. Called when the
-    /// command is routed again.
+    /// Removes all [`Detour`] wrappers from the reply address, so that the command is no longer
+    /// counted as in flight on another replica. Called when the command is routed again.
     #[inline]
     pub fn end_detours(&mut self) {
         while let ReplyTo::Detour(detour) = &mut self.reply_to {
@@ -438,24 +439,26 @@ pub struct LinkEnd {
 pub struct Entrusted {
     /// The link over which the command was forwarded.
     pub end: LinkEnd,
-    /// The command's id on the link `end`.
+    /// The id under which the command was forwarded over the link.
     pub id: u64,
     /// A RESP3 value.
     pub reply: Bytes,
 }
 
-/// A coordinating replica that has delegated replies to this node.
+/// Client replies that a coordinating replica has delegated to this node, and the address for
+/// responding to that replica.
 #[derive(Debug)]
 pub struct Entruster {
     /// Where the outcome of the replicated write is reported.
     pub to: ReplyTo,
-    /// The delegated replies, which are sent if the write succeeds.
+    /// The client replies that this node sends on behalf of the coordinating replica, if the write
+    /// succeeds.
     pub entrusted: Vec<Entrusted>,
 }
 
-/// A command's reply address, plus a token that later commands wait on so that they cannot overtake
-/// the command. Used when a command skips its preferred coordinating replica, or leaves its vnode
-/// for a quorum read.
+/// A command's reply address, plus an ordering token. Later commands wait on the token, so that
+/// they cannot overtake this command. Used when a command skips its preferred coordinating replica,
+/// or leaves its vnode for a quorum read.
 #[derive(Debug)]
 pub struct Detour {
     /// The command's original reply address.
@@ -468,13 +471,13 @@ pub struct Detour {
 /// The destination of a reply.
 #[derive(Debug)]
 pub enum ReplyTo {
-    /// A slot in the pipeline of a client's connection.
+    /// The reply goes to its reserved position (slot) in the reply queue of a client's connection.
     Connection {
         /// The executor that serves the connection.
         executor: u16,
         /// The connection's id on that executor.
         connection: u64,
-        /// The slot's sequence number.
+        /// The reply's sequence number on the connection.
         seq: u32,
     },
     /// The node that forwarded the command, identified by its link.
@@ -488,7 +491,8 @@ pub enum ReplyTo {
     },
     /// An async task on this node. It receives the RESP3 value, which may be an error.
     Task(oneshot::Sender<Vec<u8>>),
-    /// A coordinating replica on another node that has delegated replies to this node.
+    /// A coordinating replica on another node. This node replies to the clients on that replica's
+    /// behalf.
     Entruster(Box<Entruster>),
     /// A quorum request that waits for several replicas.
     Flight {

@@ -50,9 +50,9 @@ impl Guest {
     }
 }
 
-/// The new guest version's instance during a guarded rollout, in which the old version still serves.
-/// Both instances start and stop together, so that their memory contents match if their code is
-/// identical.
+/// The new guest version's instance during a guarded rollout, in which the old version still serves
+/// the commands. This instance starts and stops together with the old version's instance, so that
+/// their memory contents match if their code is identical.
 struct Candidate {
     /// The old version.
     reference: Arc<GuestVersion>,
@@ -60,7 +60,8 @@ struct Candidate {
     instance: Option<Result<Instance, GuestError>>,
 }
 
-/// A vnode's assigned guest version, and the old version if the old version still serves commands.
+/// The guest version that is assigned to a vnode, plus the previous version if that still serves
+/// commands during a rollout.
 pub(crate) type Versions = (Arc<GuestVersion>, Option<Arc<GuestVersion>>);
 
 /// Whether a guest can run a command.
@@ -398,8 +399,7 @@ impl GuestRunner {
                 (Some(why.as_str().into()), 0, store.unwrap_or_default())
             }
         };
-        // During a guarded rollout, the status and memory of the new version's instance are
-        // reported.
+        // During a guarded rollout, report the status and memory use of the new version's instance.
         let candidate = self.candidate();
         let (down, memory_bytes) =
             candidate.map_or((down, memory_bytes), |one| (None, one.memory_bytes()));

@@ -58,7 +58,7 @@ pub struct Service {
     pub agenda: Arc<Agenda>,
     /// Counts the outcomes of the tasks that this node has dispatched.
     pub tasks: TaskCounters,
-    /// State shared with the control task while the service is strong.
+    /// The state that a strong service shares with the task that controls strong replication.
     pub coordination: Coordination,
     /// The guest's recent log lines and traps on this node.
     pub log: Arc<GuestLog>,
@@ -231,7 +231,8 @@ impl Service {
         &self.storage_name
     }
 
-    /// The first guest version that this node served. It keeps the service's initial settings.
+    /// The first guest version that this node ran for the service. It holds the service's initial
+    /// settings.
     pub fn first(&self) -> &Arc<GuestVersion> {
         &self.first
     }
@@ -272,8 +273,8 @@ impl Service {
         self.flags.as_ref()
     }
 
-    /// Updates the service's settings from its entry in the cluster map. The node's flags take
-    /// precedence unless the entry is pinned.
+    /// Updates the service's settings from its entry in the cluster map. The node's command-line
+    /// flags take precedence, unless an operator has set the service's settings (`entry.pinned`).
     ///
     /// If the settings change, every loaded [`GuestVersion`] is replaced by a copy with the new
     /// settings, and the vnodes must switch to those copies.
@@ -320,8 +321,8 @@ impl Service {
     }
 
     /// Whether an entry of the cluster map describes this service. Returns false if the node's
-    /// flags started the service with a different placement. In that case the service has not run
-    /// any command.
+    /// flags started the service with a different key placement (sharded or single). In that case
+    /// the service has not run any command.
     pub fn is_of(&self, entry: &Entry) -> bool {
         entry.is_hosted()
             && entry.generation == self.generation
@@ -333,8 +334,8 @@ impl Service {
         self.placement.atomic_group(hash) == self.placement.atomic_group(other)
     }
 
-    /// Stops the service from serving until the cluster map is known, if the node's flags declare
-    /// the service strong. The map may show that other nodes still store the service's rows in
+    /// If the node's flags declare the service strong, keeps it from serving commands until the
+    /// cluster map is known. The map may show that other nodes still store the service's rows in
     /// causal mode.
     pub fn await_adoption(&self) {
         if self.is_strong() {
@@ -372,7 +373,7 @@ impl Service {
         self.active.swap(false, Ordering::Relaxed)
     }
 
-    /// The guard of the rollout with this id, if this node has one.
+    /// The state for comparing the two guest versions of this rollout, if this node has that state.
     pub fn guard(&self, rollout: u64) -> Option<Arc<Guard>> {
         let guard = self.guard.lock().clone();
         guard.filter(|guard| guard.rollout() == rollout)
@@ -419,8 +420,8 @@ impl Service {
         self.known.write().add(&guest)
     }
 
-    /// Creates a guest version without adding it to the service, for example for a shadow run. The
-    /// version has only the commands that the service already knows.
+    /// Creates a guest version without adding it to the service, for example for a shadow run.
+    /// Commands that the service does not already have are left out.
     pub fn beside(&self, guest: Arc<Guest>) -> Arc<GuestVersion> {
         self.known().version_of(&guest, 0)
     }
@@ -435,7 +436,7 @@ impl Service {
         self.known().commands.clone()
     }
 
-    /// How many command numbers have been assigned.
+    /// The number of commands that have been assigned a numeric id in this service.
     pub fn command_count(&self) -> u16 {
         u16::try_from(self.known().commands.len()).unwrap_or(u16::MAX)
     }

@@ -11,7 +11,8 @@ use vnode_wasm::Instance;
 
 use crate::guest_version::GuestVersion;
 
-/// The maximum number of shared instances. The least recently used instance is dropped first.
+/// The maximum number of guest instances that are kept for vnodes to share. The least recently used
+/// instance is dropped first.
 const SHARED_INSTANCES_MAX: usize = 64;
 /// The delay before a failed start is retried. A failure may be temporary: on a busy machine, a
 /// guest with an interpreter can exceed an executor's time budget while starting.
@@ -44,9 +45,9 @@ pub(crate) fn is(left: &Weak<GuestVersion>, guest_version: &Arc<GuestVersion>) -
 pub(crate) struct SharedInstances(Vec<SharedInstance>);
 
 impl SharedInstances {
-    /// Returns the shared instance of a guest version, and starts it on first use. A new instance
-    /// copies its key placement from `of_vnode`. Returns `None` if the instance did not start
-    /// within `budget`.
+    /// Returns the guest instance that the vnodes of `guest_version` share, and starts it on first
+    /// use. A new instance copies its key placement from `of_vnode`. Returns `None` if the instance
+    /// did not start within `budget`.
     pub(crate) fn of(
         &mut self,
         guest_version: &Arc<GuestVersion>,
@@ -78,7 +79,7 @@ impl SharedInstances {
         self.0.last_mut()?.instance.as_mut()
     }
 
-    /// Drops the shared instance of a guest version after a failure.
+    /// After a failure, drops the instance of this guest version that several vnodes share.
     pub(crate) fn forget(&mut self, guest_version: &Arc<GuestVersion>) {
         self.0.retain(|shared| !shared.is_of(guest_version));
     }

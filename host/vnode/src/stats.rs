@@ -15,7 +15,8 @@ pub use vnode_ring::rollout::gate::DURATION_BUCKETS_US;
 pub struct CommandStats {
     /// Number of successful replies.
     pub ok: AtomicU64,
-    /// Number of refusals by the guest, and of failures that no other counter covers.
+    /// The number of commands that the guest rejected, plus the failures that no other counter
+    /// covers.
     pub error: AtomicU64,
     /// Number of guest traps and contract violations.
     pub trap: AtomicU64,

@@ -6,7 +6,8 @@ use vnode_wasm::Placement;
 use crate::guest_version::GuestVersion;
 use crate::request::Request;
 
-/// The hashes of the keys in a guest call. A hash collision only costs an extra call.
+/// The hashes of the keys that a guest call reads and writes, used to detect conflicts between its
+/// commands. A hash collision is harmless: it only causes an extra guest call.
 #[derive(Default)]
 pub(crate) struct Touched {
     read: Vec<u64>,

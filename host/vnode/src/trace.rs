@@ -247,7 +247,8 @@ mod tests {
     }
 
     proptest! {
-        /// A reply round-trips through the version marker, and one without a marker is unchanged.
+        /// Adding and then parsing the version prefix returns the original version and reply.
+        /// Parsing leaves a reply without the prefix unchanged.
         #[test]
         fn guest_version_prefix_of_a_traced_reply_round_trips(version in ".{0,20}", answer in prop::collection::vec(any::<u8>(), 0..40)) {
             let mut out = Vec::new();

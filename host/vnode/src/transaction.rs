@@ -1,7 +1,9 @@
-//! Runs several commands of a strong service in one commit, and computes watch versions for keys.
+//! Runs several commands of a strong service in one commit, and computes the key versions that
+//! `WATCH` compares.
 //!
 //! A transaction is sent as a request for one of its commands, the *lead*, so it is routed, queued
-//! and replicated like that command. The encoded transaction replaces the lead's name.
+//! and replicated like that command. In the request's arguments, the encoded transaction replaces
+//! the lead's command name.
 
 use std::time::Duration;
 
@@ -65,8 +67,8 @@ pub(crate) fn steps(
     Ok(Some(steps))
 }
 
-/// Returns a key's watch version as a RESP value. If the key has no `{tag}`, the whole key acts as a
-/// tag, and the version covers all rows with that tag.
+/// Returns, as a RESP value, the version of a key that `WATCH` compares. If the key has no `{tag}`,
+/// the whole key acts as a tag, and the version covers all rows with that tag.
 pub(crate) fn watch_version(
     state: &mut VnodeState,
     key: &[u8],
@@ -75,7 +77,7 @@ pub(crate) fn watch_version(
     let placement = state.placement();
     let (hash, whole_tag) = (placement.hash_of(key), !placement.has_tag(key));
     let row = RowKey { hash, key };
-    // Removes the row first if it has expired, because expiry must also change the watch version.
+    // Remove the row first if it has expired, because `WATCH` must see expiry as a change.
     state.roll_back();
     state.set_time(now_ms);
     state.deadline_of(row)?;

@@ -23,10 +23,12 @@ use crate::guard::{Guard, GuardState, Role};
 use crate::job::Job;
 use crate::runner::{GuestRunner, Stopped};
 
-/// The comparisons that run on one vnode.
+/// The comparisons between two guest versions (a guarded rollout or a shadow run) that are active
+/// on one vnode.
 #[derive(Default)]
 pub(crate) struct Trial {
-    /// The guard of the rollout that deployed the assigned version, until the rollout finishes.
+    /// The state for comparing the old and new guest versions during a guarded rollout. `None` once
+    /// the rollout has finished.
     guard: Option<Arc<Guard>>,
     shadow: Option<Box<Shadow>>,
 }
@@ -70,7 +72,8 @@ impl Trial {
         self.shadow = None;
     }
 
-    /// Whether the guard requires a command to run through the typed interface.
+    /// Whether a command must run through the typed interface instead of the batch interface,
+    /// because of a rollout that compares the two guest versions.
     #[inline]
     pub(crate) fn needs_typed(&self, runner: &GuestRunner, command: u16) -> bool {
         self.guard.as_ref().is_some_and(|guard| {
@@ -88,8 +91,9 @@ impl Trial {
         budget: Duration,
     ) -> Result<Done<CoveragePage>, Stopped> {
         runner.note_use();
-        // While versions are compared, a command is not interrupted for a disk read, because the
-        // interruption would be mistaken for a guest failure.
+        // Let the command block on disk reads while two guest versions are being compared.
+        // Otherwise it would be interrupted for the read, and the comparison would count that as a
+        // guest failure.
         let may_block = budget >= runner.budget() || job.page.is_some() || self.is_active();
         let execute = |runner: &mut GuestRunner| match &self.guard {
             Some(guard) => guarded::execute(runner, guard, job, budget),
@@ -101,8 +105,9 @@ impl Trial {
         }
     }
 
-    /// Repeats a batch call on the guard's or the shadow's guest version, before the serving
-    /// version's `answers` are applied. `took` is the serving version's run time.
+    /// Repeats a batch call in the guest version that a guarded rollout or a shadow run compares
+    /// against. Call it before the serving version's `answers` are applied. `took` is the serving
+    /// version's run time.
     ///
     /// # Errors
     /// Fails if the commands must be rerun one by one.
@@ -123,7 +128,7 @@ impl Trial {
     }
 }
 
-/// Runs a job on the serving instance only, and commits the job's writes.
+/// Runs a job only on the guest instance that serves clients, and commits the job's writes.
 fn serve(
     runner: &mut GuestRunner,
     job: &Job<'_>,

@@ -25,7 +25,8 @@ const COMMANDS_MAX: usize = 32;
 const TURN_FOR: Duration = Duration::from_millis(1);
 const REPLY_BYTES_MAX: usize = 64 * 1024;
 
-/// The commands of the turn in progress. The buffers are reused.
+/// A series of consecutive commands that share one commit, and their replies. The buffers are
+/// reused for the next series.
 #[derive(Default)]
 pub(crate) struct Turn {
     ran: Vec<Step>,
@@ -39,7 +40,8 @@ struct Step {
     wrote: bool,
 }
 
-/// The commands that a turn did not finish, and that must run again on the blocking pool.
+/// The commands that could not finish as part of a shared commit, and must run again on the
+/// blocking pool.
 pub(crate) enum Unfinished {
     One(Box<Request>, Retry),
     /// The commit failed, so all of its commands must run again.
@@ -47,9 +49,9 @@ pub(crate) enum Unfinished {
 }
 
 impl Turn {
-    /// Runs `first` and the commands that follow it, then commits their writes. `next` pops the
-    /// first request of the mailbox if that request can run in a turn and satisfies the given
-    /// predicate.
+    /// Runs `first` and the commands that follow it, then commits their writes together. `next`
+    /// pops the first request of the mailbox if that request can share a commit and satisfies the
+    /// given predicate.
     pub(crate) fn run(
         &mut self,
         runner: &mut GuestRunner,
@@ -91,8 +93,8 @@ impl Turn {
         unfinished
     }
 
-    /// Runs one command, which sees the uncommitted writes of earlier commands in the same turn.
-    /// Returns the request if its guest call stopped without a result.
+    /// Runs one command, which sees the uncommitted writes of the earlier commands that share its
+    /// commit. Returns the request if its guest call stopped without a result.
     fn step(
         &mut self,
         (runner, version): (&mut GuestRunner, &GuestVersion),

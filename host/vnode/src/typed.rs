@@ -1,5 +1,6 @@
-//! Runs commands through the typed interface, each with its own commit. Also runs the pages of
-//! coverage commands. Plain commands use the faster path in [`turn`](crate::turn).
+//! Runs commands through the guest's typed interface (one command per call), each with its own
+//! commit. Also runs coverage commands, a page at a time. Plain commands use the faster path in
+//! [`turn`](crate::turn).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,15 +24,16 @@ use crate::{serial, transaction};
 pub(crate) enum Retry {
     /// The command needs a row from disk.
     Cold,
-    /// The command needs more time than an executor allows.
+    /// The command exceeds the time limit for running on an executor thread.
     Slow,
 }
 
 /// A command's reply and commit.
 type Reply = Result<(Vec<u8>, Option<Commit>), Failure>;
 
-/// Runs an invocation and commits its writes, unless it has already run. Also returns the outcome
-/// under which the command is counted; `None` if the reply is a stored one.
+/// Runs a command or transaction and commits its writes. If its idempotency token shows that it has
+/// already run, returns the stored reply instead. The second value is the outcome to count in the
+/// metrics; `None` for a stored reply.
 pub(crate) fn invoke(
     (runner, trial): (&mut GuestRunner, &mut Trial),
     request: &Request,
@@ -132,7 +134,7 @@ pub(crate) fn recover(
 }
 
 /// Builds the reply to a failed command. If the command is a task and the guest caused the failure,
-/// the reply is an error receipt. Otherwise the failure itself is returned.
+/// the reply is a task receipt that records the error. Otherwise returns the failure as `Err`.
 fn reject(
     runner: &mut GuestRunner,
     request: &Request,

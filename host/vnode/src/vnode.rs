@@ -83,7 +83,7 @@ impl Vnode {
         self.runner.version()
     }
 
-    /// The vnode's current guard state.
+    /// The state of the vnode's rollout guard, which runs each command in both guest versions.
     pub fn guard_state(&self) -> GuardState {
         self.trial.guard_state(&self.runner)
     }
@@ -117,7 +117,8 @@ impl Vnode {
         self.assign(Assignment::plain(guest_version), starts)
     }
 
-    /// Like [`take_over`](Self::take_over), with an optional guard.
+    /// Like [`take_over`](Self::take_over), but also sets the rollout guard in `assignment`, if
+    /// any.
     ///
     /// # Errors
     /// If the assigned version does not start. The vnode then keeps its previous assignment.
@@ -169,8 +170,8 @@ impl Vnode {
         self.runner.hear(hook, budget)
     }
 
-    /// Starts the shadow of `comparison`, or restarts it after a failure. This runs the guest's
-    /// `init`, so it must not be called on an executor.
+    /// Starts the guest version that `comparison` tests in a shadow run, or restarts it after a
+    /// failure. This runs the guest's `init`, so it must not be called on an executor.
     pub fn start_shadow(&mut self, comparison: &Arc<Comparison>) {
         self.trial.start_shadow(&mut self.runner, comparison);
     }

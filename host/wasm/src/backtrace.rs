@@ -66,8 +66,8 @@ struct Call<'a> {
     line: Option<(&'a str, u32)>,
 }
 
-/// The functions of a frame; several if some were inlined. Only the outermost has its full name.
-/// Standard library functions are omitted as noise.
+/// The functions of a stack frame; several if some were inlined. Only the outermost function has
+/// its full name. Standard library functions are omitted as noise.
 fn calls(frame: &FrameInfo) -> Vec<Call<'_>> {
     let symbols = frame.symbols();
     let Some(outermost) = symbols.len().checked_sub(1) else {

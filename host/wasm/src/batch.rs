@@ -106,7 +106,7 @@ impl FrameWriter {
     }
 }
 
-/// The guest's answer to one frame.
+/// The guest's result for one command of a batch call.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Answer<'a> {
     /// The command succeeded; its effects are not applied yet.
@@ -123,7 +123,8 @@ pub enum Answer<'a> {
         /// The error message.
         message: &'a [u8],
     },
-    /// The command needs the typed interface.
+    /// The command cannot run in a batch, and must be run in a separate call through the typed
+    /// interface.
     Deferred,
 }
 
@@ -165,7 +166,7 @@ impl<'a> Effects<'a> {
         Some(effect)
     }
 
-    /// Whether the frame wrote nothing.
+    /// Whether the command made no writes.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }

@@ -16,7 +16,7 @@ use wasmtime::{Store, UpdateDeadline};
 #[derive(Debug, Default)]
 pub struct Budget {
     limit: Duration,
-    /// The thread's CPU time at the first check.
+    /// The thread's CPU time when the budget was first checked.
     begun: Cell<Option<Duration>>,
 }
 
@@ -40,7 +40,8 @@ impl Budget {
 
 fn thread_cpu_time() -> Duration {
     if vnode_cluster::simulation::is_active() {
-        // Real time would make a simulation irreproducible from its seed.
+        // Report zero CPU time in a simulation, because real time would make runs with the same
+        // seed differ.
         return Duration::ZERO;
     }
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
@@ -56,7 +57,8 @@ pub(crate) fn enforce<T>(store: &mut Store<T>, budget: fn(&T) -> &Budget) {
     check_at_next_tick(store);
 }
 
-/// Ignores the ticks that have passed since the guest last ran.
+/// Resets the guest's epoch deadline to the next tick, so that ticks that passed while it was not
+/// running do not count.
 #[inline]
 pub(crate) fn check_at_next_tick<T>(store: &mut Store<T>) {
     store.set_epoch_deadline(1);

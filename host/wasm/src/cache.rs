@@ -69,7 +69,7 @@ impl CompileCache {
         Ok(component)
     }
 
-    /// Caches a guest that was compiled without the cache.
+    /// Adds an already compiled guest to the cache.
     pub fn keep(&self, guest: &Guest) {
         let path = self.path(guest.engine(), guest.digest());
         self.write(&path, guest.pre().component());

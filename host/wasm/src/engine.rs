@@ -50,8 +50,8 @@ pub struct Limits {
     pub value_bytes_max: usize,
 }
 
-/// A wasmtime engine with its ticker. Cheap to clone; the ticker stops when the last clone is
-/// dropped.
+/// A wasmtime engine, with the ticker that enforces the time limits of guest calls. Cheap to clone;
+/// the ticker stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Engine {
     wasmtime: wasmtime::Engine,
@@ -144,8 +144,8 @@ impl Ticker {
     fn start(engine: &wasmtime::Engine) -> std::io::Result<Ticker> {
         let stop = Arc::new(AtomicBool::new(false));
         if vnode_cluster::simulation::is_active() {
-            // Starts no thread in a simulation. Timeouts depend on real time, so they would make a
-            // simulation irreproducible from its seed.
+            // Do not start the timer thread in a simulation. Its timeouts depend on real time, so
+            // the same seed would not reproduce the same run.
             return Ok(Ticker { stop });
         }
         let weak = engine.weak();

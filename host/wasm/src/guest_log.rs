@@ -39,7 +39,7 @@ pub struct LogEntry {
 pub struct LogPage {
     /// The entries, oldest first.
     pub entries: Vec<LogEntry>,
-    /// The id just before the id of the first entry in this page.
+    /// The id of the page's first entry, minus one.
     pub after: u64,
     /// How many of the requested entries had already been dropped.
     pub missed: u64,
@@ -53,15 +53,16 @@ pub struct GuestLog(Mutex<Buffer>);
 struct Buffer {
     entries: VecDeque<LogEntry>,
     bytes: usize,
-    /// One less than the first id assigned since the node started.
+    /// The base of the log entry ids: the first entry since the node started has the id
+    /// `origin + 1`.
     origin: u64,
     last_id: u64,
 }
 
 impl Default for GuestLog {
     fn default() -> GuestLog {
-        // Ids start at the current time in microseconds. No guest logs a million lines a second for
-        // long, so ids are not reused after a restart.
+        // Ids start at the current time in microseconds. No guest sustains a million log lines per
+        // second, so ids are not reused after a restart.
         let origin = now_ms().saturating_mul(1000);
         GuestLog(Mutex::new(Buffer {
             entries: VecDeque::new(),

@@ -99,7 +99,8 @@ impl Instance {
         budget: Duration,
     ) -> Result<Instance, Box<(VnodeState, GuestError)>> {
         let guest = state.guest().clone();
-        // Resets the budget and scope, and discards the writes that a trapped command left behind.
+        // Reset the time budget and the command scope, and discard the writes that a trapped
+        // command left behind.
         state.allow(budget);
         state.begin(Scope {
             range: state.partition(),
@@ -418,7 +419,8 @@ impl Instance {
     }
 }
 
-/// Calls the guest within `budget`, and captures its output for this many commands.
+/// Calls the guest within the time `budget`, and captures its output. `commands` is the number of
+/// commands in the call.
 fn call<R>(
     store: &mut Store<VnodeState>,
     budget: Duration,

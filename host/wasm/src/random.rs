@@ -77,7 +77,8 @@ pub(super) struct Random {
     owner: Dot,
     lifecycle_calls: u64,
     call: Call,
-    /// The generator, created on first use so that calls without randomness cost nothing.
+    /// The random number generator. It is created on first use, so that calls that need no
+    /// randomness do not pay for it.
     generator: Option<Box<ChaCha12Rng>>,
 }
 
@@ -109,9 +110,10 @@ impl Random {
         self.generator = None;
     }
 
-    /// The next 64 random bits. A guest call that is `shared` by several vnodes gets a separate
-    /// random stream. Otherwise, rerunning the call's first command alone would repeat bytes that
-    /// another vnode's commands have already used.
+    /// Returns the next 64 random bits. A guest call that batches commands of several vnodes
+    /// (`shared`) uses a different random stream than an unshared call. Otherwise, if the batch's
+    /// first command were rerun alone, it could get bytes that another vnode's commands have
+    /// already used.
     pub(super) fn next(&mut self, scope: &Scope, shared: bool) -> u64 {
         let generator = self.generator.get_or_insert_with(|| {
             let call = match self.call {

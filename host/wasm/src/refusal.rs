@@ -133,7 +133,7 @@ pub enum Refusal {
         /// The error from `migrate`.
         error: GuestError,
     },
-    /// A timer, message, publication or wait is refused.
+    /// The host refused the guest's request to set a timer, send a message, publish or block.
     #[error("{0}")]
     Effect(#[from] EffectError),
 }

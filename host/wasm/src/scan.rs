@@ -12,8 +12,8 @@ use super::state::Write;
 
 /// The maximum size of a page's keys and values, in bytes.
 const PAGE_BYTES_MAX: usize = 1024 * 1024;
-/// The maximum number of extra rows that a page includes beyond its limit, to finish the rows of
-/// one hash. The cap keeps a command that makes a host call for each row far below
+/// The maximum number of rows by which a page may exceed its limit, so that rows with the same hash
+/// stay on one page. With this cap, a command that makes one host call per row stays far below
 /// `host_calls_max`.
 const TAG_ROWS_MAX: usize = 1000;
 
@@ -27,7 +27,7 @@ pub(super) struct Rows<'a, W: Iterator<Item = (&'a Vec<u8>, &'a Write)>, R, V> {
     pub(super) reached: Vec<u8>,
     /// A reusable buffer for a value.
     pub(super) value: Vec<u8>,
-    /// The cursors of the rows that had expired.
+    /// The scan positions (cursors) of the expired rows that the scan found.
     pub(super) expired: Vec<Vec<u8>>,
     /// The error for a row that could not be read.
     pub(super) failed: Option<Refusal>,

@@ -4,8 +4,8 @@ use vnode_ring::Object;
 
 use super::Limits;
 
-/// The total size of a key's siblings is limited to the guest's memory limit divided by this
-/// number. The margin is needed because building a reply copies the siblings several times.
+/// The divisor of the guest's memory limit that gives the maximum total size of a key's siblings.
+/// Only a fraction is allowed, because building a reply copies the siblings several times.
 const MEMORY_SHARE: usize = 8;
 
 #[derive(Debug, thiserror::Error)]

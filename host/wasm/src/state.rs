@@ -271,7 +271,7 @@ impl VnodeState {
         self.values.allow(budget);
     }
 
-    /// The budget of the running call.
+    /// The time budget of the running guest call.
     pub(super) fn budget(&self) -> &Budget {
         self.values.budget()
     }
@@ -358,7 +358,8 @@ impl VnodeState {
         self.observe(row, life)
     }
 
-    /// Stages one write of the batch interface; `None` deletes the key.
+    /// Stages one write that a guest made through the batch interface. A `None` value deletes the
+    /// key.
     pub fn stage(&mut self, hash: u64, key: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         self.stage_for(RowKey { hash, key }, value, Lifetime::Unlimited)
     }
@@ -403,7 +404,8 @@ impl VnodeState {
         self.replica.unstage(mark);
     }
 
-    /// Discards the write to `row` that was staged before `mark`. Returns the adjusted mark.
+    /// Discards the write to `row` that was staged before position `mark` in the write batch.
+    /// Returns `mark`, adjusted for the removal.
     #[inline]
     pub fn forget_staged(&mut self, row: RowKey<'_>, mark: Mark) -> Mark {
         self.replica.unstage_row(row, mark)

@@ -98,9 +98,8 @@ impl Values {
         }
     }
 
-    /// Creates the converter for a dry run of `guest`. The dry run's writes are compared with the
-    /// serving version's writes, so their schema is capped at the one that the serving version
-    /// writes.
+    /// Creates the value converter for a dry run of `guest`. The dry run must not write a newer
+    /// schema than the serving version does, because the writes of the two are compared.
     pub(super) fn dry_run(&self, guest: Arc<Guest>) -> Values {
         let schema = self.guest.descriptor().schema_writes;
         let schemas = Schemas::default();
@@ -139,7 +138,7 @@ impl Values {
         &self.budget
     }
 
-    /// How long the last call waited for values to be migrated or stored.
+    /// The time that the last guest call spent waiting for values to be migrated or stored.
     pub(super) fn waited(&self) -> Duration {
         self.waited
     }

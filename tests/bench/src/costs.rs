@@ -19,7 +19,8 @@ use crate::system::{self, Process, output, program};
 
 const BASELINE: &str = "host/benches/costs.txt";
 const KEYS: u64 = 64;
-/// How long after a join every write to a causal service, even a blind one, is preceded by a read.
+/// How long the benchmark waits after a node joins. For a while after a join, every write to a
+/// causal service does an extra read first.
 const JOIN_SETTLES: Duration = Duration::from_secs(16);
 
 /// The benchmark cases. Each has a name, a service, a command and a pipeline depth.
@@ -48,8 +49,8 @@ pub(crate) fn run(bench: &Bench) {
         let mut counted = None;
         for (name, service, command, pipeline) in ROWS {
             let name = format!("{size}, {name}");
-            // Skip the HTTP row on a cluster, because the cluster's background work would run on
-            // the threads that are measured.
+            // Skip the HTTP benchmark on a multi-node cluster, because the cluster's background
+            // work would run on the threads that are measured.
             if (command == DEPOSIT_IN_HTTP && count > 1) || !bench.selects(&name) {
                 continue;
             }
@@ -125,7 +126,8 @@ impl<'a> Counted<'a> {
         counted
     }
 
-    /// Runs a command on every key, writing the key first if needed. Returns the command's target.
+    /// Runs a command on every key, writing the key first if needed. Returns the `Target` with
+    /// which to benchmark the command.
     fn prepare(&self, service: &str, command: &str) -> Target {
         if service == "kv" && self.nodes.len() > 1 && !self.bench.quick {
             std::thread::sleep(JOIN_SETTLES.saturating_sub(self.started.elapsed()));

@@ -1,7 +1,8 @@
 //! The load generator: one thread, whose connections each send a pipeline and await its replies.
 //!
-//! It shares the cores with the servers, so it only frames replies and checks them for errors.
-//! `host bench` checks their contents, and sends on a schedule; see `probe`.
+//! It shares the CPU cores with the servers, so it only finds the end of each reply and checks for
+//! errors. In contrast, `host bench` also verifies the replies' contents and sends requests on a
+//! schedule; see `probe`.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
@@ -26,7 +27,7 @@ static LETTERS: LazyLock<Vec<u8>> = LazyLock::new(|| {
         .collect()
 });
 
-/// A request and where it goes.
+/// A request template and the servers to send it to.
 pub(crate) struct Target {
     protocol: Protocol,
     template: String,
@@ -36,7 +37,8 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// See [`Protocol::encode`] for the template.
+    /// Creates a load target that sends requests built from `template` to `server`.
+    /// [`Protocol::encode`] describes the template's syntax.
     pub(crate) fn new(protocol: Protocol, server: SocketAddr, template: &str) -> Target {
         Target {
             protocol,

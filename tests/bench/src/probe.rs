@@ -1,4 +1,5 @@
-//! Runs `host bench` in the background, for load that is checked or sent on a schedule.
+//! Runs `host bench` in the background, to generate load whose replies are verified or whose
+//! requests are sent on a fixed schedule.
 
 use serde_json::Value;
 use tests::Node;

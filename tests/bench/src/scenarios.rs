@@ -31,7 +31,7 @@ pub(crate) enum Scenario {
     Durable,
     /// Causal services with default settings, compared with Valkey
     Defaults,
-    /// Deposits compared with workerd, Restate, Valkey and etcd
+    /// Performance of deposit commands, compared with workerd, Restate, Valkey and etcd
     Platforms,
     /// Two benchmarks of the redis guest: writes compared with Valkey, and large collections
     Redis,

@@ -137,8 +137,8 @@ fn a_backup_taken_during_wallet_transfers_preserves_the_total_balance() {
     node.must(&["service", "remove", "wallet", "--purge", "--yes"]);
     deploy(node, "wallet", &[]);
     await_in_sync(&old);
-    // Filler rows slow the backup down, so that transfers can happen after it has read one wallet
-    // and before it reads the next.
+    // Add filler rows to slow the backup down. Money can then be transferred between the backup's
+    // reads of two wallets.
     fill(node, "wallet", ("filler", 500, 400));
     for nth in 0..WALLETS {
         retry(node, &format!("DEPOSIT w{nth} {INITIAL_BALANCE}"));

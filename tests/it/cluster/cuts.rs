@@ -168,7 +168,7 @@ fn await_seen_down(cluster: &Cluster, node: usize, other: usize) {
 }
 
 /// Two nodes cannot reach each other, but a third node reaches both. The third node hosts fallbacks
-/// for each of them, and forwards membership changes to the claimant.
+/// for each of them, and forwards membership changes to the Raft leader.
 #[test]
 fn a_cut_link_between_two_nodes_leaves_all_keys_available() {
     let Some(cluster) = Cluster::in_network(3, &["--storage", "memory"]) else {

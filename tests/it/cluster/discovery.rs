@@ -67,7 +67,7 @@ pub(super) fn assert_loading(node: &Node, code: &str, words: &str) {
 #[test]
 fn nodes_wait_for_every_seed_and_then_form_one_cluster() {
     let (ports, _) = reserve(3);
-    // One seed of each form: a host name, an HTTP address and a peer address.
+    // Use one seed address of each form: a host name, an HTTP address and a peer address.
     let last = peer_at(ports[2]);
     let seeds = format!(
         "localhost:{},127.0.0.1:{},{last}",

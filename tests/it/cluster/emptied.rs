@@ -18,7 +18,7 @@ fn placement(cluster: &Cluster, number: usize) -> (Value, Value) {
     )
 }
 
-/// Restarts each node in turn with an empty data directory, starting with the claimant. Between
+/// Restarts each node in turn with an empty data directory, starting with the Raft leader. Between
 /// restarts it waits only for `/readyz`.
 fn empty_each_in_turn(count: usize) {
     let (mut cluster, seeds) = formed(count);

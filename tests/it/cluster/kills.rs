@@ -52,8 +52,8 @@ fn a_join_survives_killing_the_joining_node_at_each_step() {
     grow_while_killing(Victim::Joiner);
 }
 
-/// Adds three nodes, one at a time, to a cluster of three, and kills the victim during each join,
-/// plan and commit.
+/// Adds three nodes, one at a time, to a cluster of three. Kills the node that `victim` selects
+/// during each join, plan and commit.
 fn grow_while_killing(victim: Victim) {
     let mut scenario = Scenario {
         cluster: Cluster::of(3, &[DISK, &["--n", "1"]].concat()),
@@ -100,14 +100,14 @@ impl Scenario {
         }
     }
 
-    /// A member other than the victim.
+    /// A member other than the node that the test kills.
     fn observer(&self, victim: usize) -> &Node {
         let number = if victim == 3 { 2 } else { 3 };
         self.cluster.node(number)
     }
 
-    /// Kills the victim while `request` is being handled, and restarts it. Returns the response
-    /// status, if a response arrived.
+    /// Kills node `victim` while `request` is being handled, and restarts the node. Returns the
+    /// response status, if a response arrived.
     fn kill_during(&mut self, victim: usize, moment: Moment, request: &Request<'_>) -> Option<u16> {
         let observer = self.observer(victim);
         let epoch = epoch(observer);
@@ -141,7 +141,8 @@ impl Scenario {
         status
     }
 
-    /// Joins the new node through the victim, or through node 1 if the new node is the victim.
+    /// Joins the new node to the cluster by contacting the node that will be killed. If the new
+    /// node itself will be killed, it contacts node 1.
     fn join(&mut self, moment: Moment) {
         let victim = self.victim();
         let contact = if victim == self.joiner { 1 } else { victim };

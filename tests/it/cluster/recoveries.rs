@@ -119,7 +119,7 @@ fn peers_exit_and_keep_their_rows_if_a_force_recovered_node_missed_a_resize() {
             cluster.node_mut(number).has_ended().then_some(())
         });
     }
-    // Recover node 1, as the stopped nodes' logs advise.
+    // Run the recovery on node 1, as the log messages of the stopped nodes advise.
     recover(&cluster, 1);
     cluster.restart(1);
     eventually("node3 to adopt the resized ring", || {

@@ -272,8 +272,8 @@ fn guests_are_notified_of_a_handoff_and_can_postpone_it() {
         let bag = retry_until_ok(&mut client, &format!("UNPACK bag-{n}"));
         assert_eq!(bag, "things".into());
     }
-    // Wait for the guest's hooks, which are called later if a vnode is busy when its transfer
-    // finishes.
+    // Wait until the guest's handoff hooks have run. A hook is delayed if its vnode is busy when
+    // the transfer finishes.
     cluster.node(1).await_printed("handoff finished", 32);
     cluster.node(1).await_printed("deleted", 1);
     let ended = cluster.take(1).terminate();
@@ -348,8 +348,8 @@ fn twenty_nodes_join_and_leave_without_client_errors() {
     come_and_go(20);
 }
 
-/// Adds and removes `nodes` nodes in turn. Clients of the two permanent nodes must see no error or
-/// wrong reply.
+/// Adds a node to a two-node cluster and removes it again, `nodes` times. Clients of the two
+/// permanent nodes must see no error or wrong reply.
 fn come_and_go(nodes: usize) {
     let mut cluster = Cluster::of(2, &[MEMORY, &["--transfers-retention", "1s"]].concat());
     fill(&mut cluster.node(1).client(), 300);

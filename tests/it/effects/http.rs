@@ -237,8 +237,8 @@ fn pending_timers_messages_and_requests_survive_a_ring_resize() {
         for n in 0..TAGS {
             for (tag, note) in [("t", "timer"), ("m", "message"), ("h", "200 pong")] {
                 let notes = await_note(node, &format!("{tag}{n}"), note);
-                // Check for exactly one run only in strong mode, because a causal service may run a
-                // task more than once.
+                // Assert that the task ran exactly once, but only in strong mode: a causal service
+                // may run a task more than once.
                 assert!(mode == "causal" || notes == format!("{note};"), "{notes}");
             }
         }
@@ -260,7 +260,8 @@ fn an_endpoint_that_hangs_delays_only_its_own_requests() {
     (0..HUNG).for_each(|nth| ok(node, &format!("HOOK k{nth} {hung}/")));
     ok(node, &format!("HOOK other {healthy}/"));
     await_note(node, "other", "200 pong");
-    // With shared slots, the healthy request would have had to wait for these to time out.
+    // No request has timed out yet, so the request to the healthy endpoint did not have to wait for
+    // the requests to the hung endpoint.
     let failures = r#"vnode_task_attempts_total{service="courier",kind="http",outcome="rejected"}"#;
     assert_eq!(node.metric(failures), Some(0.0));
 

@@ -37,7 +37,8 @@ pub(super) struct Shell {
     statuses: Receiver<String>,
     /// The output of the latest command.
     output: NamedTempFile,
-    /// Maps each node's first documented port to its first real port.
+    /// Maps the first port of each node, as written in the manual, to the port that the test uses
+    /// instead.
     ports: HashMap<u16, u16>,
 }
 
@@ -87,7 +88,8 @@ impl Shell {
         lines.filter(|line| !is_report(line)).collect()
     }
 
-    /// Runs a step and compares its output with the page.
+    /// Runs one command from a page of the manual, and compares its output with the output that the
+    /// page shows.
     pub(super) fn check(&mut self, step: &Step) {
         let printed = self.run(&step.command);
         let shown = self.with_real_ports(&step.shown);

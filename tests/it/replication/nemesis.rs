@@ -124,7 +124,8 @@ fn resize(cluster: &Cluster, paused: &BTreeSet<u32>, size: u16) -> bool {
     let size_text = size.to_string();
     let steps = [&["resize", &size_text][..], &["plan"], &["commit"]];
     let taken = |words: &[&str]| node.cli(&[&["cluster"], words].concat()).status.success();
-    // An earlier resize request may have been committed although its reply was lost.
+    // Skip the resize commands if the cluster already has, or is moving to, this size. An earlier
+    // attempt may have been committed although its reply was lost.
     *to_be == size || steps.into_iter().all(taken)
 }
 

@@ -237,8 +237,9 @@ fn a_node_quarantined_after_a_restore_does_not_use_its_own_replicas() {
     stop(&mut cluster, 2);
     let second = cluster.node(2);
     replace(&second.data, &backup);
-    // The restored node starts in quarantine, because tombstones were collected after its copy was
-    // made. Delete the guest components: a node that cannot load a service stays in quarantine.
+    // The restored node starts in quarantine, because tombstones were collected after its backup
+    // was taken. To keep it there, delete the guest components: a node cannot leave quarantine
+    // until it has loaded every service.
     for node in cluster.nodes() {
         std::fs::remove_dir_all(node.data.join("guests")).unwrap();
     }

@@ -228,7 +228,8 @@ fn mixed_cluster(release: &Release) -> Cluster {
         2,
     );
     let history = run.record_during(1, "mixed joins".into(), || {
-        // Each node joins through a member of the other version.
+        // Add one node of each host version. Each new node joins through a member that runs the
+        // opposite version.
         for (program, contact) in [(&host(), 1), (&release.program, 3)] {
             run.await_operations(OPERATIONS);
             cluster.use_program(program);

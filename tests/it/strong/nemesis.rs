@@ -71,8 +71,8 @@ fn end_rollout(node: &Node) {
     });
 }
 
-/// Starts the operator action for `round`. The round's faults are injected while that action is in
-/// progress.
+/// Starts this test round's operator action, such as a resize. The test injects the round's faults
+/// while the action is in progress.
 fn begin_operation(cluster: &mut Cluster, round: u64) {
     let backup = cluster.folder().join(format!("backup{}", round / 8));
     let data = cluster.node(LAST).data.clone();

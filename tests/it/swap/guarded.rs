@@ -201,8 +201,8 @@ fn guest_that_depends_on_hash_map_order_gets_a_check_warning_but_is_not_rolled_b
     let (node, twin) = (cluster.node(1), cluster.folder().join("twin.wasm"));
     let bytes = [std::fs::read(&quirks).unwrap(), b"\0\x05\x04demo".to_vec()];
     std::fs::write(&twin, bytes.concat()).unwrap();
-    // The serving instances have already created hash maps, so their iteration order differs from a
-    // new instance's.
+    // Make the serving instances create hash maps first, so that their hash map iteration order
+    // differs from that of a new instance.
     let posts: Vec<_> = (0..KEYS)
         .map(|n| line(&format!("CLERK.POST map{n}")))
         .collect();

@@ -129,8 +129,8 @@ fn assert_answered_by(client: &mut Client, version: &str, words: &str, reply: &R
     }
 }
 
-/// Upgrades to `variant`. An interpreter can take long to instantiate, and every writer must make
-/// progress meanwhile.
+/// Upgrades the guest to `variant`. The writers must keep making progress during the upgrade, even
+/// though an interpreted guest can be slow to instantiate.
 fn upgrade(node: &Node, variant: &str, writers: &[Writer]) {
     let endpoint = format!("http://{}", node.http);
     let words = [

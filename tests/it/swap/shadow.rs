@@ -309,8 +309,8 @@ fn canaries_running_an_equivalent_version_report_no_difference_from_the_old_vers
     eventually("the canaries to be compared", || {
         let rollout = rollout(node);
         assert_ne!(rollout["state"], "rolled-back", "{rollout}");
-        // Require more comparisons than three canaries make in one second, to show that the count
-        // accumulates over time.
+        // Wait for more comparisons than the three canary vnodes can make in one second, to show
+        // that the count accumulates over time.
         (rollout["gate"]["compared"]["compared"].as_u64()? > 200).then_some(())
     });
     assert_eq!(rollout(node)["gate"]["compared"]["differ"], 0);

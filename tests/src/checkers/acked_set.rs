@@ -11,7 +11,7 @@ use std::fmt::{self, Display};
 use super::history::{Action, History, Operation};
 use super::{Judgement, Lines, Verdict};
 
-/// The result of checking all sets.
+/// The result of checking that every grow-only set kept its acknowledged elements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AckedSet {
     /// The number of keys checked.

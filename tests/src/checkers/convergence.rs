@@ -44,7 +44,8 @@ pub struct Expected {
     pub copies: usize,
 }
 
-/// The result of comparing replicas, maps and fallbacks.
+/// The result of checking that the cluster has converged, which examines the replicas, the cluster
+/// maps and the fallback vnodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Convergence {
     /// The number of nodes that reported.

@@ -120,8 +120,8 @@ struct Register<'a> {
 /// The time window of a register's history that a search examines.
 #[derive(Clone, Copy)]
 struct Part {
-    /// The start of the window. Operations that completed before it are omitted, and any value that
-    /// they wrote is a possible initial value.
+    /// The start of the time window that is checked. Operations that completed before it are
+    /// omitted, and any value that they wrote is a possible initial value of the register.
     from: u64,
     /// The end of the window. Operations that complete after it are treated as having an unknown
     /// outcome.

@@ -64,7 +64,7 @@ pub struct VaultCall {
     pub vault: String,
     /// The command that was sent.
     pub command: VaultCommand,
-    /// A logical time before the command was sent.
+    /// A logical timestamp taken before the command was sent.
     pub invoked: u64,
     /// A logical timestamp taken after the command's outcome was known.
     pub completed: u64,

@@ -164,7 +164,7 @@ struct Key<'a> {
     /// For a register, the time span in which each value was written.
     spans: BTreeMap<u64, (u64, u64)>,
     ancestry: Ancestry,
-    /// Deletions that may have taken effect, as invocation time and id.
+    /// The invocation time and id of each deletion that may have taken effect.
     deletions: Vec<(u64, u64)>,
     register: bool,
 }
@@ -229,8 +229,9 @@ impl<'a> Read<'a> {
             Answer::Count(count) => Some(*count),
             Answer::Done | Answer::Values(_) => None,
         };
-        // A read cannot return a deletion. So assume that the read saw every deletion invoked
-        // before the read completed. The deleted versions may then be absent from its result.
+        // A read's result does not show which deletions it saw. Assume that it saw every deletion
+        // invoked before the read completed, so that the deleted versions may be absent from the
+        // result.
         let begun = |(invoked, _): &&(u64, u64)| Some(*invoked) <= operation.completed;
         let deletions = key.deletions.iter().filter(begun).map(|(_, id)| *id);
         let past = key.ancestry.past(values.iter().copied().chain(deletions));

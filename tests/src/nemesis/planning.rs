@@ -18,15 +18,15 @@ pub(super) fn steps(seed: u64, limits: &Limits) -> Vec<Step> {
         cuts: Vec::new(),
     };
     loop {
-        // A gap of at least 1 ms guarantees that the loop terminates.
+        // Advance the time by at least 1 ms, so that the loop terminates.
         planning.now += planning.dice.within(&limits.gap_ms).max(1);
         if planning.now + limits.lasts_ms.start().max(&1) > limits.length_ms {
             break;
         }
         planning.trouble();
     }
-    // Sort repairs before faults that have the same time. Otherwise the limits on concurrent faults
-    // would briefly be exceeded.
+    // Among steps with the same time, sort those that heal a fault first. Otherwise the limits on
+    // concurrent faults would briefly be exceeded.
     let mut steps = planning.steps;
     steps.sort_by_key(|step| (step.at_ms, !step.heals));
     steps

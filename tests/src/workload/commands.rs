@@ -21,7 +21,8 @@ pub const REGISTER: &str = "register-";
 /// The key prefix of counters.
 pub const COUNTER: &str = "counter-";
 
-/// The plans of the five workloads. Clients move to new keys after `turns_per_round` turns.
+/// The plans of the five workloads. Each client moves to new keys after every `turns_per_round`
+/// requests.
 pub fn plans(turns_per_round: u64) -> [Plan; 5] {
     let plan = |kind, prefix: &str, reads_percent| Plan {
         prefix: prefix.into(),
@@ -208,7 +209,7 @@ pub struct End {
     pub registers: BTreeMap<String, BTreeSet<u64>>,
     /// The sum of each counter.
     pub counters: BTreeMap<String, u64>,
-    /// How often each command that adds to a [`ONCE`] set ran.
+    /// The number of executions of each command that adds an element to a [`ONCE`] set.
     pub runs: Vec<Row>,
 }
 

@@ -10,7 +10,7 @@ use crate::checkers::{Serial, VaultCall, VaultCommand, VaultOutcome, VaultState}
 use crate::dice::Dice;
 use crate::resp::Reply;
 
-/// How many vaults the clients share.
+/// The number of vaults (keys of the `vault` test service) that the clients share.
 pub const VAULTS: usize = 8;
 
 /// The maximum number of attempts that a client makes with one idempotency token.
@@ -33,8 +33,8 @@ impl Calls {
         self.clock.load(Ordering::SeqCst)
     }
 
-    /// Whether each vault has answered at least `count` commands that were sent after logical time
-    /// `time`.
+    /// Whether each vault (one tag of the test service) has answered at least `count` commands that
+    /// were sent after logical time `time`.
     pub fn all_answered_since(&self, time: u64, count: usize) -> bool {
         let calls = self.calls.lock().expect("no client has panicked");
         let recent = calls.iter().rev().take_while(|call| call.completed > time);
@@ -65,7 +65,7 @@ impl Calls {
     }
 }
 
-/// One client, which sends random commands to random vaults.
+/// One client of the `vault` test service. It sends random commands to randomly chosen vaults.
 pub struct VaultClient {
     dice: Dice,
     /// Whether the client sends writes with an idempotency token and retries them.

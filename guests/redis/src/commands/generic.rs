@@ -189,8 +189,8 @@ fn randomkey(command: &Command, cursor: Option<&[u8]>) -> Result<Page> {
     let chosen = Random::new(command).below(scan.rows.len());
     let key = scan.rows.into_iter().nth(chosen).map(|row| row.key);
     let next = scan.next.filter(|_| key.is_none());
-    // Only partition 0, which the host visits last, returns nil when it has no key. The client
-    // therefore gets nil only if every partition is empty.
+    // Only partition 0, which the host visits last, replies nil if it has no key. Other empty
+    // partitions reply with nothing, so the client gets nil only if every partition is empty.
     if key.is_none() && next.is_none() && command.context().partition == 0 {
         return Ok(Page::last([Reply::Nil]));
     }

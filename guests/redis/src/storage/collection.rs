@@ -77,7 +77,7 @@ impl<'a> Collection<'a> {
         self.len() == 0
     }
 
-    /// Whether the collection is stored entirely in its head row.
+    /// Whether the whole collection is stored in the key's own row, without separate page rows.
     fn is_inline(&self) -> bool {
         self.roots.iter().all(Node::is_leaf)
     }
@@ -130,8 +130,9 @@ impl<'a> Collection<'a> {
         copy.save()
     }
 
-    /// Writes the changes, if there are any. The head row is always rewritten, because WATCH and
-    /// blocking pops observe it. An empty collection is deleted.
+    /// Writes the changes, if there are any. The row at the collection's own key is rewritten on
+    /// every change, because WATCH and blocking pops observe that row. An empty collection is
+    /// deleted.
     pub(crate) fn save(mut self) -> Result<()> {
         if !self.roots.iter().any(|root| root.is_dirty) && !self.pages.is_dirty() {
             return Ok(());

@@ -4,8 +4,8 @@
 //! separator keys short. It also serves as a scan cursor that stays valid when members are added or
 //! removed.
 //!
-//! A dictionary that is small enough to be stored inline keeps its entries in insertion order. The
-//! tree sorts them when it outgrows the head row.
+//! A dictionary that fits into a single row keeps its entries in insertion order. The entries are
+//! sorted when the dictionary outgrows that row.
 
 use std::ops::ControlFlow;
 
@@ -70,8 +70,8 @@ impl<'a> Dict<'a> {
         })
     }
 
-    /// Calls `visit` on about `count` entries, starting at `cursor`. An inline dictionary is
-    /// visited in full. Returns the next cursor, or 0 when the scan is complete.
+    /// Calls `visit` on about `count` entries, starting at `cursor`. A dictionary that fits in one
+    /// row is visited in full. Returns the next cursor, or 0 when the scan is complete.
     pub(crate) fn scan(
         self,
         cursor: u64,

@@ -129,7 +129,7 @@ impl Head {
         store::delete(key)
     }
 
-    /// Moves this value's head row to another key. The rows that store its pages are not moved.
+    /// Moves this value's main row to another key. The rows that store its pages are not moved.
     pub(crate) fn rename(&self, from: &[u8], to: &[u8]) -> Result<()> {
         if let Some(prefix) = self.prefix() {
             reclaim::transfer(prefix, to)?;

@@ -254,8 +254,8 @@ impl Node {
         self.size() > PAGE_BYTES && self.entries().nth(2 * self.entries_min() - 1).is_some()
     }
 
-    /// Splits the node in half repeatedly, until every part is small enough. Calls `emit` with each
-    /// part and its separator key.
+    /// Splits the B+tree node in half repeatedly, until every part is small enough. Calls `emit`
+    /// with each part and its separator key.
     pub(super) fn split(mut self, separator: &[u8], emit: &mut impl FnMut(&[u8], Self)) {
         match self.split_off_half() {
             None => emit(separator, self),

@@ -15,11 +15,12 @@ const CHECK_AFTER_MS_MIN: u64 = 5_000;
 const CHECK_AFTER_MS_MAX: u64 = 3_600_000;
 const PAGES_PER_STEP: u32 = 256;
 
-/// The row that records which collection owns a set of pages. Its key is the pages' key prefix, so
-/// it sorts just before them.
+/// The row that records which collection owns a set of pages. The row's key is the common prefix of
+/// the page keys, so the row sorts just before the pages.
 struct Owner {
     created_ms: u64,
-    /// The key from which the pages' key prefix was derived.
+    /// The key of the collection at the time when the key prefix of its pages was derived. A rename
+    /// does not change it.
     origin: Vec<u8>,
     /// The collection's current key.
     key: Vec<u8>,
@@ -49,15 +50,16 @@ impl Owner {
         store::put(prefix, row)
     }
 
-    /// Whether `prefix` has the form of the private prefixes that [`register`] allocates. Clients
-    /// cannot write such keys, so the owner row was not forged.
+    /// Whether `prefix` has the form of the private key prefixes that [`register`] allocates.
+    /// Clients cannot write private keys, so a match proves that no client forged this `Owner` row.
     fn is_genuine(&self, prefix: &[u8]) -> Result<bool> {
         let id = prefix.strip_prefix(store::private_prefix(&self.origin)?.as_slice());
         Ok(id.is_some_and(|id| id.len() == size_of::<u64>()))
     }
 }
 
-/// Allocates a prefix for the pages of `key`, writes its owner row, and starts its reclaim timer.
+/// Allocates a key prefix for the pages of the collection at `key`. Writes a row that records which
+/// key owns the pages, and starts the timer that deletes the pages once they are unused.
 pub(super) fn register(command: &Command, key: &[u8]) -> Result<Vec<u8>> {
     let (private, context) = (store::private_prefix(key)?, command.context());
     let mut id = context.seed;
@@ -79,7 +81,8 @@ pub(super) fn register(command: &Command, key: &[u8]) -> Result<Vec<u8>> {
     Ok(prefix)
 }
 
-/// Deletes the owner row and the timer of a key prefix whose pages have all been deleted.
+/// Deletes the bookkeeping row and the cleanup timer of a key prefix, after all pages with that
+/// prefix have been deleted.
 pub(super) fn unregister(prefix: &[u8]) -> Result<()> {
     store::delete(prefix)?;
     effects::cancel_timer(prefix)
@@ -115,7 +118,8 @@ pub(crate) fn run(command: &Command) -> Result<Reply> {
         _ => return Ok(Reply::int(0)),
     };
     if let Some(head) = Head::get(&owner.key)?.filter(|head| head.prefix() == Some(prefix)) {
-        // Check older collections less often, because they are less likely to be deleted.
+        // Check again later whether the collection has been deleted. Older collections are checked
+        // less often, because they are less likely to be deleted.
         let age_ms = now_ms.saturating_sub(owner.created_ms);
         let due_ms = now_ms + (age_ms / 2).clamp(CHECK_AFTER_MS_MIN, CHECK_AFTER_MS_MAX);
         schedule(

@@ -50,7 +50,8 @@ impl<'a> Tree<'a> {
         self.root.count
     }
 
-    /// Whether the tree is a single leaf in the head row, without pages.
+    /// Whether the whole tree is a single leaf, which is stored in the collection's main row
+    /// instead of in separate pages.
     pub(crate) fn is_inline(&self) -> bool {
         self.root.is_leaf()
     }
@@ -100,7 +101,8 @@ impl<'a> Tree<'a> {
         walk(self.pages, self.root, ranks, direction, &mut visit).map(drop)
     }
 
-    /// Applies `convert` to the entries with these ranks and collects the results.
+    /// Applies `convert` to the entries whose positions in sort order are in `ranks`, and collects
+    /// the results.
     pub(crate) fn collect<T>(
         &self,
         ranks: Range<usize>,
@@ -250,8 +252,8 @@ fn walk(
     Ok(ControlFlow::Continue(()))
 }
 
-/// Intersects a branch's `ranks` with the subtree under `link`. Returns the result as ranks within
-/// that subtree.
+/// Returns the part of the index range `ranks` that lies in the subtree under `link`, relative to
+/// the start of that subtree.
 fn within(link: &Link, ranks: &Range<usize>) -> Range<usize> {
     let inside = |rank: usize| rank.clamp(link.ranks.start, link.ranks.end) - link.ranks.start;
     inside(ranks.start)..inside(ranks.end)

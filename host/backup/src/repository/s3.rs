@@ -23,7 +23,7 @@ const PROBE_RETRIES: usize = 3;
 
 /// The S3 clients and the key prefix for one bucket.
 pub(super) struct Bucket {
-    /// The main client, which retries for minutes.
+    /// The main S3 client, which retries failed requests for several minutes.
     pub(super) store: AmazonS3,
     /// A client with few retries, so that a wrong address fails fast.
     pub(super) probe: AmazonS3,

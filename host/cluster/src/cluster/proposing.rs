@@ -161,7 +161,7 @@ impl Cluster {
         }
     }
 
-    /// Relays a proposal for a member that cannot reach the claimant.
+    /// Relays a proposal to the Raft leader, on behalf of a member that cannot reach the leader.
     pub(super) async fn pass_on(&self, from: &NodeName, proposal: &Proposal) -> Answer {
         if !self.has_member(from) {
             return not_a_member(from);

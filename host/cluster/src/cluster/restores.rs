@@ -15,8 +15,9 @@ use crate::raft::memory::{Memory, Record, Report, file};
 use crate::rpc::{Answer, ControlRequest};
 use crate::{FeatureLevel, simulation};
 
-/// Interval at which a voter advances its progress counter. Peers detect a restored data directory
-/// if the copy is more than two intervals old.
+/// Interval at which a Raft voter increments its progress counter. Peers use the counter to detect
+/// a data directory that was restored from a copy, provided that the copy is more than two
+/// intervals old.
 const MARK_INTERVAL: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
@@ -100,16 +101,18 @@ impl Cluster {
         has_compared()
     }
 
-    /// Advances, stores and exchanges the progress counters that reveal restores, for as long as
-    /// the node is a member.
+    /// Periodically increments this node's progress counter, stores it and exchanges it with peers,
+    /// for as long as the node is a member. A counter that has gone backwards shows that a node was
+    /// restored from an older copy.
     pub(crate) async fn keep_marks(&self) {
         let mut next_mark = Instant::now();
         loop {
             let consensus = self.consensus();
             let voters = consensus.voters();
-            // Advance the progress counter only while there is a leader. Otherwise an isolated,
-            // restored node could overtake the value that its peers remember, which would hide the
-            // restore.
+            // Advance this node's progress counter only while Raft has a leader. Peers detect a
+            // node restored from an older copy by its counter being lower than they remember. An
+            // isolated node that kept counting could pass that value, and its restore would go
+            // undetected.
             let advance = next_mark <= Instant::now()
                 && consensus.leader().is_some()
                 && voters.len() > 1

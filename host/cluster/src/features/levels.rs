@@ -18,11 +18,11 @@ pub struct FeatureLevel(u16);
 impl FeatureLevel {
     /// The formats of host 0.1.0.
     pub const V1: FeatureLevel = FeatureLevel(1);
-    /// The formats of host 0.1.1.
+    /// The wire and disk formats of host 0.1.1.
     pub const V2: FeatureLevel = FeatureLevel(2);
     /// The formats of host 0.1.2.
     pub const V3: FeatureLevel = FeatureLevel(3);
-    /// The highest level that this host supports.
+    /// The highest feature level that this host supports.
     pub const LATEST: FeatureLevel = FeatureLevel::V3;
 
     /// The level's number, as operators see it.
@@ -62,8 +62,8 @@ impl Levels {
         }
     }
 
-    /// Raises the prepared and active levels to the highest that any of `some_members` has reached,
-    /// up to the level that this node supports.
+    /// Raises this node's prepared and active feature levels to the highest that any of
+    /// `some_members` has reached, up to the level that this node supports.
     pub(super) fn adopt(mut self, some_members: &[Levels]) -> Levels {
         for other in some_members {
             self.prepared = self.prepared.max(other.prepared.min(self.supported));
@@ -72,8 +72,8 @@ impl Levels {
         self
     }
 
-    /// Raises the prepared level to the highest that all members support, and the active level to
-    /// the highest that all members have prepared.
+    /// Raises the prepared feature level to the highest level that all members support. Raises the
+    /// active feature level to the highest level that all members have prepared.
     pub(super) fn raise(mut self, all_others: &[Levels]) -> Levels {
         let supported = all_others.iter().map(|other| other.supported);
         self.prepared = self.prepared.max(supported.fold(self.supported, Ord::min));

@@ -18,8 +18,8 @@ const FILE: &str = "features";
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Record {
-    /// The cluster to which the stored levels apply. They do not carry over if the node later joins
-    /// another cluster, which may be at a lower level.
+    /// The cluster to which the stored feature levels apply. They do not carry over if the node
+    /// later joins another cluster, which may be at a lower level.
     cluster: ClusterId,
     prepared: FeatureLevel,
     active: FeatureLevel,

@@ -22,8 +22,8 @@ pub(super) async fn require_level(
 ) -> Result<(), String> {
     let level = match hello.cluster {
         Some(_) => me.levels().active,
-        // A node without a cluster may be about to join, so it must support the prepared level as
-        // well as the active one.
+        // A node without a cluster may be about to join. It must therefore also support the feature
+        // level that the cluster is preparing to activate.
         None => me.levels().prepared,
     };
     if hello.protocol >= level.protocol() {

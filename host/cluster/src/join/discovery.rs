@@ -28,9 +28,10 @@ use crate::reconnect::BACKOFF_MAX;
 use crate::rpc::{Answer, ControlRequest};
 use crate::tls::Tls;
 
-/// How long a starting node waits before it creates a new cluster. Every round of probes in this
-/// period must allow creating one. An existing cluster that lists this node as a member dials or
-/// probes it within this time, even if each attempt first times out on a dead address.
+/// How long a starting node waits before it creates a new cluster. It creates one only if no round
+/// of probes in this period found a reason not to. The period is long enough for an existing
+/// cluster that lists this node as a member to contact it, even if each attempt first times out on
+/// a dead address.
 const QUIET_PERIOD: Duration = BACKOFF_MAX.saturating_mul(3);
 /// A node that has stopped probing this one is forgotten after this time, so that it cannot block
 /// the creation of a cluster forever.
@@ -43,7 +44,8 @@ pub enum Decision {
     Join(Target),
     /// Create a new cluster.
     Found,
-    /// Keep probing. The string is the reason shown to operators.
+    /// Keep probing for a cluster. The string is the reason for waiting, which is shown to
+    /// operators.
     Wait(String),
 }
 
@@ -162,8 +164,9 @@ impl Discovery {
                 ring: (map.ring().size(), map.ring().hash()),
             })
         };
-        // Join a cluster found through a referral only if every seed has answered. A seed that
-        // is silent may belong to the cluster that the operator intended.
+        // Join a cluster that was found indirectly, rather than at a seed address, only if every
+        // seed has answered. A seed that has not answered may belong to the cluster that the
+        // operator intended.
         let seeds_answer = survey.seeds.iter().all(Result::is_ok);
         best(&survey.seeds).or_else(|| best(&survey.referred).filter(|_| seeds_answer))
     }

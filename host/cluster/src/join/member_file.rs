@@ -135,8 +135,8 @@ impl MemberFile {
             );
             let node = &self.cluster.name;
             let now = match evidence {
-                // Store the id of the cluster that dialled this node, so that the node keeps
-                // refusing commands after a restart.
+                // Store the id of the cluster that connected to this node, so that the node still
+                // refuses commands after a restart.
                 Some(Evidence::Call(cluster)) => Some(Content {
                     cluster,
                     node: node.clone(),
@@ -182,8 +182,8 @@ impl MemberFile {
         tokio::task::spawn_blocking(store).await.ok().flatten()
     }
 
-    /// Checks for a lost membership: one that the member file records but the data directory does
-    /// not. Returns the file's contents in that case, and updates the node's orphan state.
+    /// Checks whether the member file records a cluster membership that the data directory has
+    /// lost, and returns the file's contents if so. Also updates the node's `OrphanState`.
     fn check(&self) -> Option<Content> {
         let cluster = &self.cluster;
         let is_lost = |content: &Content| {

@@ -16,10 +16,11 @@ use crate::cluster::Cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How a node knows that it is an orphan.
+/// The evidence that this node has lost its data directory while it is still a member of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Evidence {
-    /// The member file names a cluster of which the data directory has no record.
+    /// The node's member file says that it belongs to a cluster, but the data directory has no
+    /// record of that cluster.
     MemberFile,
     /// A member of the cluster with this id has connected to this node. Deleting the member file
     /// does not clear this evidence.
@@ -41,7 +42,8 @@ impl OrphanState {
         self.evidence.subscribe()
     }
 
-    /// Records whether the member file names a cluster of which the data directory has no record.
+    /// Records whether the data directory has lost its membership: the member file, stored next to
+    /// the directory, names a cluster that the directory does not mention.
     pub(super) fn note_member_file(&self, is_lost: bool) {
         self.update(|known| match known {
             Some(Evidence::Call(_)) => known,
@@ -49,8 +51,8 @@ impl OrphanState {
         });
     }
 
-    /// Records that a member of the foreign cluster `caller` has dialled this node. Returns whether
-    /// this is the first such connection.
+    /// Records that this node received a connection from a member of another cluster, `caller`.
+    /// Returns true if no connection from another cluster was recorded before.
     fn note_call(&self, caller: ClusterId) -> bool {
         self.update(|known| match known {
             Some(Evidence::Call(_)) => known,
@@ -58,12 +60,13 @@ impl OrphanState {
         })
     }
 
-    /// Clears the evidence that this node is an orphan, because it has joined a cluster.
+    /// Clears the evidence that this node has lost its membership record. Call this once the node
+    /// has joined a cluster.
     pub(super) fn clear(&self) {
         self.update(|_| None);
     }
 
-    /// Updates the evidence that this node is an orphan by applying `next` to it. Returns whether
+    /// Applies `next` to the evidence that this node has lost its data directory. Returns whether
     /// the evidence changed.
     fn update(&self, next: impl FnOnce(Option<Evidence>) -> Option<Evidence>) -> bool {
         self.evidence.send_if_modified(|evidence| {
@@ -82,8 +85,8 @@ impl Cluster {
         self.orphan.is_orphaned.load(Ordering::Relaxed)
     }
 
-    /// Waits up to `period` to see whether a member of a former cluster dials this node, which
-    /// would show that the node has lost its data directory.
+    /// Waits up to `period` for a connection from a cluster that regards this node as a member.
+    /// Such a connection shows that the node has lost its data directory.
     #[doc(hidden)]
     pub async fn await_former_peers(&self, period: Duration) {
         let end = Instant::now() + period;

@@ -65,7 +65,7 @@ impl Reply {
 pub struct Survey {
     /// The probe results for the seeds, which are the `--join` addresses.
     pub seeds: Vec<Result<Reply, JoinError>>,
-    /// Results for the addresses that other nodes supplied.
+    /// The probe results for the addresses that other nodes suggested.
     pub referred: Vec<Result<Reply, JoinError>>,
 }
 
@@ -75,7 +75,7 @@ impl Survey {
     }
 }
 
-/// Sends the probes of one round.
+/// Sends one round of the probes by which a node looks for its cluster.
 #[derive(Clone)]
 pub struct Prober {
     pub(super) me: Arc<Me>,

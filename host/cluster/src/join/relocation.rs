@@ -86,8 +86,8 @@ impl Cluster {
             Role::Member {
                 cluster, missing, ..
             } if missing.contains(&self.name) => {
-                // A member of another cluster is looking for this node. Record that here, because
-                // that cluster cannot dial this node if the node's address has changed.
+                // A member of another cluster lists this node as missing. Record that now: if this
+                // node's address has changed, that cluster cannot dial it later.
                 *self.me.missed_by() = Some(*cluster);
                 &BTreeSet::new()
             }

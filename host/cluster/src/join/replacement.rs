@@ -44,7 +44,8 @@ impl LostVoter {
 }
 
 impl Cluster {
-    /// Handles a replacement request. After `Answer::NotYet` the caller should retry.
+    /// Handles a node's request to replace the member of the same name. After `Answer::NotYet` the
+    /// caller should retry.
     pub(crate) async fn answer_replacement(
         &self,
         node: &NodeName,
@@ -74,9 +75,9 @@ impl Cluster {
         if self.is_only_survivor(old.card.number) {
             *self.lost_voter.slot() = Some(old.card.number);
         }
-        // Check for data loss only after reporting the lost voter. Until that voter is removed, a
-        // two-node cluster has no majority to commit the `host cluster down` that the error
-        // suggests.
+        // Check for data loss only after the lost Raft voter has been reported. The error below
+        // suggests `host cluster down`, and a two-node cluster has no majority to commit that
+        // change until the lost voter is removed.
         let n = self.replicas_under(view.map()).into_values().min();
         let n = n.unwrap_or_else(|| view.map().n());
         if old.status != MemberStatus::Down && holds_only_copy(view.ring().owners(), node, n) {

@@ -1,9 +1,10 @@
-//! Decides when and with which incarnation a node refutes the claim that it is down. Refutations
-//! are rate-limited. The module reads no clock; callers pass in the time.
+//! Decides when a node refutes the SWIM claim that it is down, and with which incarnation number.
+//! Refutations are rate-limited. The module reads no clock; callers pass in the time.
 //!
-//! Usually the next incarnation is enough. But peers may remember a much higher one, for example if
-//! the node lost its disk and its clock is behind, and they report only that the node is down. The
-//! increments (*leaps*) therefore grow until they pass the remembered incarnation.
+//! Usually it is enough to increase the incarnation by one. But peers may remember a much higher
+//! incarnation, for example if the node lost its disk and its clock is behind. Peers do not report
+//! the incarnation that they remember, so the node uses growing increments (*leaps*) until it
+//! exceeds that value.
 
 use std::time::Duration;
 
@@ -14,31 +15,35 @@ use super::SUSPECT_FOR;
 /// The minimum interval between refutations.
 pub(super) const REFUTE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time after a refutation within which a new suspicion cannot have timed out. If this node is
-/// declared down again within this time, its peers must remember a higher incarnation.
+/// The time window for detecting that a refutation was ignored. A new suspicion cannot time out
+/// this quickly. So if this node is declared down again within the window, its peers remember a
+/// higher incarnation than the one it announced.
 const REMEMBERED_WITHIN: Duration = SUSPECT_FOR;
 
-/// The factor by which the incarnation increment grows with each consecutive refutation. A node
-/// whose clock is a day behind catches up within two seconds.
+/// Each time in a row that this node refutes being down, it raises its SWIM incarnation by this
+/// many times the previous increment. Incarnations come from the wall clock; with this factor, a
+/// node whose clock is a day behind reaches a high enough one within two seconds.
 const LEAPS_GROW: u64 = 16;
 
-/// The largest incarnation increment. Incarnations are derived from the wall clock, and this value
-/// corresponds to a day and a half. A node whose clock is years behind catches up within minutes,
-/// yet exhausting all incarnations would take hours of continuous refutations.
+/// The largest step by which one refutation raises the SWIM incarnation. Incarnations are derived
+/// from the wall clock, and this step corresponds to a day and a half. It is large enough for a
+/// node whose clock is years behind to catch up within minutes. It is small enough that exhausting
+/// all incarnations would take hours of continuous refutations.
 const LEAP_MAX: u64 = 1 << 47;
 
 /// Tracks this node's last and pending refutations of a claim that it is down.
 #[derive(Debug, Default)]
 pub(super) struct Refutations {
-    /// The time and the incarnation increment of the last refutation.
+    /// When this node last refuted a claim that it was down, and by how much it raised its
+    /// incarnation number.
     last: Option<(Instant, u64)>,
     /// The incarnation increment of the pending refutation, if any.
     next: Option<u64>,
 }
 
 impl Refutations {
-    /// Records a down verdict about this node. Returns the delay before refuting it, or `None` if a
-    /// refutation is already pending.
+    /// Records that a peer has declared this node down. Returns the delay before this node refutes
+    /// the claim, or `None` if a refutation is already pending.
     pub(super) fn called_down(&mut self, now: Instant) -> Option<Duration> {
         if self.is_waiting() {
             return None;
@@ -58,7 +63,8 @@ impl Refutations {
         self.next.is_some()
     }
 
-    /// Takes the pending refutation, and returns the amount to add to the incarnation.
+    /// Takes the pending refutation of a report that this node is down. Returns the amount to add
+    /// to the node's incarnation number.
     pub(super) fn refute(&mut self, now: Instant) -> Option<u64> {
         let leap = self.next.take()?;
         self.last = Some((now, leap));
@@ -70,8 +76,9 @@ impl Refutations {
 mod tests {
     use super::*;
 
-    /// Refutes `count` down verdicts, and returns how much each refutation raised the incarnation.
-    /// `after` is the time from each refutation to the next verdict.
+    /// Simulates `count` claims that this node is down, and refutes each one. Returns how much each
+    /// refutation raised the SWIM incarnation. `after` is the time from each refutation to the next
+    /// claim.
     fn leaps(after: Duration, count: usize) -> Vec<u64> {
         let (mut refutations, mut now) = (Refutations::default(), Instant::now());
         let leaps = (0..count).map(|_| {

@@ -16,7 +16,7 @@ use super::memory::Memory;
 /// A node's recovery epoch and address.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Era {
-    /// The map epoch that the last recovery produced.
+    /// The epoch of the cluster map that the last forced recovery produced.
     pub(crate) epoch: u64,
     /// The node's peer address, which nodes of an earlier recovery epoch may not know.
     pub(crate) address: String,

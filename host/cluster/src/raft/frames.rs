@@ -28,7 +28,7 @@ pub enum FrameError {
     /// An I/O operation failed.
     #[error("cannot {action} {}", path.display())]
     Io {
-        /// The operation.
+        /// The file operation that failed.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
@@ -234,7 +234,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, FrameError> {
     }
 }
 
-/// The valid part of a file.
+/// The result of scanning a frame file: the location of each valid frame.
 struct Scan {
     payloads: Vec<(usize, Range<usize>)>,
     end: usize,

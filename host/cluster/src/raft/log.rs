@@ -53,7 +53,7 @@ pub enum LogError {
     Gap {
         /// The log file.
         path: PathBuf,
-        /// The expected index.
+        /// The expected log index.
         expected: u64,
         /// The log index that was found instead of the expected one.
         found: u64,
@@ -80,7 +80,7 @@ pub(super) enum Record {
 pub(crate) struct Content {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
-    /// The last entry purged from the front.
+    /// The id of the last entry that was purged from the start of the log.
     pub(crate) purged: Option<LogId>,
     pub(crate) entries: BTreeMap<u64, Entry>,
 }
@@ -96,16 +96,16 @@ struct Open {
     path: PathBuf,
     frames: Frames,
     content: Content,
-    /// Whether the file still contains purged entries.
+    /// Whether the log file still contains entries that Raft has purged.
     holds_purged: bool,
 }
 
 impl Log {
-    /// Opens the log in `directory`; `None` when there is none.
+    /// Opens the log in `directory`. Returns `None` if there is no log. A final record that a crash
+    /// left incomplete is discarded.
     ///
     /// # Errors
-    /// The file is damaged or cannot be read. Only an append that a crash left unfinished is
-    /// dropped.
+    /// The file has any other damage, or cannot be read.
     pub fn open(directory: &Path) -> Result<Option<Self>, LogError> {
         let path = directory.join(LOG_FILE);
         let Some((frames, payloads)) = Frames::open(&path)? else {

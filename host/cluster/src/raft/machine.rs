@@ -22,7 +22,7 @@ use vnode_ring::{ClusterMap, MapError};
 /// Why the Raft directory cannot be used. The files on disk are left unchanged.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// The log is unusable.
+    /// The Raft log cannot be opened.
     #[error("cannot open the Raft log")]
     Log(#[from] LogError),
     /// The snapshots of the cluster map cannot be opened.

@@ -36,12 +36,14 @@ pub(crate) struct Record {
     /// The member number that this record belongs to.
     pub(crate) number: u64,
     mark: Mark,
-    /// The latest progress counter seen from each other voter, by member number.
+    /// The latest progress counter received from each other voter, by member number. A voter whose
+    /// own counter is lower was restored from an older copy.
     seen: BTreeMap<u64, Mark>,
     /// Whether the Raft log was restored from an older copy, and has not yet caught up with the
     /// votes and entries that the node may have lost.
     log_is_restored: bool,
-    /// Whether the rows were restored from an older copy, and have not been brought up to date yet.
+    /// Whether the node's data was restored from an older copy and has not been brought up to date
+    /// yet.
     rows_are_restored: bool,
 }
 
@@ -76,7 +78,7 @@ pub(crate) fn rank(vote: &Vote) -> (u64, u64) {
 pub(crate) struct RaftState {
     pub(crate) era: u64,
     pub(crate) progress: Progress,
-    /// The voter sets: two during a joint configuration.
+    /// The sets of Raft voters: normally one set, or two during joint consensus.
     pub(crate) voters: Vec<BTreeSet<u64>>,
 }
 
@@ -93,8 +95,8 @@ pub(crate) struct Report {
 pub(crate) struct Memory {
     record: Record,
     run: u64,
-    /// The value of the progress counter that was on disk at startup. `None` if the node became a
-    /// member after startup.
+    /// The progress counter, used to detect a restored Raft log, as read from disk at startup.
+    /// `None` if the node became a member after startup.
     found: Option<u64>,
     /// The highest value of this node's progress counter that any peer remembers from an earlier
     /// run.
@@ -105,8 +107,8 @@ pub(crate) struct Memory {
     /// Peers that refuse this node's Raft requests until they have received its progress counter.
     refusing: BTreeSet<NodeName>,
     floor: Option<Progress>,
-    /// Whether the record has a change that must be stored now, rather than with the next periodic
-    /// update of the progress counter.
+    /// Whether `record` has a change that must be saved immediately. Other changes are saved with
+    /// the next periodic update of the progress counter.
     is_dirty: bool,
 }
 
@@ -180,14 +182,14 @@ impl Memory {
         self.is_dirty = true;
     }
 
-    /// Whether this node has exchanged progress counters with `peer`, which would have revealed a
-    /// restored data directory.
+    /// Whether this node has exchanged progress counters with `peer`. That exchange detects a data
+    /// directory that was restored from an older copy.
     pub(crate) fn has_compared_with(&self, peer: &NodeName) -> bool {
         self.reports.contains_key(peer) || self.found.is_none()
     }
 
-    /// Whether this node has detected that its log was restored from an older copy, but no peer has
-    /// reported its vote and log position yet.
+    /// Whether this node has detected that its Raft log was restored from an older copy, and has
+    /// not yet received any peer's vote and log position.
     pub(crate) fn is_restored_and_alone(&self) -> bool {
         self.record.log_is_restored && self.reports.is_empty()
     }
@@ -264,9 +266,10 @@ impl Memory {
         self.is_dirty |= std::mem::take(&mut self.record.rows_are_restored);
     }
 
-    /// Returns the restore detection record if it needs to be written to disk. With `advance`, also
-    /// increments its progress counter. The counter is not incremented while a restored log is
-    /// catching up, because that would hide the restore from peers.
+    /// Returns the record used to detect a restore from an older copy, if that record must be
+    /// written to disk. With `advance`, also increments the record's progress counter. The counter
+    /// is not incremented while a restored log is catching up, because that would hide the restore
+    /// from peers.
     pub(crate) fn take_due(&mut self, advance: bool, members: &BTreeSet<u64>) -> Option<Record> {
         self.record
             .seen
@@ -283,8 +286,8 @@ impl Memory {
         (std::mem::take(&mut self.is_dirty) || advance).then_some(record)
     }
 
-    /// Notes that `record` has been written to disk, so that its progress counter may now be sent
-    /// to peers.
+    /// Notes that `record` has been written to disk. Its progress counter, by which peers detect a
+    /// restore from an older copy, may now be sent to them.
     pub(crate) fn note_stored(&mut self, record: &Record) {
         if record.number == self.record.number {
             self.record.mark = record.mark;

@@ -238,8 +238,8 @@ pub async fn answer(raft: &Raft, request: &[u8]) -> Vec<u8> {
     answer_behind(raft, &Fence::default(), request).await
 }
 
-/// Like [`answer`], but first lets `fence` reject a request that is unsafe after a restore from an
-/// older copy.
+/// Like [`answer`], but first lets `fence` reject requests that are unsafe because a node's data
+/// was restored from an older copy.
 pub(super) async fn answer_behind(raft: &Raft, fence: &Fence, request: &[u8]) -> Vec<u8> {
     let answer = match decode::<Request>("request", request).map(|request| request.screen(fence)) {
         Ok(Ok(request)) => perform(raft, request).await,

@@ -63,8 +63,8 @@ pub(crate) fn force_new_cluster(
     Ok(recovered)
 }
 
-/// Appends the entries that make this node the only voter and advance the epoch. Returns `None` if
-/// there is no map.
+/// Appends the Raft log entries that make this node the only voter and advance the epoch. Returns
+/// `None` if the node has no cluster map.
 fn take_over(
     content: &mut Content,
     snapshot: Option<Snapshot>,

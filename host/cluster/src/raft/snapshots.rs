@@ -27,7 +27,7 @@ pub enum SnapshotError {
     /// A snapshot could not be encoded or decoded.
     #[error(transparent)]
     Encoding(#[from] EncodingError),
-    /// A valid frame does not contain a snapshot.
+    /// The file's frame is intact, but its payload cannot be decoded as a snapshot.
     #[error("{} does not contain a Raft snapshot", path.display())]
     Content {
         /// The snapshot file.

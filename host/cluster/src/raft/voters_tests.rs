@@ -126,8 +126,8 @@ fn voters_are_not_changed_without_a_reachable_majority() {
 
 #[test]
 fn voter_is_not_removed_if_that_would_lose_the_majority() {
-    // Two of the three voters are reachable. If the leaving voter were removed, only one of two
-    // would be, which is no majority.
+    // Two of the three voters are reachable. If the leaving voter were removed, only one of the
+    // remaining two would be reachable, which is not a majority.
     let members = cluster([
         valid(""),
         member(MemberStatus::Leaving, "", Contact::Current),

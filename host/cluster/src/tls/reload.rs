@@ -42,7 +42,8 @@ impl<T> Current<T> {
         force: bool,
         load: impl FnOnce(Files) -> Result<T, TlsError>,
     ) -> Result<bool, TlsError> {
-        // Take the fingerprint first, so that a file that changes during the load is loaded again.
+        // Fingerprint the files before loading them, so that the next reload detects a change made
+        // during this load.
         let fingerprint = files.fingerprint();
         if !force && fingerprint == self.0.lock().0 {
             return Ok(false);

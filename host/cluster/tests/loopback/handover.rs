@@ -19,7 +19,7 @@ use crate::nodes::{name, until};
 struct LaggingVnodes {
     view: Mutex<Arc<View>>,
     frozen: Mutex<BTreeSet<PartitionId>>,
-    /// The number of rounds that the driver has completed.
+    /// The number of iterations that the cluster's background loop has completed.
     rounds: AtomicUsize,
 }
 

@@ -74,7 +74,8 @@ async fn handshake_with_mismatched_node_details_is_refused_with_a_reason() {
         assert!(reason.starts_with(words[0]), "{reason}");
         assert!(words.iter().all(|word| reason.contains(word)), "{reason}");
     }
-    // A joining node has no cluster, and may not know the listener's name.
+    // A joining node has no cluster id yet, and may not know the name of the node that it connects
+    // to.
     let joiner = Hello {
         cluster: None,
         to: None,

@@ -14,7 +14,8 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Makes a copy that the node cannot distinguish from the original, like a disk snapshot.
+/// Copies a node's data directory as a disk snapshot would, so that the node cannot detect that it
+/// is a copy.
 pub(crate) fn snapshot(from: &Path, to: &Path) {
     copy(from, to);
     fs::remove_file(to.join("marks")).unwrap();

@@ -96,7 +96,7 @@ fn owner_restarted_during_a_handoff_does_not_serve_the_partitions_being_handed_o
         world.crash("n3");
         world.run_for(Duration::from_millis(500));
         world.start("n3");
-        // Cut n3 off, so that it cannot learn whether its handovers were committed.
+        // Cut n3 off, so that it cannot learn whether its partition handoffs were committed.
         world.between(&["n3"], &["n1", "n2"], |sim, one, other| {
             sim.hold(one, other)
         });

@@ -32,8 +32,8 @@ enum Loss {
     /// The directory is restored from a file copy. The copy is so recent that the peers cannot
     /// detect the restore by the node's progress counter.
     Copied,
-    /// The directory is rolled back to a disk snapshot. The node cannot detect this by itself, but
-    /// its peers can.
+    /// The directory is rolled back to a disk snapshot. Only the node's peers can detect the
+    /// rollback.
     RolledBack,
     Emptied,
 }

@@ -185,7 +185,8 @@ impl Storm {
                     .act(at, Action::Stage(node, Change::Replace { by }));
             }
             14 => {
-                // Usually remove a crashed node, and sometimes a running one.
+                // Force-remove a crashed node if there is one. Otherwise, occasionally force-remove
+                // a running node.
                 let dead = self.crashed.first().copied();
                 if let Some(node) = dead.or(self.rng.random_bool(0.3).then_some(node)) {
                     self.world.act(at, Action::Stage(node, Change::ForceRemove));

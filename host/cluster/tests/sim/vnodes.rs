@@ -26,7 +26,7 @@ struct State {
     frozen: BTreeSet<PartitionId>,
     /// The number of running commands, by partition.
     running: BTreeMap<PartitionId, usize>,
-    /// Whether copies to other nodes are still in progress.
+    /// Whether partitions are still being copied to other nodes.
     carries: bool,
     /// Increases whenever the set of served partitions may have changed.
     version: u64,
@@ -161,7 +161,8 @@ impl Vnodes for Model {
         std::future::pending::<()>().await;
     }
 
-    /// Succeeds only for an empty partition: the model simulates ownership and never moves rows.
+    /// Returns true only for an empty partition, because the simulation models ownership but never
+    /// moves rows.
     async fn carry_rest(&self, partition: PartitionId, _to: &NodeName) -> bool {
         while self.runs(partition) {
             sleep(Duration::from_millis(1)).await;

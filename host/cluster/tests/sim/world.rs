@@ -290,9 +290,9 @@ impl World {
         stranded.map(|(node, _)| *node).collect()
     }
 
-    /// Removes obstacles to convergence, as an operator would. Cancels joins that cannot finish,
-    /// empties all partitions, and force-removes members that are in the cluster map but no longer
-    /// run as part of the cluster.
+    /// Helps the cluster converge, as an operator would. Cancels joins that cannot finish, deletes
+    /// the rows of all partitions, and force-removes members that are in the cluster map but no
+    /// longer run as part of the cluster.
     fn tidy(&mut self) {
         for node in self.stranded() {
             self.act(node, Action::GiveUp);

@@ -77,8 +77,8 @@ impl Resizer {
     }
 
     /// Copies the rows that have changed since the vnode was fully copied. Copies only a limited
-    /// number of pages, unless the vnode is closed. Returns false if the vnode was not tracking its
-    /// changes.
+    /// number of pages, unless the resize has already closed the vnode to commands. Returns false
+    /// if the vnode was not tracking its changes.
     async fn copy_changes(
         &self,
         number: usize,
@@ -112,7 +112,8 @@ impl Resizer {
         }
     }
 
-    /// Merges rows of a partition into its resize targets. Returns the targets' last commit.
+    /// Merges rows of the partition `source` into the vnodes that store them on the resized ring.
+    /// Returns the last commit that those vnodes made.
     async fn merge_into_targets(
         &self,
         number: usize,
@@ -158,8 +159,8 @@ impl Resizer {
         Ok(last)
     }
 
-    /// Removes a vnode of the old ring. Each row is first merged into its resize target again, in
-    /// case the target lacks it.
+    /// Removes a vnode of the old ring. Each of its rows is first merged into the new ring's vnode
+    /// once more, in case that vnode lacks the row.
     pub(crate) async fn remove_source(
         &self,
         number: usize,

@@ -5,7 +5,7 @@ use vnode_ring::{PartitionId, RingSize};
 use vnode_runtime::Runtime;
 use vnode_runtime::scheduler::vnodes;
 
-/// Puts a vnode into each empty cell of a ring.
+/// Creates the missing vnodes of the ring of this size.
 pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
     open_cells(runtime, size)?;
     let mut places = Vec::new();
@@ -16,8 +16,8 @@ pub(crate) fn place_vnodes(runtime: &Runtime, size: RingSize) -> Result<(), Fail
     place_at(runtime, size, places)
 }
 
-/// Closes the cells of a ring that is no longer in use. Also opens a vnode for each of that ring's
-/// partitions that exists in the store, so that its rows can be moved.
+/// Stops the vnodes of a ring that is no longer in use from accepting commands. Also opens a vnode
+/// for each of that ring's partitions that exists in the store, so that its rows can be moved.
 pub(crate) fn place_closed(runtime: &Runtime, size: RingSize) -> Result<(), Failure> {
     open_cells(runtime, size)?;
     for number in size
@@ -77,10 +77,11 @@ fn place_at(
     Ok(())
 }
 
-/// Sets how long a resize target retains rows that were already handed off to another node.
+/// Sets how long a partition of the resized ring retains rows that were already handed off to
+/// another node.
 ///
-/// If every non-empty source partition is retaining such rows, the target keeps them until the
-/// latest source deadline. Otherwise the target's rows are treated as ordinary hints.
+/// If all of its non-empty source partitions are retaining such rows, the partition keeps them
+/// until the latest of their deadlines. Otherwise its rows are treated as ordinary hints.
 pub(crate) fn inherit_retention(
     runtime: &Runtime,
     successor: usize,
@@ -98,7 +99,7 @@ pub(crate) fn inherit_retention(
     }
 }
 
-/// Marks a cell as filled, so that its queued commands run.
+/// Marks a vnode as having received all its rows, and schedules its queued commands.
 pub(crate) fn start_serving(runtime: &Runtime, number: usize) {
     if let Some(mut cell) = runtime.scheduler.cells().lock(number) {
         cell.set_filling(false);

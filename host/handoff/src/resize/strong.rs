@@ -1,9 +1,9 @@
 //! Resizes the ranges of strong services. Each strong vnode stores one range. Copied pages
-//! overwrite the rows of a resize target instead of being merged.
+//! overwrite the rows in the new ring's partition instead of being merged.
 //!
-//! Every range is sealed against writes before the switch to the new ring. A node's copy of a new
-//! range gets an initial log position only if its copies of the old ranges have reached the
-//! positions at which they were sealed. Otherwise the new copy has no log position, and is
+//! Every range is sealed against writes before the switch to the new ring. A node's replica of a
+//! new range gets an initial log position only if the node's replicas of the old ranges have
+//! applied all entries up to the seal. Otherwise the new replica has no log position, and is
 //! overwritten if needed.
 
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ impl Resizer {
         service.is_some_and(|service| service.is_strong())
     }
 
-    /// Copies all rows of a vnode to its targets.
+    /// Copies all rows of a vnode to their partitions in the resized ring.
     pub(super) async fn copy_range(
         &self,
         cell: usize,
@@ -49,7 +49,7 @@ impl Resizer {
         Ok(())
     }
 
-    /// Writes one page of a vnode's rows to each of the vnode's resize targets.
+    /// Copies one page of a vnode's rows to each vnode that takes over from it in the resized ring.
     pub(super) async fn pass_page(
         &self,
         cell: usize,

@@ -56,16 +56,16 @@ pub struct Builtin {
 pub enum Gate {
     /// The command is allowed before the client has authenticated.
     Open,
-    /// Refused with NOAUTH until the client has authenticated.
+    /// The command is refused with NOAUTH until the client has authenticated.
     Locked,
 }
 
 /// How a built-in is executed.
 #[derive(Clone, Copy, Debug)]
 enum Run {
-    /// The given function executes the command in this crate.
+    /// This crate executes the command itself, by calling the given function.
     Local(fn(&mut Call<'_>) -> After),
-    /// The command is returned to the caller, and the node executes it.
+    /// This crate does not execute the command, but returns it for the node to execute.
     Node(NodeCommand),
     /// Execution is delegated to the subcommand that the request names.
     Subcommand,

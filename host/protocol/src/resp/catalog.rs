@@ -48,7 +48,7 @@ impl Hasher for NameHasher {
         self.0 = xxh3_64_with_seed(bytes, self.0);
     }
 
-    /// Uses the name's length prefix as the hash seed.
+    /// Seeds the hash with the name's length, which `Hash` writes before the name's bytes.
     fn write_usize(&mut self, number: usize) {
         self.0 = number as u64;
     }
@@ -62,7 +62,7 @@ impl Hasher for NameHasher {
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     services: Vec<Arc<Descriptor>>,
-    /// Targets by lower-case name.
+    /// The command that each lower-case name refers to.
     names: HashMap<Box<[u8]>, Target, BuildHasherDefault<NameHasher>>,
 }
 

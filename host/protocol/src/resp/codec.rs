@@ -105,9 +105,10 @@ pub enum TooBig {
     /// The number of arguments exceeds `args_max`.
     #[error("the request has {count} arguments, but the limit is {max} (args_max)")]
     Arguments {
-        /// The number of arguments; for an inline request, the number read before giving up.
+        /// The number of arguments. For an inline request, only those read before parsing stopped
+        /// are counted.
         count: usize,
-        /// The limit.
+        /// The maximum number of arguments.
         max: usize,
     },
     /// The request exceeds `request_bytes_max`.

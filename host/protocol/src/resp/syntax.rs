@@ -65,7 +65,8 @@ impl Argument {
         }
     }
 
-    /// Wraps `members` in one argument of the given kind. A single member is returned as it is.
+    /// Combines `members` into one compound argument of the given kind. If there is only one
+    /// member, returns that member.
     fn group(kind: &'static str, mut members: Vec<Self>) -> Self {
         match members.pop() {
             Some(only) if members.is_empty() => only,

@@ -41,7 +41,7 @@ pub enum ReplyError {
     /// The reply ends in the middle of a value.
     #[error("reply ends in the middle of a value")]
     Truncated,
-    /// This many extra bytes follow the value.
+    /// The reply has extra bytes after its value. Contains the number of extra bytes.
     #[error("reply has {0} extra bytes after its value")]
     Trailing(usize),
     /// The type byte is unknown, or not allowed in guest replies.
@@ -61,7 +61,7 @@ pub enum ReplyError {
     TooLong {
         /// The length of the reply.
         bytes: usize,
-        /// The limit.
+        /// The maximum length of a reply, in bytes.
         max: usize,
     },
 }
@@ -124,7 +124,7 @@ pub(super) fn token(bytes: &[u8]) -> Result<(Token<'_>, &[u8]), ReplyError> {
 }
 
 impl Token<'_> {
-    /// The number of member values that follow this token.
+    /// The number of nested values that follow this token, such as the elements of an array.
     fn members(self) -> usize {
         match self {
             Token::Array(members) | Token::Set(members) => members,

@@ -113,14 +113,15 @@ impl Replica {
         self.rows.hold(n, self.idle_positions());
     }
 
-    /// A bit mask of the ranges for which this partition is an idle alias. Bit `i` stands for the
-    /// range that is `i` places before this partition on the ring.
+    /// A bit mask of the ranges whose rows this partition does not store, because another replica
+    /// on the same node has them. Bit `i` stands for the range that is `i` places before this
+    /// partition on the ring.
     pub fn idle_positions(&self) -> u8 {
         self.rows.holdings().idle()
     }
 
-    /// Sets the bit mask of the ranges for which this partition is an idle alias, that is, stores
-    /// no writes. `idle_positions` describes the bits.
+    /// Sets the bit mask of the ranges for which this partition stores no writes, because another
+    /// replica on the same node stores them. `idle_positions` describes the bits.
     pub fn set_idle_positions(&mut self, idle: u8) {
         self.rows.hold(self.rows.holdings().n(), idle);
     }
@@ -154,8 +155,8 @@ impl Replica {
         self.indexes.changes.confirm();
     }
 
-    /// Reads a page of rows for a backup. Returns `None` if the reader relies on change tracking
-    /// and its tracker has been dropped.
+    /// Reads a page of rows for a backup. Returns `None` if the backup relies on this replica to
+    /// track changed rows, and that tracking has stopped.
     pub fn read_rows(&mut self, read: &Read) -> Result<Option<RowPage>, StoreError> {
         self.indexes.backups.read_rows(&mut self.rows, read)
     }

@@ -36,7 +36,8 @@ impl Rows for Replica {
 }
 
 impl Replica {
-    /// Switches to strong mode, and returns the stored position.
+    /// Switches the replica to strong consistency, and returns its stored position in the
+    /// replication log.
     pub fn open_log(&mut self, cluster: u64) -> Result<Option<Position>, StoreError> {
         let position = self.log.open(&mut self.rows, cluster)?;
         self.indexes.trees.clear();
@@ -88,8 +89,8 @@ impl Replica {
         self.rows.get_internal(memo.row())
     }
 
-    /// Stages the reply to store for an idempotency token. The token must not have a stored reply
-    /// yet. `now` is the monotonic time.
+    /// Adds the reply for an idempotency token to the next commit. The token must not have a stored
+    /// reply yet. `now` is the monotonic time.
     pub fn stage_memo(
         &mut self,
         memo: &Memo,
@@ -107,9 +108,9 @@ impl Replica {
         overwrite::whole_range(&self.rows)
     }
 
-    /// Stages the rows of `batches` and `page` that belong to this replica's range. If the page
-    /// would remove too many rows for one commit, stages only some of the removals and returns
-    /// false.
+    /// Stages the rows of `batches` and `page` that belong to this replica's range. Applying `page`
+    /// also deletes the local rows that it lacks. If there are too many of them for one commit,
+    /// stages only some of the deletions and returns false.
     pub fn stage_overwrite(
         &mut self,
         batches: &[strong::Batch],

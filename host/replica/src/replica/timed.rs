@@ -83,8 +83,8 @@ impl Replica {
         tasks::stage_hold(&mut self.rows, range, (id, step), now_ms)
     }
 
-    /// Checks a message to the tag with this hash for duplicates. Returns the result to send
-    /// without running the message's command, or `None` if the command has to run.
+    /// Checks whether a message to the tag with this hash is a duplicate. If so, returns the result
+    /// to send without running the message's command. Returns `None` if the command has to run.
     pub fn earlier_receipt(
         &mut self,
         hash: u64,
@@ -93,7 +93,8 @@ impl Replica {
         tasks::earlier_receipt(&mut self.rows, hash, ticket)
     }
 
-    /// Stages the result of a delivery attempt. A causal replica stores no receipts.
+    /// Stages the result of an attempt to deliver a message, so that duplicates can be detected.
+    /// Does nothing on a causal replica.
     pub fn stage_receipt(
         &mut self,
         (hash, ticket): (u64, &Ticket),
@@ -136,7 +137,8 @@ impl Replica {
             .queue_len(self.ring_size(), hash, kind, queue)
     }
 
-    /// Whether a backup may have caused a backlog of messages for the tag with this hash.
+    /// Whether the tag with this hash may have a backlog of messages, because a backup paused their
+    /// delivery.
     pub fn is_behind(&self, hash: u64) -> bool {
         self.indexes.tasks.is_behind(self.ring_size(), hash)
     }

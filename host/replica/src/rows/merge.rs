@@ -1,5 +1,5 @@
-//! Stages objects that were written elsewhere or earlier: the merges and conditional removals that
-//! other replicas request, the rows of a backup, and the undoing of a write.
+//! Stages existing objects, as opposed to new writes. Covers the merges and conditional removals
+//! that other replicas request, rows restored from a backup, and undoing a write.
 
 use vnode_protocol::descriptor::MergePolicy;
 use vnode_ring::{FIRST_SCHEMA, Life, Merged, Object, ObjectRef, merge_encoded};
@@ -64,7 +64,8 @@ impl RowStore {
         Ok(SchemasSeen(theirs))
     }
 
-    /// Stages the removal of a row if it still has this digest, and switches to a new actor.
+    /// Stages the removal of a row if it still has this digest. Also switches the replica to a new
+    /// actor id for later writes.
     pub(crate) fn forget(&mut self, row: RowKey<'_>, digest: u64) -> Result<(), ReplicaError> {
         if let Some(object) = self.store.get(row)? {
             let object = ObjectRef::parse(object)?;
@@ -122,8 +123,8 @@ impl RowStore {
         let latest = current.map(|object| object.hlc()).unwrap_or_default();
         let mut object = current.map(|object| object.to_object()).unwrap_or_default();
         let earlier = earlier.map(Object::decode).transpose()?.unwrap_or_default();
-        // Also restore versions whose expired value was freed, because they still hide older
-        // siblings.
+        // Also restore the versions whose value has expired and been freed, because such a version
+        // still hides older siblings.
         let mut versions = earlier.versions().to_vec();
         versions.retain(|one| one.value.is_some());
         versions.sort_by_key(|one| (one.hlc, one.dot));

@@ -46,7 +46,7 @@ impl Agenda {
         self.backlogs.lock().insert(range, backlog);
     }
 
-    /// A range's backlog, plus the commands that its tasks will run.
+    /// Counts a range's pending and dead-lettered tasks, and the commands that its tasks will run.
     #[doc(hidden)]
     pub fn census(&self, range: PartitionId) -> Census {
         let Backlog { pending, dead } = self.backlog(range);
@@ -86,7 +86,7 @@ impl Agenda {
     }
 }
 
-/// When to poll each range for tasks next. Polling too early is harmless.
+/// The next time at which to check each range for due tasks. Checking too early is harmless.
 #[derive(Default)]
 pub struct Schedule {
     due: Mutex<BTreeMap<PartitionId, u64>>,
@@ -94,7 +94,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Schedules a poll of a range at `due_ms`, unless an earlier one is scheduled.
+    /// Schedules a check for a range's due tasks at `due_ms`, unless an earlier check is scheduled.
     pub fn add(&self, range: PartitionId, due_ms: u64) {
         let mut due = self.due.lock();
         if due.get(&range).is_none_or(|known| due_ms < *known) {
@@ -117,7 +117,7 @@ impl Schedule {
         (taken, idle.map(|(_, due_ms)| *due_ms).min())
     }
 
-    /// Waits until the next due time of any range is moved to an earlier time.
+    /// Waits until the next task of some range becomes due earlier than previously scheduled.
     pub async fn advanced(&self) {
         self.has_advanced.notified().await;
     }

@@ -19,8 +19,8 @@ use super::{Kind, TaskId, digest};
 pub struct Cause(pub u64);
 
 impl Cause {
-    /// Computes the cause of the command that a message runs, from the message's stream id and
-    /// identity.
+    /// Computes the `Cause` for a command that delivers a message, by hashing the message's stream
+    /// id and identity.
     pub fn of_message(stream: u64, identity: u64) -> Cause {
         Cause(digest(&stream.to_le_bytes(), &identity.to_le_bytes()))
     }
@@ -41,8 +41,8 @@ impl Descendants {
         }
     }
 
-    /// Derives the identity of the command's next task in the given queue. Returns `None` if the
-    /// caller must generate a unique identity instead.
+    /// Derives a deterministic id for the next task that the command adds to the given queue.
+    /// Returns `None` if the caller must generate a unique id instead.
     pub(super) fn next(&mut self, TaskId { kind, queue, .. }: TaskId) -> Option<u64> {
         let Cause(cause) = self.cause?;
         let count = self.counts.entry((kind, queue)).or_default();

@@ -63,8 +63,8 @@ impl std::iter::Sum for Census {
     }
 }
 
-/// One range's pending tasks by command. The task index updates the counts, and the `Agenda` reads
-/// them.
+/// The number of pending tasks in one range, for each command that they will run. The task index
+/// updates the counts, and the timer schedule (`Agenda`) reads them.
 #[derive(Clone, Default)]
 pub(super) struct Tally(Arc<Mutex<BTreeMap<Arc<Call>, u64>>>);
 

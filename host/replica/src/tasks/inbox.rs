@@ -62,8 +62,8 @@ impl Ticket {
     }
 }
 
-/// Checks whether a message is a duplicate, and returns its receipt if so. `hash` is the hash of
-/// the receiving tag.
+/// Checks whether a message was already delivered, and if so returns the stored result of that
+/// delivery. `hash` is the hash of the receiver's tag.
 pub(crate) fn earlier_receipt(
     store: &mut RowStore,
     hash: u64,

@@ -32,7 +32,7 @@ const HELD_POLL_MS: u64 = 250;
 pub struct Listing {
     /// The tasks.
     pub tasks: Vec<StoredTask>,
-    /// When to poll for more tasks; `None` if there are none.
+    /// When to poll for more tasks; `None` if there are no more tasks.
     pub more_at_ms: Option<u64>,
 }
 
@@ -48,8 +48,8 @@ struct RangeIndex {
     queues: Queues,
     /// The cursor of the scan.
     reached: Vec<u8>,
-    /// Whether the scan has finished. No task may run before then, because the first task of a
-    /// queue may not be indexed yet.
+    /// Whether the scan that builds the task index has finished. No task may run before then,
+    /// because the first task of a queue may not be indexed yet.
     is_complete: bool,
     /// A backup has paused the range's message delivery, and the resulting backlog has not been
     /// delivered yet.
@@ -94,7 +94,8 @@ impl TaskQueues {
         }
     }
 
-    /// Forgets all tasks, after rows were dropped without a write batch.
+    /// Clears the task queues. Call this after rows were dropped directly from the store, bypassing
+    /// the write batch.
     pub(crate) fn clear(&mut self) {
         self.ranges.clear();
     }
@@ -176,7 +177,8 @@ impl TaskQueues {
         self.list(store, range, now_ms, |queues| queues.next(kind), lease)
     }
 
-    /// Advances the scan that indexes a range's tasks by one step.
+    /// Returns the task counts of a range. If the range's task index is incomplete, first advances
+    /// the indexing scan by one step, and returns `None` if the index is still incomplete.
     pub(crate) fn census(
         &mut self,
         store: &mut RowStore,
@@ -226,8 +228,9 @@ impl TaskQueues {
             let (due_ms, since_ms) = (found.stored.task.due_ms, found.written_ms);
             let due = due_ms.map(|at_ms| Due { at_ms, since_ms });
             match due.filter(|due| due.at_ms > now_ms && due.corrected(now_ms).is_none()) {
-                // The task is not due yet. The index had given it an earlier due time while the
-                // local clock was behind, so reset the index to the stored due time.
+                // The task is not due yet. While the local clock was behind, the index moved the
+                // task to an earlier due time. Reset the index entry to the due time stored in the
+                // row.
                 Some(due) => {
                     let index = self.ranges.entry(range).or_default();
                     index.queues.reschedule(id, due);

@@ -28,8 +28,8 @@ impl Due {
     /// Corrects a due time that was set by a clock that was ahead: the original delay is counted
     /// from `now_ms` instead. Returns `None` if no correction is needed.
     pub(super) fn corrected(self, now_ms: u64) -> Option<Due> {
-        // If the due time is long before the time at which it was set (`since_ms`), it was not
-        // computed from a delay, so it needs no correction.
+        // A due time that is long before the time at which it was set (`since_ms`) cannot have been
+        // computed from a delay. Such a due time needs no correction.
         let is_delay = self.at_ms.saturating_add(SKEW_MAX_MS) >= self.since_ms;
         (is_delay && is_ahead(self.since_ms, now_ms)).then(|| Due {
             at_ms: now_ms.saturating_add(self.at_ms.saturating_sub(self.since_ms)),
@@ -65,12 +65,12 @@ impl std::iter::Sum for Backlog {
 #[derive(Default)]
 pub(super) struct Queues {
     pending: BTreeMap<TaskId, (Due, Option<Arc<Call>>)>,
-    /// The first task of each queue. No other task may run.
+    /// The first task of each queue. Only these tasks may run.
     heads: BTreeSet<(Kind, u64, TaskId)>,
     dead: BTreeSet<TaskId>,
     counts: [u64; 3],
     pub(super) tally: Tally,
-    /// An upper bound on the time at which any pending task was scheduled.
+    /// No pending task was scheduled later than this time.
     latest_ms: u64,
 }
 
@@ -111,8 +111,9 @@ impl Queues {
         is_ahead(since_ms, self.latest_ms)
     }
 
-    /// Corrects the due times of tasks that were scheduled while the clock was ahead. Returns
-    /// false, without examining any task, if `latest_ms` shows that no task needs correcting.
+    /// Corrects the due times of tasks that were scheduled while the clock was wrongly set to a
+    /// future time. Returns false, without examining any task, if `latest_ms` shows that no task
+    /// needs correcting.
     pub(super) fn correct(&mut self, now_ms: u64) -> bool {
         if !is_ahead(self.latest_ms, now_ms) {
             return false;

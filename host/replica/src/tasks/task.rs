@@ -56,7 +56,7 @@ pub struct TaskId {
     pub hash: u64,
     /// The task's kind.
     pub kind: Kind,
-    /// Identifies the task's queue by a digest of the task's receiver. Each timer has its own
+    /// The id of the task's queue, which is a digest of the task's receiver. Each timer has its own
     /// queue.
     pub queue: u64,
     /// A sequence number that increases with each message of the tag.
@@ -77,8 +77,8 @@ impl TaskId {
         }
     }
 
-    /// The identity of a message or HTTP request whose row stores no explicit identity. Returns
-    /// `None` for a timer, because later timers of the same name reuse its id.
+    /// The default identity of a message or HTTP request, used if its row stores none. Returns
+    /// `None` for a timer, because a timer's id is reused by later timers of the same name.
     pub(super) fn identity(self) -> Option<u64> {
         match self.kind {
             Kind::Timer => None,

@@ -1,4 +1,4 @@
-//! Timers and messages as rows: their order, leases, merges and stored form.
+//! Tests of timers and messages that are stored as rows: ordering, leases, merging and encoding.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -353,8 +353,8 @@ fn backup_cannot_renew_its_pause_of_message_delivery_once_delivery_has_resumed()
     assert!(take(&mut replica, Kind::Message, NOW_MS + LEASE_MS).is_empty());
     assert_eq!(take(&mut replica, Kind::Timer, NOW_MS).len(), 1);
 
-    // The backup's pause has expired, but it can be renewed because no message was dispatched
-    // meanwhile.
+    // The backup's pause of message delivery has expired. It can still be renewed, because no
+    // message was dispatched in the meantime.
     assert!(hold(&mut replica, HoldStep::Renew, NOW_MS + 60_000));
     assert_eq!(
         args(&take(&mut replica, Kind::Message, NOW_MS + 120_000)),

@@ -72,7 +72,8 @@ pub enum Resource<'a> {
     Service(&'a str),
     /// One key of a service.
     Key(&'a str, &'a [u8]),
-    /// One key, checked only against the grant's key prefixes and not against its services.
+    /// An access to one key that is checked only against the grant's key prefixes, not against its
+    /// list of services.
     AnyKey(&'a [u8]),
     /// One channel.
     Channel(&'a [u8]),

@@ -8,8 +8,8 @@
 use super::members::Members;
 use super::spacing::{Assignment, Badness, Spacing};
 
-/// The remaining work budget of the ring claim's search. One unit is the evaluation of one
-/// partition and its neighbours.
+/// The remaining work budget of the search for a better partition assignment. One unit is the
+/// evaluation of one partition and its neighbours.
 #[derive(Debug)]
 pub(super) struct Budget(pub(super) usize);
 
@@ -21,7 +21,7 @@ impl Budget {
     }
 }
 
-/// The cost of a ring. The fields are compared in order:
+/// The cost of a partition assignment; lower is better. The fields are compared in order:
 ///
 /// 1. the numbers of preference lists that span too few nodes and too few locations;
 /// 2. the number of partition moves beyond `moves_allowed`;
@@ -36,8 +36,8 @@ pub(super) struct Judge<'r> {
     pub(super) spacing: &'r Spacing<'r>,
     /// The current ring.
     pub(super) before: &'r Assignment,
-    /// The budget of partition moves. The search exceeds it only to fix preference lists that are
-    /// unsafe now, not those that would become unsafe after a failure.
+    /// The maximum number of partition moves. The search exceeds it only to fix preference lists
+    /// that are already unsafe, not lists that would become unsafe after a failure.
     pub(super) moves_allowed: usize,
 }
 
@@ -56,8 +56,8 @@ impl Judge<'_> {
     }
 
     /// Evaluates the one or two partitions that `step` affects. Returns the counts of unsafe
-    /// preference lists that contain them, and how many of them have a different owner than in
-    /// `before`.
+    /// preference lists that contain these partitions, and how many of the partitions have changed
+    /// owner compared with `before`.
     fn around(&self, ring: &Assignment, partition: usize, step: Step) -> (Badness, usize) {
         let badness = self.spacing.badness_at(ring, partition);
         let moved = self.moved(ring, partition);

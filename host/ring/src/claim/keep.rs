@@ -106,8 +106,8 @@ fn change(ring: &mut Assignment, spacing: &Spacing<'_>, partition: usize, node: 
     after.minus(before)
 }
 
-/// Picks an owner for an unowned partition: the node that adds the fewest unsafe preference lists.
-/// Ties go to the node that is furthest below its quota.
+/// Picks an owner for an unowned partition: the node that causes the fewest preference lists to
+/// span too few nodes or locations. Ties go to the node that is furthest below its quota.
 fn neediest(
     ring: &mut Assignment,
     spacing: &Spacing<'_>,

@@ -15,8 +15,8 @@ use super::spacing::Assignment;
 /// ring.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pattern {
-    /// Cuts the ring into blocks of about equal length, one block for each partition of the largest
-    /// group.
+    /// Divides the ring into blocks of about equal length. The number of blocks equals the
+    /// partition count of the node group that has the most partitions.
     Blocks,
     /// Assigns partitions to the groups round-robin; the last round may be incomplete. This works
     /// best if the number of groups equals the replica count.
@@ -28,9 +28,10 @@ pub(super) enum Pattern {
 
 /// Builds a ring on which every node owns its quota of partitions.
 ///
-/// `apart` is the desired minimum distance between a group's partitions. If the blocks are longer
-/// than that, the order of the groups is shuffled from block to block. The load of a failed group
-/// is then spread over many nodes.
+/// Each of `groups` is a set of nodes that may fail together. `apart` is the desired minimum
+/// distance between two partitions of one group. The ring is filled in blocks of consecutive
+/// partitions. If the blocks are longer than `apart`, each block gets the groups in a different
+/// order, so that the load of a failed group is spread over many nodes.
 pub(super) fn layout(
     groups: &[Vec<usize>],
     quotas: &[usize],
@@ -47,9 +48,9 @@ pub(super) fn layout(
             .collect();
         let total = counts.iter().sum();
         let mut turns = arrange(&counts, Pattern::Blocks, total);
-        // Rotate the group's node sequence by half. A node's partitions are closest together where
-        // this sequence wraps around, so that point should not fall where the ring also wraps
-        // around.
+        // Rotate the group's node sequence by half its length. A node's partitions are closest
+        // together where the sequence wraps around. The rotation keeps that point away from the
+        // point where the ring wraps around.
         turns.rotate_left(total / 2);
         totals.push(total);
         queues.push(
@@ -73,8 +74,8 @@ pub(super) fn interleaved(groups: &[Vec<usize>]) -> impl Iterator<Item = usize> 
     turns.filter_map(move |group| nodes.get_mut(group)?.next())
 }
 
-/// Arranges entries on a circle, with `counts[group]` entries for each group. Returns the group at
-/// each position.
+/// Assigns the positions of a circle to groups, so that each group gets `counts[group]` positions.
+/// Returns the group at each position.
 fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
     let places: usize = counts.iter().sum();
     let largest = counts.iter().copied().max().unwrap_or(0);
@@ -83,9 +84,10 @@ fn arrange(counts: &[usize], pattern: Pattern, apart: usize) -> Vec<usize> {
         Pattern::Blocks => even_blocks(places, largest),
         Pattern::Diagonal => diagonal_blocks(places, counts.len()),
     };
-    // Place the largest groups first, so that they fill whole rows (one position in every block). A
-    // smaller group may be split across two rows. Its positions still stay far enough apart,
-    // because at least one block without the group separates the two parts.
+    // The circle is divided into blocks, and a row is one position in every block. Place the
+    // largest groups first, so that they fill whole rows. A smaller group may be split across two
+    // rows. Its positions still stay far enough apart, because at least one block without the group
+    // separates the two parts.
     let mut groups: Vec<(usize, usize)> = counts.iter().copied().enumerate().collect();
     groups.sort_by_key(|&(_, count)| Reverse(count));
     let takers = groups
@@ -119,10 +121,13 @@ fn diagonal_blocks(places: usize, length: usize) -> Vec<usize> {
         .collect()
 }
 
-/// Lists all ring positions row by row, where a row consists of one position from each block.
+/// Lists all ring positions, interleaved across the blocks. `blocks` holds the lengths of
+/// consecutive blocks of positions. The list consists of rows, and each row takes one position from
+/// each block.
 ///
-/// The order of the rows is shuffled within each block, but only slightly. Positions in consecutive
-/// blocks keep a distance of at least `apart` if they are in the same or adjacent rows.
+/// Within each block, positions are assigned to rows in a slightly shuffled order. Two positions
+/// from consecutive blocks are at least `apart` positions apart if they are in the same or adjacent
+/// rows.
 fn by_rows(blocks: &[usize], apart: usize) -> Vec<usize> {
     let shortest = blocks.iter().copied().min().unwrap_or(0);
     let longest = blocks.iter().copied().max().unwrap_or(0);
@@ -152,7 +157,8 @@ fn scramble(block: usize, row: usize) -> usize {
     mixed ^ mixed >> 13
 }
 
-/// Spaces each group's entries evenly; ties are broken by group order.
+/// Orders entries so that those of each group are evenly spaced around the ring. `counts` has the
+/// number of entries per group. Ties are broken by group index.
 fn evenly(counts: &[usize]) -> Vec<usize> {
     let mut order = Vec::new();
     for (group, &count) in counts.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! Numbers the nodes that may own partitions, so that the ring claim can work with indices.
+//! Numbers the nodes that may own partitions, so that the partition assignment algorithm can work
+//! with indices.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,7 +80,7 @@ impl Members {
         self.nodes.get(node).map_or(0, |node| node.weight)
     }
 
-    /// A node's location number. `NOBODY` maps to itself.
+    /// The number of a node's location. Returns `NOBODY` for the placeholder node `NOBODY`.
     pub(super) fn location(&self, node: usize) -> usize {
         self.nodes.get(node).map_or(node, |node| node.location)
     }

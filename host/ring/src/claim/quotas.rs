@@ -71,8 +71,9 @@ pub(super) fn quotas(
     quotas
 }
 
-/// Computes each node's partition quota without balancing locations. Rounding ties alternate
-/// between locations, so that the nodes with an extra partition are not all in one location.
+/// Computes each node's partition quota without balancing locations. When nodes tie for an extra
+/// partition, they are chosen from each location in turn, so that one location does not get all the
+/// extra partitions.
 fn flat_quotas(members: &Members, partitions: usize, n: usize, owned: &[usize]) -> Vec<usize> {
     let (least, most) = node_bounds(partitions, n, members.len());
     let mut met = vec![0; members.location_count()];

@@ -35,10 +35,9 @@ pub struct Spread {
     /// A lower bound on the length of `bad` for any assignment of partitions to these nodes. The
     /// bound assumes that no node gets more than twice its weighted share.
     pub unavoidable: usize,
-    /// The number of unsafe preference lists after the worst-case failure of one node or location.
-    /// The next partition's owner is assumed to be the fallback. A list counts as unsafe if the
-    /// number of nodes or locations that it spans is below both `wanted` and the number that are
-    /// still up.
+    /// The number of unsafe preference lists after the worst-case failure of one node or location,
+    /// assuming that the next partition's owner is the fallback. A list is unsafe if it spans fewer
+    /// nodes or locations than `wanted`, and also fewer than are still up.
     pub after_loss: usize,
 }
 
@@ -97,8 +96,8 @@ pub fn safety(owners: &[NodeName], claimers: &[Claimer], n: u16) -> Result<Safet
     })
 }
 
-/// Returns all `claimers`, including those with weight 0, plus an entry for each owner that is not
-/// among them.
+/// Returns all `claimers`, including those with weight 0, plus an entry for each node in `owners`
+/// that is missing from `claimers`.
 fn with_unlisted_owners(claimers: &[Claimer], owners: &[NodeName]) -> Vec<Claimer> {
     let known: BTreeSet<&NodeName> = claimers.iter().map(|claimer| &claimer.node).collect();
     let unlisted: BTreeSet<&NodeName> =
@@ -152,8 +151,8 @@ fn unavoidable_by_location(members: &Members, partitions: usize, n: usize) -> us
 fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     let groups = limits.len();
     if groups <= n {
-        // Every group should appear in every preference list, but each partition of a group appears
-        // in only n lists. Count the lists that the smallest group cannot appear in.
+        // Every group should appear in every preference list, but one partition appears in only n
+        // lists. Count the lists that the smallest group has too few partitions to appear in.
         let missing = limits
             .iter()
             .map(|limit| partitions.saturating_sub(n * limit))
@@ -175,9 +174,9 @@ fn unavoidable(partitions: usize, n: usize, limits: &[usize]) -> usize {
     if limits.iter().map(|&limit| even.min(limit)).sum::<usize>() >= partitions {
         return 0;
     }
-    // Groups with a low limit leave extra partitions to the other groups, which then own more than
-    // 1/n of the ring and so appear twice in some preference lists. One list can contain at most
-    // n - 1 such duplicates.
+    // A node group with a low partition limit leaves more partitions to the other groups. Those
+    // groups then own more than 1/n of the ring, so they appear twice in some preference lists. One
+    // list can contain at most n - 1 duplicates.
     let (narrow, wide): (Vec<usize>, Vec<usize>) =
         limits.iter().partition(|&&limit| n * limit < partitions);
     let left = partitions.saturating_sub(narrow.iter().sum());

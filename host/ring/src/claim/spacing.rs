@@ -19,7 +19,8 @@ impl Assignment {
         self.0.len()
     }
 
-    /// The owner of a partition. An index past the end of the ring wraps around, but only once.
+    /// The owner of a partition. An index past the end of the ring wraps around, but must be less
+    /// than twice the ring size.
     pub(super) fn owner(&self, partition: usize) -> usize {
         let wrapped = partition.checked_sub(self.len()).unwrap_or(partition);
         self.0.get(wrapped).copied().unwrap_or(NOBODY)
@@ -42,8 +43,8 @@ impl Assignment {
     }
 }
 
-/// The numbers of preference lists that span too few nodes or locations. The fields are in order of
-/// importance. The type also holds the difference between two such values.
+/// How many preference lists span too few nodes or locations. The fields are in order of
+/// importance. The counts are signed, so that the type can also express a change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Badness {
     /// The number of preference lists that span too few nodes.

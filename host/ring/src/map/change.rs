@@ -24,7 +24,8 @@ pub enum Change {
         /// The joining node.
         by: NodeName,
     },
-    /// The node is lost: a joining node takes its partitions at once, without their data.
+    /// Replaces a node that is permanently lost. A joining node takes over its partitions
+    /// immediately, without their data.
     ForceReplace {
         /// The joining node.
         by: NodeName,

@@ -62,7 +62,7 @@ pub enum MapError {
         /// The node's hash function.
         hash: HashId,
     },
-    /// The node is the only member that may own partitions.
+    /// The change would remove the last member that may own partitions.
     #[error("{node} is the only member that may own partitions; let another node join first")]
     OnlyMember {
         /// The node.

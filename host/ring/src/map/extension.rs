@@ -73,7 +73,8 @@ impl From<Extension> for MapEvent {
 }
 
 impl Extension {
-    /// Decodes the extension that is embedded in a service event, if there is one.
+    /// Decodes the feature level 3 event (`Extension`) that is encoded in the service name of
+    /// `event`, if there is one.
     pub(super) fn carried_by(event: &ServiceEvent) -> Option<Extension> {
         let ServiceEvent::UsesTasks(name) = event else {
             return None;

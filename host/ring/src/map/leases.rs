@@ -32,11 +32,11 @@ pub struct Lease {
     pub renewals: u64,
 }
 
-/// The purpose of a lease. The variant order is part of the wire format.
+/// The operation for which a service is leased. The variant order is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Purpose {
-    /// A restore that only adds services.
+    /// The lease is held by a restore that only adds services.
     Restore,
     /// A restore that may replace services.
     Replace,
@@ -44,8 +44,8 @@ pub enum Purpose {
     Import,
 }
 
-/// A change to the leases. All events except `Renew` are idempotent. The variant order is part of
-/// the wire format.
+/// A change to the leases that restores and imports hold on services. All events except `Renew` are
+/// idempotent. The variant order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LeaseEvent {
@@ -58,7 +58,7 @@ pub enum LeaseEvent {
         /// The services of the backup.
         services: Vec<Restoration>,
     },
-    /// An import takes a lease on a service.
+    /// Grants an import a lease on a service.
     Import(u64, String),
     /// The holder renews the lease with this id. Ignored if the lease has ended.
     Renew(u64),
@@ -137,7 +137,7 @@ impl ClusterMap {
         leases.find(|(_, lease)| lease.services.iter().any(is_it))
     }
 
-    /// Refuses a change to a service that is leased.
+    /// Refuses a change to a service while a restore or an import holds a lease on it.
     pub(super) fn check_unleased(&self, service: &str) -> Result<(), ServiceError> {
         let lease = self.lease_on(service);
         lease.map_or(Ok(()), |(_, lease)| Err(lease.refusal(service)))
@@ -237,8 +237,8 @@ impl ClusterMap {
 
     fn switch(&mut self, switch: &Switch) -> Result<(), MapError> {
         let Switch { id, services, .. } = switch;
-        // If the lease is gone, this event is either a duplicate or belongs to an abandoned
-        // restore. `finish_restore` tells the two cases apart.
+        // If the restore's lease no longer exists, this event is either a duplicate or belongs to
+        // an abandoned restore. `finish_restore` distinguishes the two cases.
         if let Some(lease) = self.extended.leases.remove(id) {
             let listed = services.keys().cloned().collect();
             if let Some(name) = lease.services.symmetric_difference(&listed).next() {

@@ -52,13 +52,14 @@ pub enum ResizeStage {
     Filling {
         /// The owners at the start of the resize, in ring order.
         before: Vec<NodeName>,
-        /// The members that have copied their rows.
+        /// The members that have copied their rows to the resized ring.
         filled: BTreeSet<NodeName>,
     },
     /// The new ring has replaced the old one, or the resize was aborted. Members are deleting the
     /// rows that are stored under the unused ring's partitions.
     Cleaning {
-        /// The members that may still store rows under the unused ring's partitions.
+        /// The members that may still store rows under the partition ids of the ring that the
+        /// resize discarded.
         left: BTreeSet<NodeName>,
     },
 }
@@ -90,7 +91,7 @@ pub enum ResizeEvent {
         /// The id of the resize.
         id: u64,
     },
-    /// A member has deleted all the rows that it stored under the unused ring's partitions.
+    /// A member has deleted all its rows of the ring that is no longer in use.
     Cleaned {
         /// The id of the resize.
         id: u64,
@@ -189,7 +190,7 @@ pub enum ResizeError {
          that is not in use; wait until `host transfers` shows no resize"
     )]
     Cleaning {
-        /// A member that has not cleaned up yet.
+        /// A member that has not yet deleted its rows of the unused ring.
         left: NodeName,
     },
     /// The event does not match the id or the stage of the resize in progress.
@@ -270,7 +271,7 @@ impl Resize {
         matches!(&self.stage, ResizeStage::Filling { filled, .. } if filled.contains(node))
     }
 
-    /// Whether a member still has to delete the rows stored under the unused ring's partitions.
+    /// Whether `node` has yet to delete the rows of the ring that the resize left unused.
     #[must_use]
     pub fn is_left(&self, node: &NodeName) -> bool {
         matches!(&self.stage, ResizeStage::Cleaning { left } if left.contains(node))

@@ -154,8 +154,8 @@ impl ClusterMap {
 
     pub(super) fn check_addition(&self, name: &str) -> Result<(), MapError> {
         resize::check_none(self)?;
-        // Also reject a name that is not in the map but that a member already runs. That service is
-        // about to be added to the map, and may already have rows.
+        // Also reject the name of a service that a member already runs, even if it is not in the
+        // cluster map. That service is about to be added to the map, and may already have rows.
         let mut members = self.members.values();
         if self.services.get(name).is_none() && members.any(|one| self.runs(one, name)) {
             return Err(ServiceError::Exists(name.to_owned()).into());

@@ -50,7 +50,8 @@ impl ClusterMap {
             .resize()
             .is_some_and(|one| one.is_filling() && one.to.get() < one.from.get());
         let wanted = |range: usize| {
-            // While the ring is being halved, give the two ranges that will merge the same members.
+            // While the ring is being halved, assign the same members to each pair of ranges that
+            // will be merged.
             let first = if halves {
                 range.next_multiple_of(2)
             } else {

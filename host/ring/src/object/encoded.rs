@@ -234,8 +234,8 @@ fn encode_with_context(context: Entries<'_>, version: VersionRef<'_>, out: &mut 
     codec::put_version(out, version);
 }
 
-/// The buffer space that a one-version object needs besides its old context and its value: ten
-/// integers and tags of at most 9 bytes each.
+/// The encoding overhead of an object with one version, excluding its old causal context and its
+/// value. It allows for ten integers and tag bytes, of at most 9 bytes each.
 const FRAME_BYTES: usize = 90;
 
 pub(super) fn encode(object: &Object, out: &mut Vec<u8>) {

@@ -58,8 +58,8 @@ impl ObjectRef<'_> {
         if !other.context.into_iter().all(|entry| ours.covers(entry)) {
             return false;
         }
-        // Our context covers all versions of `other`. A merge would still change this object if
-        // `other` has superseded one of our versions.
+        // This object's causal context covers all versions of `other`. A merge would still change
+        // this object if `other` has superseded one of this object's versions.
         let mut seen_there = Seen::new(other.context);
         let mut theirs = other.versions.peekable();
         self.versions.into_iter().all(|our| {

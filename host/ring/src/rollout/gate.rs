@@ -64,7 +64,8 @@ impl Sample {
         self
     }
 
-    /// Returns the sample without its durations, which are not comparable across different periods.
+    /// Returns the sample without its command latencies, which cannot be compared between different
+    /// observation periods.
     #[must_use]
     pub fn without_durations(self) -> Sample {
         Sample {
@@ -107,7 +108,8 @@ impl Sample {
     }
 }
 
-/// Each node's first reported samples of the new and the old version.
+/// The first metrics that each node reported for the new and the old guest version. Later activity
+/// is measured relative to them.
 #[derive(Clone, Debug, Default)]
 pub struct Baseline(BTreeMap<NodeName, [Sample; 2]>);
 
@@ -163,7 +165,7 @@ pub struct Thresholds {
     pub memory_percent: u64,
 }
 
-/// The gate's decision on whether the next stage may begin.
+/// The result of a rollout's health check, which decides whether the next stage may begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The new version is within all thresholds.
@@ -172,7 +174,7 @@ pub enum Verdict {
     TooLittle {
         /// The number of commands that the new version has run.
         commands: u64,
-        /// The number of commands required.
+        /// The number of commands that the new version must run before it can be evaluated.
         wanted: u64,
     },
     /// The new version must be rolled back, for this reason.
@@ -244,8 +246,9 @@ pub fn judge(new: &Sample, old: &Sample, thresholds: &Thresholds) -> Verdict {
     Verdict::Good
 }
 
-/// Whether the new version's count is greater than `2 * expected + NOISE_MARGIN`, where `expected`
-/// is the count at the old version's rate.
+/// Whether the counter that `of` selects is greater than `2 * expected + NOISE_MARGIN` in the new
+/// version. `expected` is the value that the counter would have at the old version's rate per
+/// command.
 fn has_more(new: &Sample, old: &Sample, of: fn(&Sample) -> u64) -> bool {
     let certain = u128::from(of(new).saturating_sub(NOISE_MARGIN));
     certain * u128::from(old.commands) > 2 * u128::from(of(old)) * u128::from(new.commands)

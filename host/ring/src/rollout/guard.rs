@@ -103,9 +103,9 @@ pub struct Findings {
 pub struct Tolerance {
     /// The number of traps allowed per thousand commands.
     pub traps_per_mille: u64,
-    /// The number of differing results allowed per thousand commands. Values 0 and 1 (the default)
-    /// both allow none. That is safe because a differing command is first rerun to rule out
-    /// nondeterminism.
+    /// The number of commands per thousand whose results may differ between the versions. Both 0
+    /// and 1 (the default) allow no difference. That causes no false alarms, because a command
+    /// whose results differ is first rerun to rule out nondeterminism.
     pub divergence_per_mille: u64,
 }
 

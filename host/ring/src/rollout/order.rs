@@ -13,7 +13,7 @@ use crate::ring::Ring;
 pub struct Order {
     /// All partitions, in the order in which they switch to the new version.
     pub partitions: Vec<PartitionId>,
-    /// How many of the leading partitions are canaries.
+    /// The number of canaries, which are the first entries of `partitions`.
     pub canaries: u16,
     /// How many of the first `partitions` can switch to the new version while every preference list
     /// keeps a quorum on the old version.

@@ -34,7 +34,7 @@ pub enum RolloutError {
     Same {
         /// The service's name.
         service: String,
-        /// The version.
+        /// The digest of the guest version.
         digest: String,
     },
     /// The version being served is not the one that the rollout starts from.
@@ -45,7 +45,8 @@ pub enum RolloutError {
     OtherVersion {
         /// The service.
         service: String,
-        /// The node that serves another version, or "the cluster" if the map records one.
+        /// The node that serves an unexpected guest version, or "the cluster" if the cluster map
+        /// records that version.
         node: String,
         /// The digest of the guest version that is being served.
         found: String,

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::times::Times;
 
-/// A command must give at least this many differing results before it can cause a rollback,
-/// whatever their rate. Fewer may be noise.
+/// The minimum number of differing results of one command that can trigger a rollback, however high
+/// their rate is. Fewer differences may be noise.
 const DIFFERENCES_MIN: u64 = 3;
 /// Pairs of a percentile and an absolute slowdown. Call durations of the two versions are compared
 /// at each percentile, and a slowdown up to the paired amount is always tolerated.
@@ -27,8 +27,7 @@ const COMPARED_AT: [(u64, Duration); 2] = [
 const TIMED_MIN: u64 = 500;
 /// The number of failures after which shadow runs of a guest version are disabled.
 const FAILURES_MAX: u8 = 3;
-/// Each time a shadow version completes this many commands, one of its earlier failures is
-/// forgiven.
+/// The number of commands that a shadow version must complete to reduce its failure count by one.
 const SUCCESSES_PER_FAILURE: u32 = 1000;
 
 /// Cumulative outcome counts for one command that both versions ran.
@@ -79,7 +78,7 @@ pub struct Difference {
     pub what: Side,
     /// The running version's result.
     pub running: String,
-    /// The shadow's result.
+    /// The result from the guest version under test (the shadow).
     pub shadow: String,
 }
 
@@ -98,7 +97,8 @@ pub enum Side {
 pub struct Compared {
     /// The outcome counts.
     pub tally: Tally,
-    /// Durations in the running version, for calls that both versions finished.
+    /// The call durations of the guest version that serves commands. Only calls that both versions
+    /// finished are counted.
     pub running: Times,
     /// Durations in the shadow version, for calls that both versions finished.
     pub shadow: Times,
@@ -237,7 +237,7 @@ impl Default for FailureBudget {
 }
 
 impl FailureBudget {
-    /// Records a failure of the shadow.
+    /// Records a failure of the guest version under test.
     pub fn fail(&mut self) {
         self.left = self.left.saturating_sub(1);
         self.good = 0;
@@ -283,7 +283,8 @@ impl Throttle {
         }
     }
 
-    /// Returns how many of `wanted` commands are admitted in this `second`. The others are skipped.
+    /// Applies the rate limit: returns how many of the `wanted` commands the shadow version may run
+    /// in this `second`. The rest are skipped.
     pub fn take(&mut self, second: u64, wanted: usize) -> usize {
         if self.second != second {
             (self.second, self.left) = (second, self.per_second);

@@ -22,8 +22,8 @@ pub struct Restoration {
     pub has_tasks: bool,
 }
 
-/// Identifies the restore that created a service, and keeps the service's sender generation from
-/// the backup.
+/// Identifies the restore that created a service. Also holds the backed-up number that identifies
+/// the service as a sender of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Restored {
     id: u64,

@@ -30,8 +30,8 @@ pub fn is_staged(name: &str) -> bool {
 }
 
 impl Services {
-    /// The staged service that a restore created for `name`, in any state, together with its staged
-    /// name.
+    /// Returns the staging copy that a restore created for the service `name`, whatever its state,
+    /// together with the copy's own name.
     #[doc(hidden)]
     #[must_use]
     pub fn staged(&self, name: &str) -> Option<(&str, &Entry)> {
@@ -39,7 +39,8 @@ impl Services {
         (serving_name(key) == name).then_some((key, entry))
     }
 
-    /// Removes the staged entry for `name`. Returns the highest generation that the name has had.
+    /// Removes the temporary service that a restore has staged for `name`. Returns the highest
+    /// generation number that a service of this name has had.
     pub(super) fn forget_staged(&mut self, name: &str) -> u32 {
         let key = self.staged(name).map(|(key, _)| key.to_owned());
         let staged = key.and_then(|key| self.0.remove(&key));
@@ -68,16 +69,17 @@ impl Services {
         Ok(())
     }
 
-    /// Purges a staged service, whose rows `members` must delete. Returns its staged name.
+    /// Purges the temporary service into which a restore of `name` was loading rows. The nodes in
+    /// `members` must delete those rows. Returns the temporary service's name.
     pub(crate) fn abandon(&mut self, name: &str, members: BTreeSet<u64>) -> Option<String> {
         let key = self.staged(name)?.0.to_owned();
         self.delete(&key, members).ok()?;
         Some(key)
     }
 
-    /// Replaces the service `name` with the staged copy that a restore has loaded. Clients cannot
-    /// call that copy yet. The nodes in `members` must delete the old service's rows. Returns the
-    /// name that the copy had while staged.
+    /// Replaces the service `name` with the staged copy that a restore has loaded, and returns the
+    /// copy's staging name. Clients cannot call the restored service yet. The nodes in `members`
+    /// must delete the old service's rows.
     pub(crate) fn promote(
         &mut self,
         name: &str,

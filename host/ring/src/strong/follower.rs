@@ -63,7 +63,7 @@ pub(super) struct Source<'a> {
 
 impl Follower {
     /// Creates the state for the `nth` follower added in this term. Its request numbers start above
-    /// those of all earlier followers, in case the same node was a follower before.
+    /// those of all earlier followers, so that no number is reused if the same node is added again.
     pub(super) fn new(nth: u32) -> Follower {
         Follower {
             seq: u64::from(nth) << 40,

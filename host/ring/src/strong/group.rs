@@ -36,7 +36,7 @@ pub struct Reconfiguration {
     pub term: u64,
     /// See [`Group::members`].
     pub members: Vec<MemberId>,
-    /// See [`Group::sealed`].
+    /// The range's final log position before a resize; see [`Group::sealed`].
     pub sealed: Option<Position>,
 }
 
@@ -58,8 +58,9 @@ impl Group {
             }
     }
 
-    /// Whether a node confirms `term` for a read (rule 5), given that its cluster map has this
-    /// group. `started` is the node's [`Context::started`](super::Context::started).
+    /// Whether a node whose cluster map has this group confirms to the primary that `term` is still
+    /// current. The primary needs this confirmation for a linearizable read (rule 5). `started` is
+    /// the node's [`Context::started`](super::Context::started).
     #[doc(hidden)]
     #[must_use]
     pub fn confirms(&self, term: u64, started: u64) -> bool {

@@ -11,7 +11,7 @@ use crate::split::Split;
 /// The replication groups of one strong service: one for each range of the ring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Groups {
-    /// The group of each range, in ring order.
+    /// The replication group (term, primary and in-sync set) of each range, in ring order.
     ranges: Vec<Group>,
     /// Set while nodes clean up after a resize: the epoch at which the new ring took over, and the
     /// final log position of each old range.
@@ -28,8 +28,8 @@ pub struct Proposal {
 }
 
 impl Groups {
-    /// Creates the groups of a new service without rows. The first node to propose itself for a
-    /// range becomes its primary.
+    /// Creates the replication groups of a new, empty service. The first node to propose itself for
+    /// a range becomes that range's primary.
     pub(crate) fn empty(size: RingSize, copies: usize) -> Groups {
         let ranges = vec![Group::new(0, Vec::new(), copies); size.get().into()];
         Groups {
@@ -55,13 +55,13 @@ impl Groups {
         }
     }
 
-    /// All groups in ring order.
+    /// The term, primary and in-sync set of every range, in ring order.
     #[must_use]
     pub fn all(&self) -> &[Group] {
         &self.ranges
     }
 
-    /// The group of a range of the current ring.
+    /// The replication group (term, primary and in-sync set) of a range of the current ring.
     #[must_use]
     pub fn of(&self, range: PartitionId) -> Option<&Group> {
         self.ranges.get(usize::from(range.number()))
@@ -90,8 +90,9 @@ impl Groups {
         }
     }
 
-    /// Returns the groups with departed nodes removed, and with each minimum in-sync size adjusted
-    /// to a cluster that can hold `copies` copies. Returns `None` if nothing changes.
+    /// Returns the replication groups without the nodes that have left the cluster. Also recomputes
+    /// each group's minimum in-sync set size, given that the cluster can hold `copies` replicas.
+    /// Returns `None` if nothing changes.
     pub(crate) fn fitted(
         &self,
         members: &BTreeSet<MemberId>,

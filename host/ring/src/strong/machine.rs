@@ -19,8 +19,8 @@ pub struct Context {
     /// The range's replication group, according to this node's newest cluster map.
     pub group: Group,
     /// A cluster map epoch that was current at some time after this node started. The node takes
-    /// part only in terms above this epoch. It therefore cannot contradict what it acknowledged
-    /// before a restart, even if its disk has lost that data.
+    /// part only in replication terms whose number is greater than this epoch. So it never rejoins
+    /// a term from before its restart, whose acknowledged writes its disk may have lost.
     pub started: u64,
     /// The nodes that should hold the range, the preferred primary first.
     pub wanted: Vec<MemberId>,
@@ -73,8 +73,8 @@ pub enum Effect {
     /// Sync the local rows to disk. Then report [`Answer::Installed`] to the state machine, with
     /// this node as the sender.
     Sync {
-        /// The term to pass to `on_answer` after the sync. The sequence number passed with it is
-        /// ignored.
+        /// The term to pass to `on_answer` after the sync. `on_answer` ignores the sequence number
+        /// of this answer.
         term: u64,
     },
 }
@@ -141,7 +141,8 @@ impl<R> Machine<R> {
         self.is_restored = true;
     }
 
-    /// The state machine's current context for its range.
+    /// The state machine's current information about its range, such as the replication group and
+    /// the nodes that are down.
     #[must_use]
     pub fn context(&self) -> &Context {
         &self.context
@@ -183,7 +184,8 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Records a log entry that an admitted command has committed on this node.
+    /// Appends the log entry that a command has just committed on this node to the buffer of recent
+    /// entries.
     pub fn wrote(&mut self, batch: Batch) {
         self.window.push(batch);
     }
@@ -225,7 +227,7 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Serves a primary's request.
+    /// Handles a replication request from the range's primary.
     pub fn on_request(&mut self, request: Request, rows: &mut impl Rows) -> Answer {
         let (context, session) = (&self.context, &mut self.session);
         let is_current = request.term == context.group.term && context.takes_part();
@@ -302,7 +304,8 @@ impl<R> Machine<R> {
         }
     }
 
-    /// Advances the protocol: appends the effects that are due, and updates the proposal.
+    /// Advances the replication protocol. Appends the actions that are due to `effects`, and
+    /// updates the reconfiguration that this node proposes.
     pub fn advance(&mut self, rows: &mut impl Rows, effects: &mut Vec<Effect>) {
         let (own, context) = (self.report(), &self.context);
         let Context { me, group, .. } = context;

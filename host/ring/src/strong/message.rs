@@ -43,7 +43,7 @@ fn decode_prefix<T: Decode<()>>(bytes: &[u8]) -> Result<(T, usize), DecodeError>
 /// A log entry: the rows that one commit changed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Batch {
-    /// The position after this entry.
+    /// The log position after this entry is applied.
     pub position: Position,
     /// The rows, in the store's encoding.
     pub rows: Arc<[u8]>,

@@ -29,7 +29,8 @@ pub(super) fn applies(rule: Rule) -> bool {
 
 /// A set of writes, one bit each.
 type Writes = u8;
-/// A marker for a write that no client made. A reply that contains it is a violation.
+/// Represents a write that no client made. The model reports a violation if a reply contains this
+/// write.
 const PHANTOM: Writes = 0x80;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -56,7 +57,7 @@ impl Rows for Store {
         Some(vec![self.rows])
     }
 
-    /// One span for each row that differs.
+    /// Returns one span for each row that differs from `summary`.
     fn compare(&mut self, summary: &[u8]) -> Option<Vec<Span>> {
         let bits = (0..Writes::BITS).map(|nth| 1 << nth);
         let differing = bits.filter(|bit| (self.rows ^ summary[0]) & bit != 0);
@@ -140,7 +141,7 @@ enum Fault {
     TimeOut(usize),
     DelayAnswer(usize),
     DelayProposal,
-    /// One tick passes on the node. Every follower that has not responded to that node then counts
+    /// The node's timer ticks once. Every follower that has not responded to the node then counts
     /// as too slow.
     Tick,
     /// Toggles whether the node suspects another node of being down.
@@ -255,8 +256,8 @@ impl State {
             ..
         } = self.node(id);
         machine.advance(store, effects);
-        // Drop the pending requests of earlier terms. Such requests are delivered late only through
-        // an injected fault.
+        // Drop the pending requests of earlier terms. The model delivers such a request late only
+        // if it injects a delay fault.
         effects.retain(|effect| match effect {
             Effect::Send(_, Request { term, .. }) | Effect::Sync { term, .. } => {
                 *term == machine.context().group.term
@@ -482,8 +483,8 @@ impl Model for Bounds {
     fn init_states(&self) -> Vec<State> {
         REMOVED.set(self.removed);
         match self.removed {
-            // Random walks from the usual initial states rarely reach a state in which the removed
-            // rule matters. Start closer to such a state.
+            // Start close to a state in which the disabled protocol rule matters. Random walks from
+            // the usual initial states rarely reach such a state.
             Some(Rule::AwaitNewcomer) => vec![State::admitting()],
             _ => vec![State::serving(3, false), State::serving(2, true)],
         }

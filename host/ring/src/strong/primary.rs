@@ -13,8 +13,8 @@ pub(super) struct Primary {
     /// The primary may serve commands, because all members of the in-sync set have caught up in
     /// this term (rule 6).
     pub(super) is_open: bool,
-    /// The primary has proposed to stop the range for a resize, and must not write again in this
-    /// term.
+    /// Whether the primary has proposed to stop the range for a resize. If so, it must not write
+    /// again in this term.
     pub(super) is_sealing: bool,
     /// The primary has proposed another node as primary. That proposal may be committed at any time
     /// until the term ends.
@@ -24,7 +24,7 @@ pub(super) struct Primary {
     /// The number of ticks since the term began, capped at `Context::patience`.
     pub(super) age: u16,
     pub(super) disk: Disk,
-    /// The number of `Follower` entries created in this term.
+    /// The number of `Follower` records that the primary has created in this term.
     followed: u32,
 }
 
@@ -37,7 +37,8 @@ pub(super) struct Disk {
     /// The disk sync in progress, if any. Holds the sequence number of the last client reply that
     /// the sync covers, and the log position that it makes durable.
     syncing: Option<(u64, Option<Position>)>,
-    /// The last disk sync failed, so the next sync is delayed until the next tick.
+    /// Whether the last disk sync failed. If so, the next sync is delayed until the next timer
+    /// tick.
     has_failed: bool,
     waited: u16,
 }
@@ -224,7 +225,7 @@ impl Primary {
             is_complete && in_sync && context.group.is_enough(context.group.members.len());
     }
 
-    /// Drops the log entries that no copy needs. Returns the number of the last log entry that
+    /// Drops the log entries that no replica needs. Returns the number of the last log entry that
     /// every in-sync member has.
     fn trim(&self, context: &Context, window: &mut Window) -> u64 {
         let number = |at: Option<Position>| at.map_or(0, |at| at.number);
@@ -234,9 +235,9 @@ impl Primary {
             .map(number)
             .min()
             .unwrap_or(0);
-        // Keep log entries for copies that are catching up, but only while the log window is less
-        // than half full. A full window would block commands, so a slow copy restarts its catch-up
-        // instead.
+        // Keep the log entries that lagging followers still need, but only while the log buffer is
+        // less than half full. A full buffer would block commands, so beyond that a slow follower
+        // has to restart its catch-up.
         let others = self.followers.values().filter_map(Follower::at);
         let others = others.filter(|_| !window.is_half_full());
         window.trim(others.fold(settled, |least, at| least.min(at.number)));

@@ -6,7 +6,7 @@
 use super::primary::Primary;
 use super::{Context, MemberId, Reconfiguration, Report};
 
-/// The change that a primary wants for the next term.
+/// The reconfiguration that a primary wants to propose for the next term.
 pub(super) enum Intent {
     /// Propose no change.
     Stay,
@@ -15,7 +15,8 @@ pub(super) enum Intent {
     /// Propose this reconfiguration, which names another primary, once all running commands have
     /// been replied to.
     HandOver(Reconfiguration),
-    /// Propose to stop the range for a resize, once every member has every log entry.
+    /// Propose to stop writes to the range for a ring resize, once every member has every log
+    /// entry.
     Seal,
 }
 
@@ -84,7 +85,7 @@ pub(super) fn of_follower(
 }
 
 /// Decides which reconfiguration a primary should propose. `released` is the sequence number of the
-/// last client reply that it has released.
+/// last client reply that the primary has allowed to be sent.
 pub(super) fn of_primary(
     context: &Context,
     primary: &Primary,

@@ -1,4 +1,4 @@
-//! The most recent log entries of a copy, from which another copy can catch up without comparing
+//! A replica's most recent log entries, from which another replica can catch up without comparing
 //! rows.
 
 use std::collections::VecDeque;
@@ -69,8 +69,8 @@ impl Window {
         self.bytes > BYTES_MAX
     }
 
-    /// Whether the retained log entries take up half of the size limit. Entries are then no longer
-    /// kept for copies that are not in sync.
+    /// Whether the retained log entries exceed half of their size limit. If so, entries are not
+    /// retained for followers that are out of sync.
     pub(super) fn is_half_full(&self) -> bool {
         self.bytes > BYTES_MAX / 2
     }

@@ -41,7 +41,8 @@ pub(super) fn merge<'a>(pages: impl Iterator<Item = &'a [u8]>) -> Result<Merged<
     Ok(merged)
 }
 
-/// Merges two objects and keeps their siblings. The restore applies the guest's conflict policy.
+/// Merges two objects and keeps concurrent values as siblings. The guest's conflict policy is
+/// applied later, when the backup is restored.
 fn merge_objects(ours: &[u8], theirs: &[u8]) -> Result<Vec<u8>, ObjectError> {
     let mut object = Object::decode(ours)?;
     object.merge(Object::decode(theirs)?);

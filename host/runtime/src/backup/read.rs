@@ -27,7 +27,8 @@ use crate::replication::replicas::{self, To};
 use crate::replication::state::Survey;
 use crate::{Runtime, join_all};
 
-/// A page is returned after this long, even if it is not full.
+/// The time limit for reading one page of rows. When it expires, the page is returned even if it is
+/// not full.
 const PAGE_WITHIN: Duration = Duration::from_secs(1);
 /// Maximum bytes that decoding a [`Position`] may allocate.
 const POSITION_BYTES_MAX: usize = 256 * 1024;
@@ -131,8 +132,8 @@ pub struct Walk<'a> {
     pub service: &'a Arc<Service>,
     /// An id for the scan. If it is set, each tag is read atomically.
     pub reader: Option<u64>,
-    /// The survey of the members, which shows the nodes that hold hints. Required for a causal
-    /// service.
+    /// The members' reports of their replica state, which show which nodes hold hints. Required for
+    /// a causal service.
     pub survey: Option<&'a Survey>,
 }
 
@@ -267,8 +268,8 @@ impl Walk<'_> {
     ) -> Result<Vec<RowPage>, ReadError> {
         let request = BackupRequest::Read(read.clone());
         let owners = sources.iter().filter(|source| source.is_owner).count();
-        // If all `n` owners are up, every row is on an owner or a fallback, even if none of the
-        // owners is a complete replica.
+        // If all `n` owners are up, their pages and the fallbacks' pages together contain every
+        // row. This holds even if no single owner has all rows.
         let mut is_enough = sources.is_empty() || owners >= usize::from(self.service.n());
         let mut pages = Vec::new();
         for (answer, is_owner) in self.call_sources(range, sources, &request).await? {
@@ -343,7 +344,8 @@ impl Walk<'_> {
 }
 
 impl Source {
-    /// Whether this source is still up and has the same role in `view`.
+    /// Whether this vnode's node is still up in `view`, and is still in the same role (owner or
+    /// fallback).
     fn is_valid_in(&self, view: &View) -> bool {
         let partition = PartitionId::from_id(self.partition);
         NodeName::new(&self.node).is_ok_and(|node| {

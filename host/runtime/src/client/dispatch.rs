@@ -35,7 +35,7 @@ use crate::scheduler::inbox::Message;
 
 /// The result of dispatching a request.
 enum Dispatched {
-    /// The request was submitted or answered.
+    /// The request was submitted for execution, or was answered immediately.
     Sent,
     /// The connection must close, as after `QUIT`.
     Close,
@@ -48,7 +48,7 @@ enum Dispatched {
 enum Waits {
     /// The request could overtake an earlier command on the same key.
     Others(GuestCommand, Place),
-    /// The request is a node command that needs data from vnodes.
+    /// The request is a built-in command that needs data from vnodes.
     Vnodes(NodeCommand),
     /// A guest command that runs on several vnodes, or that may block until a row with its tag
     /// changes.
@@ -217,7 +217,7 @@ impl Task {
         }
     }
 
-    /// Waits until all earlier requests are answered, then submits or answers this one.
+    /// Waits until the connection's earlier requests are answered, then runs this request.
     async fn wait(&self, waits: Waits, words: CommandArgs, silent: bool) {
         self.settled().await;
         if self.connection.state.borrow().dead {
@@ -335,7 +335,8 @@ impl Task {
         }
     }
 
-    /// Performs a built-in's follow-up action. Returns false if this connection must close.
+    /// Performs the action that a built-in command requested, such as closing connections. Returns
+    /// false if this connection must close.
     fn after(&self, after: After) -> bool {
         match after {
             After::Continue => true,

@@ -16,7 +16,8 @@ use crate::node_info::NodeInfo;
 use crate::replication::replicas;
 use crate::router::slots;
 
-/// VNODE.REPLICAS: `[[node, partition, kind, [value ...], version] ...]`.
+/// Answers `VNODE.REPLICAS` with one entry per replica: `[[node, partition, kind, [value ...],
+/// version] ...]`.
 pub(crate) async fn inspect_replicas(
     runtime: &Runtime,
     words: &CommandArgs,

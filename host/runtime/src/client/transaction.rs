@@ -25,7 +25,8 @@ const WATCHED_MAX: usize = 1024;
 /// The memory overhead of one queued argument.
 const WORD_BYTES: usize = 32;
 
-/// The built-ins that may be queued. They run after the guest's commands have committed.
+/// The built-in commands that may be queued in a transaction. They run after the transaction's
+/// guest commands have committed.
 const BUILTINS: [&str; 12] = [
     "ping",
     "echo",
@@ -188,7 +189,8 @@ impl Task {
         added.map_or_else(Reply::from, |()| Reply::Whole(encoded(write::ok)))
     }
 
-    /// Adds watches. A key that is already watched keeps its earlier watch version.
+    /// Adds keys to the connection's `WATCH` list. A key that is already watched keeps the version
+    /// that was first recorded for it.
     async fn add_watches(&self, words: &CommandArgs) -> Result<(), Failure> {
         let (mut keys, watched) = {
             let queue = self.transaction.borrow();

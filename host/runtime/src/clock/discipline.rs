@@ -8,20 +8,21 @@ use std::iter::once;
 
 /// Two clocks agree if they differ by no more than this.
 pub(super) const TOLERANCE_MS: u64 = 2_000;
-/// The minimum and maximum time that a node waits before it follows a jump in a majority of the
-/// members' system clocks. Within these bounds, the wait equals how long the node had been using
-/// its current time before the jump.
+/// The minimum and maximum delay before a node adopts a new time, after the system clocks of a
+/// majority of members have jumped. Within these bounds, the delay equals how long the node had run
+/// without a time change before the jump.
 const STEP_DELAY_MIN_MS: u64 = 10_000;
 const STEP_DELAY_MAX_MS: u64 = 300_000;
-/// How long a newly adopted time stays provisional. This period covers the gap between a boot and
-/// the first NTP reply.
+/// How long a node's time counts as provisional after startup or a clock jump. It is long enough
+/// for the first NTP reply after a boot. During this period, the node follows a backward jump
+/// immediately. After it, a node whose time no peer can confirm assumes that its time is right.
 const PROBATION_MS: u64 = 60_000;
 
 /// A reading of another member's clocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
     pub(super) system: i64,
-    /// The time that the member uses; `None` if that time is not verified.
+    /// The member's current time; `None` if that time is not verified.
     pub(super) time: Option<i64>,
 }
 
@@ -41,7 +42,8 @@ pub(super) enum Basis {
 }
 
 impl Basis {
-    /// Whether timers may fire. This eventually becomes true even on an isolated node.
+    /// Whether the time is reliable enough for timers to fire. This eventually becomes true even on
+    /// an isolated node.
     pub(super) fn is_trusted(self) -> bool {
         self >= Basis::Assumed
     }
@@ -57,9 +59,9 @@ impl Basis {
 pub(super) struct Discipline {
     time: i64,
     basis: Basis,
-    /// The node's uptime when its clock last jumped.
+    /// The node's uptime when its clock last jumped, or when the node last changed clusters.
     since_ms: u64,
-    /// The confirmed time from before the last clock jump.
+    /// The time that a majority of clocks had confirmed before the last clock jump, if any.
     previous: Option<i64>,
     /// A pending clock jump: the new time that a majority agrees on, and the uptime at which that
     /// agreement was first seen.
@@ -135,8 +137,8 @@ impl Discipline {
 
     fn step_delay_ms(&self, shown: i64, began_ms: u64) -> u64 {
         let age_ms = began_ms.saturating_sub(self.since_ms);
-        // A backward jump cannot expire rows, so it is applied immediately if the current time is
-        // still provisional.
+        // Setting the clock back cannot expire rows. So a backward jump is applied immediately if
+        // the current time was adopted less than `PROBATION_MS` ago.
         match shown < self.time && age_ms < PROBATION_MS {
             true => 0,
             false => age_ms.clamp(STEP_DELAY_MIN_MS, STEP_DELAY_MAX_MS),

@@ -50,13 +50,14 @@ impl KeyOrder {
         *self.routes.get_or_insert(version) != version
     }
 
-    /// Whether the most recently added command has key hash `hash`, and no other tracked command
-    /// does.
+    /// Whether the most recently added command is the only tracked command with the key hash
+    /// `hash`.
     pub(crate) fn is_only_one(&self, hash: u64) -> bool {
         self.only_one == Some(hash)
     }
 
-    /// Records the key use of a command that does not have to wait for an earlier command.
+    /// Records how a command uses its key. Call this for a command that does not have to wait for
+    /// an earlier command.
     pub(crate) fn add(&mut self, hash: u64, next: KeyUse) {
         self.only_one = self.keys.insert(hash, next).is_none().then_some(hash);
         self.several |= next.several;

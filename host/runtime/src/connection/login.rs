@@ -16,8 +16,8 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    /// The login of a user whose password has been verified. It is not checked against any version
-    /// of the user list yet.
+    /// Creates the login state for a user whose password has been verified. The login has not yet
+    /// been checked against the cluster's user list.
     pub(crate) fn of(caller: Caller) -> Login {
         Login {
             version: None,

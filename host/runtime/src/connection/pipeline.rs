@@ -13,7 +13,8 @@ use crate::router::retry;
 
 /// A pipeline of fewer bytes than this fits in one TCP segment, so it arrives in one piece.
 const SEGMENT_BYTES: usize = 1024;
-/// A pipeline that spans several TCP segments counts as complete after this long without input.
+/// How long a connection must be silent before a pipeline that spans several TCP segments is
+/// assumed to have arrived in full.
 const SILENCE: Duration = Duration::from_millis(50);
 /// Maximum time for which a retryable error is delayed while the rest of its pipeline runs.
 const HOLD_MAX: Duration = Duration::from_secs(1);

@@ -5,9 +5,9 @@ use vnode_ring::HashId;
 
 use crate::Runtime;
 
-/// The client libraries that resend a whole pipeline, to all nodes, after one `CLUSTERDOWN` error.
-/// They fetch the slot map on a separate connection, so they can only be recognised by library
-/// name.
+/// The client libraries that resend a whole pipeline to all nodes after one `CLUSTERDOWN` error.
+/// They must be recognised by library name, because they fetch the slot map on a separate
+/// connection.
 const RESEND_PIPELINES: [&str; 2] = ["redis-py", "valkey-py"];
 
 fn has_slots(runtime: &Runtime) -> bool {

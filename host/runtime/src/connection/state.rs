@@ -28,7 +28,7 @@ use crate::router::retry;
 const HELD_BYTES_MAX: usize = 16 * 1024;
 /// Reading pauses while a connection has more than this many request bytes in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Reply buffer capacity that an idle connection keeps.
+/// The maximum capacity, in bytes, that an idle connection keeps in its reply buffer.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 /// The assumed reply size of a new connection, until real replies arrive.
 const FIRST_REPLY_BYTES: usize = 1024 * 1024;
@@ -73,7 +73,7 @@ pub(crate) struct State {
     pub(crate) timings: Timings,
     pub(crate) out: Outbox,
     pub(crate) slots: VecDeque<Slot>,
-    /// Sequence number of the first slot.
+    /// The sequence number of the first reply in `slots`.
     first: u32,
     /// Replies that arrived before those of earlier requests.
     early: Vec<u8>,
@@ -87,7 +87,8 @@ pub(crate) struct State {
     pub(crate) key_order: KeyOrder,
     pub(crate) blocked_since: Option<Instant>,
     pub(crate) partial_since: Option<Instant>,
-    /// When the buffered replies started to wait for the rest of their batch.
+    /// When the connection began to hold back its buffered replies, waiting for the remaining
+    /// replies of their batch.
     held_since: Option<Instant>,
     /// Whether at least one batch has received all its replies.
     has_whole_batch: bool,
@@ -207,7 +208,8 @@ impl State {
         }
     }
 
-    /// Writes one reply: straight to the outbox, or into a slot if earlier replies are pending.
+    /// Writes one reply to the output buffer, or queues it if the replies to earlier commands are
+    /// still pending.
     pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         if self.slots.is_empty() {
             write(self.out.tail());
@@ -218,14 +220,16 @@ impl State {
         }
     }
 
-    /// Ends the current batch. Its replies are written together if they arrive close in time.
+    /// Marks the latest request as the last of a pipelined batch. The replies of a batch are
+    /// written together if they are ready at about the same time.
     pub(crate) fn end_batch(&mut self) {
         if let Some(slot) = self.slots.back_mut() {
             slot.is_last = true;
         }
     }
 
-    /// Whether to delay the buffered replies briefly, to write them with the rest of their batch.
+    /// Whether to delay the buffered replies briefly, so that they are written together with the
+    /// pending replies of the same pipelined batch.
     pub(crate) fn holds(&mut self, now: Instant) -> bool {
         !self.has_whole_batch
             && !self.slots.is_empty()
@@ -278,8 +282,8 @@ impl State {
         Some((command.target, ended))
     }
 
-    /// Removes the first slot, whose reply is already in the outbox. Then moves the replies that
-    /// were queued behind that slot to the outbox.
+    /// Removes the first entry of the reply queue, whose reply is already in the output buffer.
+    /// Then moves the finished replies that were queued behind it to the output buffer.
     fn advance(&mut self) {
         let is_ready = |slot: &mut Slot| !matches!(slot.content, Content::Waiting(..));
         let mut next = self.slots.pop_front();

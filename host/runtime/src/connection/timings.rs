@@ -27,7 +27,8 @@ struct Batch {
     arrived: Instant,
     /// The first [`WORDS_MAX`] arguments of each command, concatenated.
     words: CommandArgs,
-    /// For each command: its start in `words`, and its full number of arguments.
+    /// For each command: the index of its first argument in `words`, and its number of arguments
+    /// before truncation.
     commands: SmallVec<[(u32, u32); 2]>,
     unanswered: usize,
 }
@@ -125,7 +126,7 @@ impl Timings {
     }
 }
 
-/// Capacity, in batches, that an idle connection keeps.
+/// The maximum capacity that an idle connection keeps in its queue of command batches.
 const KEPT_BATCHES_MAX: usize = 4;
 
 fn short(count: usize) -> u32 {

@@ -25,7 +25,7 @@ pub(super) struct Delivery {
     pub(super) followers: Followers,
     runtime: Arc<Runtime>,
     index: usize,
-    /// The replies for each other executor.
+    /// The replies to pass to other executors, in one batch per executor.
     reply_batches: Vec<ReplyBatch>,
 }
 
@@ -92,7 +92,8 @@ impl Delivery {
             ReplyTo::Entruster(entruster) => {
                 let Entruster { to, entrusted } = *entruster;
                 if is_done(reply).is_some() {
-                    // The replies to forwarded commands arrived piggybacked on replicated rows.
+                    // The replicated rows came with the replies to commands that this node had
+                    // forwarded. The rows are stored, so deliver those replies.
                     for Entrusted { end, id, reply } in entrusted {
                         self.deliver_on(end.executor, Waiter::SentOn(end.link, id), &reply);
                     }
@@ -130,7 +131,7 @@ impl Delivery {
             Waiter::Client(connection, seq) => self.connections.deliver(connection, seq, reply),
             Waiter::Peer(link, id) => self.inbound.deliver(link, id, reply),
             Waiter::SentOn(link, id) => {
-                // The forwarded command may have been answered already.
+                // Drop the reply if the forwarded command has already been answered.
                 if let Some(request) = self.outbound.answered(link, id) {
                     self.deliver(request.reply_to, reply);
                 }

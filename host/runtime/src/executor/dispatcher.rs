@@ -34,10 +34,11 @@ use crate::strong::confirmation;
 use crate::strong::followers::{Followers, Locate};
 use crate::strong::leaderless::Leaderless;
 
-/// The maximum number of vnodes, clients or commands that counts as light load.
+/// The threshold for a lightly loaded executor. It applies separately to the scheduled vnodes, the
+/// clients with unflushed replies and the commands in flight with a peer.
 const LIGHT_LOAD_MAX: usize = 4;
 
-/// Holds an executor's requests and replies whenever no vnode is running them.
+/// Holds an executor's requests before a vnode runs them, and their replies until they are sent.
 pub(crate) struct Dispatcher {
     runtime: Arc<Runtime>,
     routes: Routes,
@@ -48,8 +49,8 @@ pub(crate) struct Dispatcher {
     leaderless: Leaderless,
     postponed: Postponed,
     pub(super) queue: RunQueue,
-    // The next three fields hold replies. In field order, the replies were just produced, are
-    // waiting for the disk, and are being delivered.
+    // The next three fields hold replies: new replies, replies that wait for a disk sync, and
+    // replies that are being delivered.
     pub(super) replies: Replies,
     parked: Parked,
     pub(super) delivery: Delivery,
@@ -89,7 +90,8 @@ impl Dispatcher {
         self.witnesses.note_backlog(commands);
     }
 
-    /// Stages a command for a local vnode. It runs in the next pass.
+    /// Queues a command for a local vnode. The command runs in the next iteration of the executor's
+    /// loop.
     pub(super) fn stage(&mut self, request: Box<Request>) {
         if self.runtime.replica_state.is_quarantined() && request.work.brings() {
             return self.refuse_quarantined(request);
@@ -112,7 +114,7 @@ impl Dispatcher {
         }
     }
 
-    /// Makes the next pass run the vnode of a cell.
+    /// Schedules the vnode with this cell index to run in the executor's next pass.
     pub(super) fn schedule(&mut self, number: usize) {
         self.queue.schedule(self.runtime.scheduler.cells(), number);
     }
@@ -124,8 +126,8 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the followers of this node's primaries, together with the outbound links and a
-    /// function that locates a member.
+    /// Returns the state used to replicate to followers, together with the outbound links and a
+    /// function that finds a member's position in the view.
     fn followers(&mut self) -> (&mut Followers, (&mut OutboundLinks, impl Locate)) {
         let (routes, state) = (&self.routes, &self.runtime.replica_state);
         let locate = move |member| {
@@ -136,7 +138,7 @@ impl Dispatcher {
         (&mut self.delivery.followers, (links, locate))
     }
 
-    /// Answers another node's confirmation round.
+    /// Answers another node's request to confirm the current terms of several strong ranges.
     fn confirm_terms(&mut self, round: Box<Request>) {
         let service = self.runtime.service_at(round.service.into());
         let answer = confirmation::answer(&round.words, |range, term| {
@@ -153,8 +155,8 @@ impl Dispatcher {
             .release(|to, reply| self.delivery.deliver(to, reply));
         Replicator::process_answers(self);
         Replicator::open_barriers(self);
-        // Deliver replies again, since a request to an unreachable node fails at once and produces
-        // a reply.
+        // Deliver replies a second time. The steps above may have sent a request to an unreachable
+        // node, which fails at once and produces a reply.
         self.settle_own();
         self.retry_returned();
         if !self.postponed.is_empty() {
@@ -165,7 +167,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sends the output of a pass.
+    /// Sends the replies and peer messages that one iteration of the executor's loop produced.
     pub(super) fn finish_pass(&mut self, now: Instant) {
         Replicator::hedge(self, now);
         self.settle_own();
@@ -187,13 +189,14 @@ impl Dispatcher {
         self.delivery.replicator.set_stalled(has_stalled);
     }
 
-    /// Delivers, parks or replicates the vnode output that has accumulated in
-    /// [`Dispatcher::replies`].
+    /// Processes the vnode output in [`Dispatcher::replies`]: sends the replies, holds back those
+    /// that must wait, and replicates the writes.
     pub(super) fn settle_own(&mut self) {
         while !self.replies.is_empty() {
             let mut replies = std::mem::take(&mut self.replies);
             self.settle(&mut replies);
-            // Reuse the buffer, unless a failure to replicate the writes has queued new replies.
+            // Reuse the buffer, unless it has been replaced by one with new replies. That happens
+            // if replicating the writes failed.
             if self.replies.is_empty() {
                 self.replies = replies;
             }
@@ -235,7 +238,7 @@ impl Dispatcher {
         }
     }
 
-    /// Queues an error behind the replies that local vnodes have already produced.
+    /// Queues an error reply after the replies that local vnodes have already produced.
     pub(super) fn fail(&mut self, to: ReplyTo, failure: &Failure) {
         self.replies.fail(to, failure);
     }
@@ -284,15 +287,15 @@ impl Dispatcher {
         self.fail(request.reply_to, &failure);
     }
 
-    /// Refuses a request while this node's store may contain deleted keys. Local requests are
-    /// refused too, since they could copy a deleted key to a local replica that was already
-    /// cleaned.
+    /// Refuses a request while this node is quarantined, because its store may contain keys that
+    /// the cluster has deleted. Local requests are refused too, since they could copy such a key to
+    /// a local replica that was already cleaned.
     fn refuse_quarantined(&mut self, request: Box<Request>) {
         let node = self.routes.view().me().to_string();
         self.fail(request.reply_to, &Failure::Unreachable { node });
     }
 
-    /// Whether another pass would find nothing to do.
+    /// Whether the executor has no queued commands and no replica responses left to process.
     pub(crate) fn is_pass_done(&self) -> bool {
         let Delivery {
             replicator,

@@ -26,10 +26,11 @@ use crate::replication::quorum::{Duty, is_returning};
 use crate::replication::state::peers_up;
 use crate::{Runtime, join_all};
 
-/// Upper limit on how long a restarted node delays commands during one attempt to resume
-/// coordinating. The delay doubles after each failed attempt.
+/// A restarted node holds commands back while it tries to resume coordinating its ranges. This is
+/// the maximum hold time for one attempt; the hold time doubles after each failed attempt.
 const HOLD_MAX: Duration = Duration::from_secs(60);
-/// How often a node checks whether the commands that a handover has delayed can proceed.
+/// How often a node checks whether it can run the commands that it is holding back during a
+/// handover.
 const HOLD_POLL: Duration = Duration::from_millis(2);
 /// How often a restarted node polls its peers to see whether it may resume coordinating.
 const RESUME_POLL: Duration = Duration::from_millis(50);
@@ -43,8 +44,8 @@ pub struct Handover {
     has_stopped: AtomicBool,
     /// Whether the data links to and from the peers have opened; see [`check_links`].
     is_linked: AtomicBool,
-    /// The peer that keeps this caught-up node from resuming coordination of its ranges, and the
-    /// time at which the wait began.
+    /// Set while this node has caught up after a restart, but must wait for a peer before it
+    /// coordinates its ranges again. Holds the peer's name and the time at which the wait began.
     blocked: Mutex<Option<(NodeName, Instant)>>,
 }
 
@@ -69,8 +70,8 @@ impl Handover {
         self.is_linked.load(Ordering::Acquire)
     }
 
-    /// The peer that has blocked this node from resuming coordination for longer than `patience`,
-    /// if any.
+    /// The peer, if any, that has kept this restarted node from coordinating commands for longer
+    /// than `patience`.
     pub fn blocked_by(&self, patience: Duration) -> Option<NodeName> {
         let (peer, since) = self.blocked.lock().clone()?;
         (since.elapsed() > patience).then_some(peer)
@@ -82,12 +83,13 @@ impl Handover {
         *blocked = peer.map(|peer| (peer.clone(), since));
     }
 
-    /// Whether peers route around the node, and must not open new links to it.
+    /// Whether this node has stopped serving peers. They then send commands to other replicas, and
+    /// must not open new links to this node.
     pub(crate) fn has_stopped(&self) -> bool {
         self.has_stopped.load(Ordering::Acquire)
     }
 
-    /// The coordination mode in which an executor starts.
+    /// The initial `Duty` of an executor, which determines whether it coordinates commands.
     pub(crate) fn first_duty(&self) -> Duty {
         match self.has_resumed() {
             true => Duty::Coordinating,
@@ -96,8 +98,8 @@ impl Handover {
     }
 }
 
-/// How long a handover may delay commands. The limit is a third of the request timeout, so that the
-/// delayed commands still have time to run.
+/// How long commands may be delayed while the coordination of a range moves between nodes. The
+/// limit is a third of the request timeout, so that the delayed commands still have time to run.
 fn hold_for(runtime: &Runtime) -> Duration {
     runtime.limits.request_timeout / 3
 }
@@ -148,8 +150,9 @@ async fn await_links(runtime: &Runtime) {
 
 /// Opens the data links in both directions whenever this node finishes catching up.
 ///
-/// A failed link refuses requests until it is reconnected. Links fail while a node starts and while
-/// it is quarantined. A quarantine may begin even after the node has resumed coordinating.
+/// A failed link refuses requests until it is reconnected. Links fail while a node starts, and
+/// while it is quarantined because its store may contain deleted keys. A quarantine may begin at
+/// any time, even after the node has resumed coordinating commands.
 #[doc(hidden)]
 pub async fn check_links(runtime: Arc<Runtime>) {
     let (state, is_linked) = (&runtime.replica_state, &runtime.handover.is_linked);
@@ -226,9 +229,9 @@ async fn set_duty(runtime: &Runtime, duty: Duty) {
     done.await;
 }
 
-/// Hands this node's ranges to the substitute replicas. `drained` must complete once this node's
-/// clients have received their replies. A short timeout limits the wait for slow commands and
-/// peers.
+/// Before a graceful stop, hands the coordination of this node's ranges to other replicas. The
+/// future `drained` must complete once this node's clients have received their replies. A short
+/// timeout limits the wait for slow commands and peers.
 pub async fn stop(runtime: &Runtime, drained: impl Future<Output = ()>) {
     let view = runtime.view();
     let pause = async |peer| {
@@ -255,9 +258,9 @@ async fn announce_stage(runtime: &Runtime, peer: &NodeName, stage: Stage) -> Res
     Ok(answer.unwrap_or(true))
 }
 
-/// Handles a peer's announcement that it has reached a handover [`Stage`].
+/// Handles a peer's announcement that it has reached a [`Stage`] of its graceful stop or restart.
 pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
-    // The peer may hang at any stage, so its announcement expires after a timeout.
+    // The peer may hang at any stage of the handover, so its announcement expires after a timeout.
     let until = Instant::now() + 2 * hold_for(runtime);
     let answers = query_executors(runtime, move |executor| {
         let Delivery {
@@ -266,7 +269,8 @@ pub async fn answer(runtime: &Runtime, peer: NodeName, stage: Stage) -> bool {
             ..
         } = &mut executor.dispatcher.delivery;
         match stage {
-            // A quarantined node opens no links and coordinates nothing.
+            // A quarantined node has nothing to wait for, because it opens no links and coordinates
+            // no commands.
             Stage::Returned if executor.runtime.replica_state.is_quarantined() => true,
             Stage::Returned => outbound.connect(&peer) && !replicator.has_detours(&peer),
             Stage::Stopping => outbound.mark_stopping(&peer, until),

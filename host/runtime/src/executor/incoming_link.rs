@@ -111,8 +111,8 @@ struct Intake {
 }
 
 impl Intake {
-    /// Processes the complete frames of the input. They were read at `now`, but may have arrived as
-    /// early as `arrived`.
+    /// Processes the complete frames in the input buffer. `now` is when they were read, and
+    /// `arrived` is the earliest time at which they may have arrived.
     fn take(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -169,8 +169,8 @@ impl Intake {
         }
     }
 
-    /// Passes a command to the dispatcher. Returns the command instead if it has to wait for its
-    /// service.
+    /// Passes a command to the dispatcher. If the command must wait for its service to become
+    /// available on this node, returns it instead.
     fn hand_over(
         &mut self,
         dispatcher: &mut Dispatcher,

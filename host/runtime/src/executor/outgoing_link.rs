@@ -63,8 +63,8 @@ async fn run(
     inbox.wake();
 }
 
-/// Opens a link. Fails if the lineage check finds that either node's store was restored from an
-/// older copy.
+/// Opens a data link. Fails while the store of either node is quarantined because it was restored
+/// from an older copy.
 async fn connect(
     runtime: &Runtime,
     greeter: &DataLinkDialer,

@@ -14,7 +14,7 @@ const RETAINED_BYTES_MAX: usize = 256 * 1024;
 #[derive(Clone, Copy)]
 pub(super) struct Condition {
     pub(super) after: Commit,
-    /// Wait for the disk, regardless of the `sync` setting.
+    /// Whether the reply must wait until the commit is on disk, regardless of the `sync` setting.
     pub(super) on_disk: bool,
     /// Whether the command is a read that saw this commit's writes. If so, its reply is sent
     /// unchanged even if the commit fails.
@@ -36,11 +36,11 @@ struct Entry {
     bytes: usize,
 }
 
-/// One executor's parked replies.
+/// One executor's replies that are waiting for a commit to become durable.
 pub(super) struct Parked {
     acknowledge: Acknowledge,
     entries: Vec<Entry>,
-    /// The replies of the entries, back to back.
+    /// The encoded replies of all `entries`, concatenated.
     buffer: Vec<u8>,
 }
 
@@ -137,8 +137,8 @@ mod tests {
 
     #[test]
     fn releasing_durable_replies_keeps_the_other_waiting_replies_intact_and_in_order() {
-        // An unused store never syncs, so only commit 0, which precedes its first commit, counts as
-        // durable.
+        // A store that is never written to never syncs. So only commit 0, which precedes the first
+        // real commit, counts as durable.
         let folder = tempfile::tempdir().unwrap();
         let settings = DiskSettings {
             durability: Durability::Always,

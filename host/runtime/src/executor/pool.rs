@@ -24,7 +24,8 @@ use crate::executor::Executor;
 use crate::scheduler::blocking_pool::Work;
 use crate::scheduler::inbox::Message;
 
-/// A job stops after this long, so that its replies are sent and other jobs get a turn.
+/// The time limit for one job on the blocking pool. The job then stops, so that its replies are
+/// sent and other jobs can run.
 const LOAN_FOR: Duration = Duration::from_millis(20);
 /// The simulated duration of a job. Guest calls take no virtual time in the simulator.
 const SIMULATED_LOAN: Duration = Duration::from_millis(2);
@@ -34,11 +35,11 @@ const DISK_THREADS: usize = 8;
 
 /// A job on the blocking pool: a vnode that was taken from its cell, and the work to run on it.
 pub struct PoolJob {
-    /// The number of the vnode's cell.
+    /// The index of the vnode's slot in the scheduler's vnode table.
     pub cell: usize,
     /// The vnode.
     pub vnode: Box<Vnode>,
-    /// The executor that submitted the job, and that gets the replies.
+    /// The executor that submitted the job and receives its replies.
     pub lender: usize,
     /// The runtime that owns the cell and the executor.
     pub runtime: Arc<Runtime>,

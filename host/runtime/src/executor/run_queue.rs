@@ -8,7 +8,8 @@ use vnode_store::Ahead;
 
 use crate::scheduler::cell::{Requests, VnodeTable};
 
-/// An executor's staged commands for one vnode.
+/// The commands that an executor has queued for one vnode, but not yet moved to the vnode's
+/// mailbox.
 #[derive(Default)]
 struct Staged {
     commands: Requests,
@@ -16,7 +17,8 @@ struct Staged {
     is_due: bool,
 }
 
-/// The staged commands of all vnodes, indexed by ring and then by cell. Grows as cells are added.
+/// The commands that this executor has queued for each vnode, indexed by ring and then by the
+/// vnode's cell. Grows as vnodes are added.
 #[derive(Default)]
 struct StagedByCell {
     rings: Vec<Vec<Staged>>,
@@ -39,7 +41,7 @@ impl StagedByCell {
     }
 }
 
-/// Why a command was not staged.
+/// Why a command could not be added to the run queue.
 pub(super) enum Unstaged {
     Full(Box<Request>),
     NoSuchCell(Box<Request>),
@@ -62,8 +64,8 @@ impl RunQueue {
         self.due.is_empty()
     }
 
-    /// Stages a command and schedules its vnode, unless `max` commands are staged for it. The
-    /// strong replication protocol is exempt, since it has its own limit.
+    /// Queues a request and schedules its vnode, unless `max` requests are already queued for that
+    /// vnode. Strong replication messages are exempt from this limit, because they have their own.
     #[inline]
     pub(super) fn stage(
         &mut self,
@@ -116,7 +118,7 @@ impl RunQueue {
         Some((number, &mut staged.commands))
     }
 
-    /// Reuses the allocation of the queue `empty` for a vnode's next commands.
+    /// Makes `empty` the queue for the vnode's next commands, to reuse its allocation.
     pub(super) fn recycle(&mut self, (cells, number): (&VnodeTable, usize), empty: Requests) {
         if let Some(staged) = self.staged.of(number, cells)
             && staged.commands.is_empty()

@@ -29,7 +29,7 @@ use crate::strong::notification;
 const INLINE_BUDGET: Duration = Duration::from_millis(20);
 /// Maximum vnodes in one guest call.
 const MEMBERS_MAX: usize = 16;
-/// Limits on how long one vnode keeps an executor. After this many commands, or after `TURN_FOR`,
+/// Limits on how long an executor runs one vnode. After this many commands, or after `TURN_FOR`,
 /// the executor moves on to the next vnode.
 const TURN_COMMANDS_MAX: usize = 32;
 const TURN_FOR: Duration = Duration::from_millis(1);
@@ -173,7 +173,8 @@ impl Runner {
         dispatcher.settle_own();
     }
 
-    /// Runs the shared guest call, if any vnode has joined it.
+    /// Runs the pending guest call, which batches the commands of several vnodes. Does nothing if
+    /// no vnode has added commands to it.
     fn run_call(&mut self, dispatcher: &mut Dispatcher) {
         let Some(first) = self.members.first() else {
             return;
@@ -194,8 +195,9 @@ impl Runner {
         self.members = members;
     }
 
-    /// Runs more of a vnode's commands that cannot share a guest call: typed-interface commands and
-    /// single-key reads. Running them consecutively lets their writes be replicated in one request.
+    /// Runs the vnode's queued commands that cannot be batched into a shared guest call:
+    /// typed-interface commands and single-key reads. Running them consecutively lets their writes
+    /// be replicated in one request.
     fn finish_turn(
         &mut self,
         dispatcher: &mut Dispatcher,
@@ -215,7 +217,8 @@ impl Runner {
             && now.saturating_duration_since(begun) < TURN_FOR
         {
             if next.work == RequestWork::Look || dispatcher.replies.bytes() > TURN_BYTES_MAX {
-                // Replicate earlier writes first, so that the replicas' digests match this read's.
+                // Replicate the earlier writes before this read. Otherwise the other replicas'
+                // digests would differ from the local ones.
                 dispatcher.settle_own();
             }
             left = member.mailbox.len();
@@ -287,7 +290,8 @@ impl Runner {
     }
 }
 
-/// Returns a vnode to its locked cell, and schedules it again if it has more work.
+/// Puts a vnode back into its cell, which the caller has locked. Schedules the vnode again if it
+/// has more work.
 fn put_back(
     dispatcher: &mut Dispatcher,
     (number, mut cell): (usize, impl DerefMut<Target = VnodeCell>),
@@ -301,7 +305,7 @@ fn put_back(
     }
 }
 
-/// Refuses the commands at the front of a vnode's turn that have timed out.
+/// Refuses the timed-out commands at the front of a vnode's mailbox.
 fn refuse_late_ones(
     replies: &mut Replies,
     member: &mut BatchMember,

@@ -6,9 +6,11 @@ use tokio::time::Instant;
 
 /// A thread counts as stalled if it has not run for this long.
 const STALL_THRESHOLD: Duration = Duration::from_millis(500);
-/// For this long after a stall, input that the thread reads may have arrived during the stall.
+/// How long after a stall the arrival time of input is backdated. Input that is read in this period
+/// may have arrived during the stall, so its timeout may have started then.
 const CATCHES_UP_FOR: Duration = Duration::from_secs(1);
-/// For this long after a stall, the thread's links may fail even though the peers are up.
+/// How long a stall counts as recent. During this time the thread's links may fail even though the
+/// peers are up, so a read quorum must span distinct nodes.
 const RECONNECTS_WITHIN: Duration = Duration::from_secs(3);
 
 /// When a thread last ran, and when it last stalled.
@@ -40,9 +42,9 @@ impl StallDetector {
         last.is_some_and(|(_, until)| now < until + RECONNECTS_WITHIN)
     }
 
-    /// Returns the earliest time at which input that is read at `now` may have arrived, allowing
-    /// for a recent executor stall. The sender's timeout may have been running since that time.
-    /// `read` is the time of the connection's previous read.
+    /// Estimates when the input that is being read at `now` arrived, at the earliest. After an
+    /// executor stall, the input may have waited in the socket while the sender's timeout was
+    /// running. `read` is the time of the connection's previous read.
     pub(super) fn earliest_arrival(&mut self, now: Instant, read: Instant) -> Instant {
         self.note(now);
         match self.last {

@@ -203,7 +203,8 @@ fn reply_waits_until_the_data_it_read_is_on_disk() {
         words: CommandArgs::copy([b"COUNT".as_slice(), b"k"]),
         ..*read
     });
-    // An unused store never syncs, so its acknowledgement handle simulates a stalled disk.
+    // Simulate a stalled disk with the acknowledgement handle of an unused store, which never
+    // syncs.
     let folder = tempfile::tempdir().expect("create a temporary directory");
     let settings = DiskSettings {
         durability: Durability::Always,

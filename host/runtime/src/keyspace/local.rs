@@ -20,12 +20,13 @@ use crate::blocking::run_blocking;
 /// How long a key count request waits for the scans that it has started. During this time the scans
 /// run at full speed.
 const SCAN_WAIT: Duration = Duration::from_millis(300);
-/// Once `SCAN_WAIT` has passed, a scan sleeps after each step for the step's duration times this
-/// factor. This limits scans to 20% of a core.
+/// The ratio of sleep time to work time for a key count scan that has run longer than `SCAN_WAIT`.
+/// It limits such scans to 20% of a core.
 const PAUSE_FACTOR: u32 = 4;
-/// The pause after a round in which every vnode was busy.
+/// The delay before the key scan is retried when every vnode was busy.
 const RETRY_AFTER: Duration = Duration::from_millis(1);
-/// After this many consecutive rounds without progress, scans stop until the next request.
+/// The scans that count keys stop after this many consecutive rounds without progress. The next
+/// request for a count restarts them.
 const IDLE_ROUNDS_MAX: u32 = 1000;
 
 /// Identifies one replica on this node: its vnode's cell index and its range.
@@ -35,7 +36,7 @@ type Place = (usize, PartitionId);
 #[derive(Default)]
 pub(super) struct Counters {
     known: Mutex<BTreeMap<Place, Weak<KeyCounter>>>,
-    /// The ranges whose count was requested but is not complete yet.
+    /// The ranges whose key count was requested, but whose keys have not all been counted yet.
     wanted: watch::Sender<BTreeSet<Place>>,
 }
 
@@ -107,7 +108,7 @@ fn read(
     Some((place, count))
 }
 
-/// Scans the requested ranges round-robin, for as long as the node runs.
+/// Counts the keys of the requested ranges by scanning them round-robin. Runs until the node stops.
 pub async fn scan(runtime: Arc<Runtime>) {
     let counters = &runtime.keyspace.counters;
     let mut wanted = counters.wanted.subscribe();

@@ -65,7 +65,8 @@ impl ReplicaOutcome {
     ];
 }
 
-/// Counts one executor's requests to replicas, by role and outcome. It has its own cache line.
+/// Counts one executor's requests to replicas, by role and outcome. The struct is aligned to a
+/// cache line to avoid false sharing.
 #[derive(Default)]
 #[repr(align(64))]
 pub struct ReplicaRequests([[AtomicU64; 3]; 2]);

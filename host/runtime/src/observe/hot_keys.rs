@@ -15,9 +15,9 @@ use vnode_protocol::resp::catalog::GuestCommand;
 use crate::Runtime;
 use crate::registry::command_table::CommandTable;
 
-/// One in this many commands is sampled.
+/// The sampling rate: one in every `SAMPLE_ONE_IN` commands is sampled.
 const SAMPLE_ONE_IN: u64 = 64;
-/// Maximum number of keys in one summary.
+/// The maximum number of keys in one hot-key summary.
 const KEYS_MAX: usize = 256;
 /// Longer keys are truncated to this length before they are counted.
 const KEY_BYTES_MAX: usize = 256;
@@ -45,7 +45,8 @@ pub struct HotKey {
 #[derive(Default)]
 pub struct HotKeys {
     windows: Mutex<Windows>,
-    /// A counter that supplies sampling ids for commands that have no id yet.
+    /// A counter that supplies an id to each command that has none yet. The id is hashed to decide
+    /// whether to sample the command.
     calls: AtomicU64,
 }
 
@@ -70,7 +71,8 @@ pub(crate) fn offer(
     }
 }
 
-/// Like [`offer`], for a command that runs as a task. Its arity must have been checked.
+/// Like [`offer`], for a command that runs as an async task. The command's arity must have been
+/// checked.
 pub(crate) fn offer_call(
     runtime: &Runtime,
     table: &CommandTable,
@@ -98,7 +100,7 @@ struct Windows {
     current: BTreeMap<Key, u64>,
     previous: BTreeMap<Key, u64>,
     current_since_ms: u64,
-    /// The start of the period that the two summaries cover.
+    /// The start of the period that `previous` and `current` cover together.
     since_ms: u64,
 }
 

@@ -75,7 +75,7 @@ impl SlowLog {
         Duration::from_micros(self.threshold_us.load(Ordering::Relaxed))
     }
 
-    /// Adds a command that has reached the threshold.
+    /// Logs a command whose duration has reached the slow log's threshold.
     pub(crate) fn record(
         &self,
         (time_ms, took): (u64, Duration),

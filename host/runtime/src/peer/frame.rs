@@ -69,8 +69,8 @@ pub(crate) struct Command {
     pub(crate) request: Box<Request>,
     /// The sender's digest of the command's key; see `router::witness`.
     pub(crate) witness: Option<u64>,
-    /// Delegated replies: replies to commands that this frame's recipient had forwarded to the
-    /// sender. The recipient passes them to its own clients once this command is done.
+    /// Replies to commands that this frame's recipient had forwarded to the sender. The recipient
+    /// passes these replies to its own clients after it has run this frame's command.
     pub(crate) entrusted: Vec<Entrusted>,
 }
 
@@ -81,7 +81,7 @@ pub(crate) enum RequestFrame {
     Command(Command),
 }
 
-/// A frame from the node that serves commands.
+/// A response frame, sent by the node that a command was forwarded to.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer<'a> {
     /// The reply to a command.
@@ -432,7 +432,8 @@ pub(crate) fn is_patient(id: u64) -> bool {
     id & PATIENT != 0
 }
 
-/// Appends a command with this `id`, and the delegated replies to send once it is done.
+/// Appends a frame that carries a command with this `id`. The frame also carries the client replies
+/// (`entrusted`) that the peer must send once it has run the command.
 pub(crate) fn put_command(
     out: &mut Vec<u8>,
     id: u64,

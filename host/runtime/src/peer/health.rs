@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use vnode_ring::{Holder, NodeName, PartitionId, View};
 use vnode_store::{Engine, Health, MemoryBudget};
 
-/// Reports older than this are ignored. A node stops reporting when it has recovered or is down.
-/// Nodes that are down are found by the failure detector.
+/// A peer's health report is ignored once it is older than this. A node stops reporting problems
+/// when it has recovered or is down, and the failure detector covers the second case.
 const FRESH: Duration = Duration::from_secs(4);
 
 /// The problems of one node.

@@ -32,8 +32,9 @@ const READ_BYTES: usize = 64 * 1024;
 /// since one link carries the commands of many clients.
 const MOVES_WITHIN: Duration = Duration::from_millis(10);
 
-/// This bit of a link id, in a command's reply address, says that the command is
-/// [counted](InboundLinks::count_command). The bits below it are the link's key in the slab.
+/// A flag bit in the link id of a command's reply address. It is set if
+/// `InboundLinks::count_command` has counted the command. The lower bits are the link's key in the
+/// slab.
 const COUNTED: u64 = 1 << 31;
 
 /// An incoming data link that is being handed to an executor.
@@ -76,14 +77,15 @@ pub(crate) struct Inbound {
     writer: PeerStream<OwnedWriteHalf>,
     out: RefCell<Outbox>,
     in_flight: Cell<usize>,
-    /// How many of the requests in flight are [counted](InboundLinks::count_command).
+    /// How many of the requests in flight were [counted](InboundLinks::count_command) as unanswered
+    /// commands of this link.
     counted: Cell<usize>,
     /// Whether the link's task has paused reading until the backlog shrinks.
     waits: Cell<bool>,
     blocked: Cell<bool>,
     dead: Cell<bool>,
     dirty: Cell<bool>,
-    /// When the buffered replies started to wait for batching.
+    /// When the link began to hold back the buffered replies, in order to send them in one batch.
     held_since: Cell<Option<Instant>>,
     /// Whether some buffered reply must be sent without delay.
     is_urgent: Cell<bool>,
@@ -212,8 +214,9 @@ impl InboundLinks {
         self.live.get(place).filter(|link| link.id == id)
     }
 
-    /// Counts a command separately from the link's other requests, until it is answered. `address`
-    /// is the link id in its reply address, which is changed to record that.
+    /// Adds a command to its link's count of unanswered commands. `address` is the link id in the
+    /// command's reply address. The `COUNTED` bit is set in it, so that the command is counted only
+    /// once.
     pub(crate) fn count_command(&self, address: &mut u64) {
         if let Some(link) = self.get(*address).filter(|_| *address & COUNTED == 0) {
             link.counted.set(link.counted.get() + 1);
@@ -242,7 +245,7 @@ impl InboundLinks {
     /// Sends the reply to a command, if its link is still open.
     pub(crate) fn deliver(&mut self, link: u64, id: u64, reply: &[u8]) {
         let write = |out: &mut Vec<u8>| frame::put_reply(out, id, reply);
-        // Errors are never delayed, so that the sender can try another replica.
+        // Never delay an error reply, so that the sender can try another replica at once.
         let patient = frame::is_patient(id) && !reply.starts_with(b"-");
         self.answer(link, patient, write);
     }
@@ -453,9 +456,9 @@ impl Receiver {
         Event::Woken
     }
 
-    /// Reads all available input, and returns whether the peer has closed the link. If so, the
-    /// input can be discarded: the peer has abandoned its commands, and has hints for the rows that
-    /// it sent.
+    /// Reads all available input, and returns whether the peer has closed the link. If it has, the
+    /// input can be discarded: the peer no longer waits for its commands, and will resend its rows
+    /// by hinted handoff.
     pub(crate) async fn has_ended(&mut self) -> bool {
         loop {
             self.buffer.reserve(READ_BYTES);

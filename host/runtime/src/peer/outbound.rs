@@ -38,9 +38,11 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(100);
 pub(crate) struct SendOptions {
     /// Whether the remote node may delay its response for batching, because no client waits for it.
     pub(crate) patient: bool,
-    /// This node's digest of the command's key, which may save the remote node a quorum read.
+    /// This node's digest of the command's key. If it matches the remote node's digest, the remote
+    /// node may be able to skip its quorum read.
     pub(crate) witness: Option<u64>,
-    /// Replies that the remote node sends to its own clients once it has applied the request.
+    /// Client replies that are delegated to the remote node. It sends them to its own clients once
+    /// it has applied the request.
     pub(crate) delegated: Vec<Entrusted>,
 }
 
@@ -55,7 +57,7 @@ pub(crate) enum Happened {
 
 /// A forwarded command that waits for its reply.
 struct Pending {
-    /// A sequence number that guards against the reuse of a slot.
+    /// A sequence number that distinguishes this command from earlier commands in the same slot.
     nth: u32,
     request: Box<Request>,
 }
@@ -67,8 +69,8 @@ pub(crate) enum Resumed {
     Unchanged,
     /// The link was broken, so commands were sent to other nodes instead.
     AfterFailure,
-    /// The peer restarted gracefully. Some commands were routed around it, and others were delayed
-    /// while it was stopping.
+    /// The peer restarted gracefully. Some of its commands were sent to other nodes, and others
+    /// were delayed while it was stopping.
     AfterRestart,
 }
 
@@ -81,7 +83,7 @@ pub(crate) struct Outbound {
     pending: RefCell<Slab<Pending>>,
     sent: Cell<u32>,
     writer: RefCell<Option<Rc<PeerStream<OwnedWriteHalf>>>>,
-    /// The link's task is running.
+    /// Whether the link's task is running.
     running: Cell<bool>,
     /// When the link last broke or failed to connect; `None` once it is connected again.
     broken_at: Cell<Option<Instant>>,
@@ -443,7 +445,7 @@ impl OutboundLinks {
     pub(crate) fn announce(&mut self, names: &[ServiceNames]) {
         for link in self.links.values() {
             if link.writer.borrow().is_none() {
-                // This link is not connected. It will send the names as soon as it connects.
+                // Skip a disconnected link. It sends the names as soon as it connects.
                 continue;
             }
             frame::put_services(link.out.borrow_mut().tail(), link.end.get(), names);

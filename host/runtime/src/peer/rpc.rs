@@ -56,10 +56,11 @@ pub enum Rpc {
     /// Requests the list of complete replicas. Release 0.1.0 does not know this variant or any
     /// later one.
     Report,
-    /// Compares the lineages of the two nodes' stores.
+    /// Exchanges the run histories (lineages) of the two nodes' stores, to detect a store that was
+    /// restored from an older copy.
     Lineage(lineage::Summary, lineage::Action),
-    /// Announces a partition that is being handed off to the receiver, and lists which of its
-    /// replicas are complete.
+    /// Notifies the receiver that a partition is being handed off to it, and lists which of the
+    /// partition's replicas are complete.
     Manifest(Manifest),
     /// Asks which of the given rows have an identical copy on the receiver. It is sent by a node
     /// whose store was restored from an older copy.

@@ -1,4 +1,5 @@
-//! Sends this node's notices to the other members in order, with a separate queue for each.
+//! Sends this node's pub/sub messages and change notifications to the other members, in order. Each
+//! member has its own queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

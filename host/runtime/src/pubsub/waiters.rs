@@ -10,11 +10,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// After this many commands of a queue have finished in a row, each wakes two more. A change that
-/// serves thousands of commands then runs them concurrently.
+/// How many identical blocked commands are woken one at a time. Once this many have finished in a
+/// row, each command that finishes wakes two more. If one write unblocks thousands of commands,
+/// they therefore run concurrently.
 const SERIAL_WAKEUPS: usize = 8;
 
-/// Bytes that are equal for commands with the same service, user and arguments.
+/// A key that identifies identical commands: those with the same service, user and arguments.
 pub(crate) type Identity = Arc<[u8]>;
 
 /// The blocked commands of this node.
@@ -24,7 +25,7 @@ pub(super) struct Waiters(Mutex<State>);
 #[derive(Default)]
 struct State {
     queues: BTreeMap<Identity, Queue>,
-    /// The queues that watch each tag, by the tag's hash.
+    /// Pairs of a tag's hash and a queue of blocked commands that watches that tag.
     watches: BTreeSet<(u64, Identity)>,
     next_number: u64,
     count: u64,
@@ -38,7 +39,8 @@ struct Queue {
     commands: BTreeMap<u64, Arc<Notify>>,
     /// The commands that have blocked and have not been woken since.
     asleep: BTreeSet<u64>,
-    /// How many commands have finished since one last blocked after a wake-up.
+    /// The number of consecutive commands that finished after being woken. It is reset when a woken
+    /// command blocks again.
     finished: usize,
 }
 
@@ -56,7 +58,8 @@ impl Queue {
 }
 
 impl Waiters {
-    /// Registers a command, before its first run, for changes of the tags with these hashes.
+    /// Registers a blocking command, so that it is woken when a tag with one of these hashes
+    /// changes. Call this before the command first runs.
     pub(super) fn add(&self, identity: Identity, hashes: BTreeSet<u64>) -> Waiter<'_> {
         let (state, signal) = (&mut *self.0.lock(), Arc::default());
         let number = state.next_number;
@@ -77,8 +80,8 @@ impl Waiters {
         }
     }
 
-    /// Wakes the first command of each queue that watches a tag, oldest first. Returns their
-    /// number.
+    /// Wakes the first blocked command in each queue that waits on the tag with this hash, oldest
+    /// command first. Returns the number of commands woken.
     pub(super) fn on_change(&self, hash: u64) -> usize {
         let State {
             queues, watches, ..
@@ -102,7 +105,8 @@ impl Waiters {
     }
 }
 
-/// A blocking command's place in its queue. Dropping it passes the command's turn on.
+/// A blocking command's place in its wait queue. If the command is first in the queue, dropping
+/// this value wakes the next command.
 pub(crate) struct Waiter<'a> {
     waiters: &'a Waiters,
     identity: Identity,
@@ -112,8 +116,8 @@ pub(crate) struct Waiter<'a> {
 }
 
 impl Waiter<'_> {
-    /// Records that a run of the command has blocked. Returns whether the command is the first of
-    /// its queue. A command that becomes the first later is woken then.
+    /// Records that the command has blocked. Returns whether it is at the front of its queue. If it
+    /// is not, it is woken when it reaches the front.
     pub(crate) fn block(&mut self) -> bool {
         let was_woken = std::mem::replace(&mut self.has_blocked, true);
         let mut state = self.waiters.0.lock();
@@ -127,7 +131,8 @@ impl Waiter<'_> {
         queue.first() == Some(self.number)
     }
 
-    /// Waits until the command should run again. Returns at once if it was woken during its run.
+    /// Waits until the blocked command should run again. Returns at once if the command was woken
+    /// while it was running.
     pub(crate) async fn woken(&self) {
         self.signal.notified().await;
     }
@@ -180,8 +185,9 @@ mod tests {
         waiter
     }
 
-    /// Blocks 5000 identical commands and makes `jobs` available. Returns the commands that got a
-    /// job, the number of runs, and the number of rounds of concurrent runs.
+    /// Simulates 5000 identical blocked `BLPOP` commands on a list of `jobs` items. Returns the
+    /// commands that got an item, the total number of command executions, and the number of wake-up
+    /// rounds.
     fn serve(mut jobs: usize) -> (Vec<usize>, usize, usize) {
         let waiters = Waiters::default();
         let workers = (0..5000).map(|nth| (nth, blocked(&waiters, "BLPOP q", &[1])));

@@ -80,10 +80,10 @@ impl CommandTable {
             let is_unadopted = map.services().get(service).is_none();
             match owners.get(name) {
                 Some(owner) => *owner == service,
-                // The guest's claim to this unprefixed command name has low priority. The service
-                // gets the name only if no other guest claims it and the service already owns other
-                // unprefixed names. A second service that runs the same guest therefore does not
-                // get the name.
+                // The guest has asked for this unprefixed command name with low priority. The
+                // service gets the name only if no other guest claims it, and the service already
+                // owns other unprefixed names. A second service that runs the same guest therefore
+                // does not get the name.
                 None if yielded.contains(&(service, name)) => {
                     !claimed.contains(name) && (is_unadopted || owning.contains(service))
                 }
@@ -98,7 +98,7 @@ impl CommandTable {
         }
     }
 
-    /// Returns this table for a ring of another size.
+    /// Returns this command table with its ring size set to `size`.
     #[must_use]
     pub fn at_size(mut self, size: RingSize) -> CommandTable {
         self.size = size;
@@ -258,9 +258,9 @@ impl Offer {
         std::iter::once(&self.guest_version).chain(next)
     }
 
-    /// The service's descriptor, in which each command's index equals its command number. A command
-    /// that is in neither the active nor the new guest version keeps its index, but cannot be
-    /// looked up.
+    /// The service's descriptor, with the commands listed by command number. A command that neither
+    /// the active nor the new guest version has still occupies its position, but cannot be looked
+    /// up by name.
     fn descriptor(&self, service: &Service) -> Arc<Descriptor> {
         let own = self.guest_version.guest.descriptor();
         let known = service.commands();

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use vnode::service::Service;
 use vnode_ring::View;
 
-/// How long anti-entropy keeps comparing a service after its last activity. This spans several
-/// rounds.
+/// How long anti-entropy keeps comparing a service's replicas after the service was last active.
+/// The period covers several anti-entropy rounds.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
 /// The interval at which anti-entropy compares all services, even idle ones.
 const ALL_EVERY: Duration = Duration::from_secs(30 * 60);

@@ -29,17 +29,19 @@ use crate::{Runtime, join_all};
 
 /// How long it takes to compare all ranges if nothing needs repair.
 const ROUND: Duration = Duration::from_secs(15);
-/// The delay between the two comparisons of leaves, which lets in-flight writes arrive.
+/// Anti-entropy compares hash tree leaves twice. This is the delay between the comparisons, which
+/// lets in-flight writes arrive.
 const SETTLE: Duration = Duration::from_secs(2);
 /// The delay before the single retry of a failed comparison. A dead link may be noticed only when
 /// it is used, and needs a moment to reconnect.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The number of ranges that are compared concurrently.
 const CONCURRENT_RANGES: usize = 8;
-/// Maximum number of polls for a hash tree that is still being built. After that, the exchange is
-/// left to the next round.
+/// How many times anti-entropy polls a replica whose hash tree is still being built. After that,
+/// the comparison is postponed to the next round.
 const POLLS_MAX: usize = 16_000;
-/// After this many consecutive failures, the repair of a multi-page leaf is left to the next round.
+/// Anti-entropy stops repairing a multi-page hash tree leaf after this many consecutive failures,
+/// and tries again in its next round.
 const PAGE_FAILURES_MAX: u32 = 3;
 /// While a hash tree leaf is being repaired, the trees are compared again after this many pages, to
 /// check whether the leaf still differs.
@@ -58,8 +60,8 @@ pub async fn exchange(runtime: Arc<Runtime>) {
             .len()
             .div_ceil(CONCURRENT_RANGES)
             .max(1);
-        // Advance the due time by a fixed step, so that a slow group of comparisons (caused by an
-        // unresponsive peer) does not delay the schedule.
+        // Advance the due time by a fixed step, so that comparisons slowed by an unresponsive peer
+        // do not delay the later ones.
         due = (due + ROUND / u32::try_from(turns).unwrap_or(u32::MAX)).max(Instant::now());
         tokio::time::sleep_until(due).await;
         if vnode_cluster::fails("anti-entropy") {
@@ -141,8 +143,8 @@ pub(crate) async fn compare(
     };
     let learned = join_all(pairs.iter().map(exchange).collect()).await;
     if learned.into_iter().any(|rows| rows > 0) {
-        // The first replica gained rows, so a second round of exchanges spreads them to the other
-        // replicas.
+        // The first replica received rows in the first round, so run a second round to copy those
+        // rows to the other replicas.
         join_all(pairs.iter().map(exchange).collect()).await;
     }
 }
@@ -185,8 +187,8 @@ impl Pair<'_> {
         })
     }
 
-    /// Repairs the leaves that differ now and still differ after `settle`. Returns how many rows
-    /// the first replica received.
+    /// Repairs the hash tree leaves that differ between the two replicas and still differ after the
+    /// delay `settle`. Returns how many rows the first replica received.
     pub(crate) async fn exchange(&self, settle: Duration) -> Result<u64, Failure> {
         let mut differing = self.differing().await?;
         if differing.is_empty() {
@@ -248,8 +250,8 @@ impl Pair<'_> {
             match self.repair_page(leaf, &from).await {
                 Ok((rows, None)) => return Ok(learned + rows),
                 Ok((rows, Some(next))) => (learned, from, failures) = (learned + rows, next, 0),
-                // Retry the same page. If each timeout restarted the leaf, a large leaf might never
-                // be finished.
+                // Retry the same page. If the repair restarted from the leaf's first page after
+                // each timeout, a large leaf might never be repaired.
                 Err(_) if pages > 0 && failures < PAGE_FAILURES_MAX => {
                     failures += 1;
                     tokio::time::sleep(RETRY_AFTER).await;
@@ -268,7 +270,8 @@ impl Pair<'_> {
         }
     }
 
-    /// Repairs one page of a leaf. Also returns the cursor of the next page.
+    /// Repairs one page of the rows under a hash tree leaf. Returns the number of repaired rows and
+    /// the cursor of the next page.
     async fn repair_page(&self, leaf: u16, from: &[u8]) -> Result<(u64, Option<Vec<u8>>), Failure> {
         let (own, other, next) = self.rows(leaf, from).await?;
         let (first, second) = ((self.first, &own), (self.other, &other));
@@ -357,7 +360,7 @@ impl Pair<'_> {
 pub struct Push<'a> {
     pair: &'a Pair<'a>,
     leaves: std::vec::IntoIter<u16>,
-    /// The hash tree leaf whose rows are partly sent, and the cursor of its next page.
+    /// The hash tree leaf whose rows are currently being sent, and the cursor of its next page.
     place: Option<(u16, Vec<u8>)>,
 }
 

@@ -26,7 +26,7 @@ pub struct Hint {
     pub objects: u64,
     /// The size in bytes of the rows that this node stores for the partition.
     pub bytes: u64,
-    /// The end of the retention period, if the rows have already been handed off.
+    /// If the rows have already been handed off, the time until which this node keeps its copy.
     pub kept_until: Option<Instant>,
 }
 
@@ -76,7 +76,8 @@ fn status(runtime: &Runtime) -> Option<MemberStatus> {
     member.map(|member| member.status)
 }
 
-/// The non-empty partitions that this node does not own.
+/// Lists the non-empty local partitions that this node does not own. Their rows are hints for the
+/// owners.
 fn not_owned(runtime: &Runtime) -> Vec<Hint> {
     let view = runtime.view();
     let foreign = view.ring().size().partitions();

@@ -21,11 +21,13 @@ use crate::{Runtime, join_all};
 /// The retry interval for sending this node's lineage to peers that have not received it since
 /// startup.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(100);
-/// How long a data link waits for the control link, which comes up at about the same time.
+/// How long the setup of a data link to a peer waits for the control link to that peer. The two
+/// links connect at about the same time.
 const CONTROL_LINK_WITHIN: Duration = Duration::from_millis(500);
 const CONTROL_LINK_POLL: Duration = Duration::from_millis(5);
 
-/// What one node sends in a lineage exchange.
+/// The message that a node sends to a peer when they compare the run histories (lineages) of their
+/// stores.
 #[derive(Serialize, Deserialize)]
 pub struct Summary {
     node: NodeName,
@@ -36,20 +38,22 @@ pub struct Summary {
     hinted: BTreeSet<String>,
 }
 
-/// The action that a node takes when it receives a peer's lineage. The node always compares the
-/// lineages too, and responds only after the action is done.
+/// What a node must do when it receives a peer's lineage (the run history of the peer's store).
+/// With every action, the node also compares that lineage with its own. It responds after the
+/// action is done.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Compares the lineages, without taking a checkpoint or saving them.
+    /// Compares the two nodes' checkpoint histories, without taking a checkpoint or saving the
+    /// histories.
     Compare,
-    /// Takes a durable checkpoint.
+    /// Adds a checkpoint to the store's history, and writes it to disk.
     Checkpoint,
     /// Persists the lineages received from peers.
     Save,
 }
 
-/// Sends this node's lineage to every member after startup, and polls the members that hold hints
-/// for this node. Runs until the node stops.
+/// Sends this node's checkpoint history (its lineage) to every member after startup. Also polls the
+/// members that hold hints for this node. Runs until the node stops.
 pub async fn announce(runtime: Arc<Runtime>) {
     let mut changes = runtime.replica_state.changes();
     let mut informed = BTreeSet::new();
@@ -82,7 +86,8 @@ pub async fn announce(runtime: Arc<Runtime>) {
     }
 }
 
-/// Exchanges lineages with a peer to check that rows may be replicated over a new data link.
+/// Checks that rows may be replicated over a new data link to `peer`. The two nodes exchange their
+/// checkpoint histories, to detect a store that was restored from an older copy.
 pub(crate) async fn clear_link(runtime: &Runtime, peer: &NodeName) -> Result<(), String> {
     let started = Instant::now();
     loop {
@@ -100,7 +105,8 @@ pub(crate) async fn has_hints(runtime: &Runtime, peer: &NodeName) -> Result<bool
     Ok(theirs.is_some_and(|theirs| is_hinted(runtime, &theirs)))
 }
 
-/// Whether a peer is quarantined. Makes an RPC.
+/// Asks a peer by RPC whether its store is quarantined, meaning that it was restored from an older
+/// copy and may contain deleted keys.
 pub(crate) async fn is_quarantined(runtime: &Runtime, peer: &NodeName) -> Result<bool, String> {
     let theirs = exchange(runtime, peer, Action::Compare).await?;
     Ok(theirs.is_some_and(|theirs| theirs.quarantined))
@@ -142,7 +148,8 @@ async fn broadcast(runtime: &Runtime, view: &View, action: Action) -> Result<(),
     Ok(())
 }
 
-/// Handles a lineage exchange that a peer has started.
+/// Handles a peer's request to exchange lineages, the run histories that reveal a store restored
+/// from an older copy.
 pub async fn answer(
     runtime: &Runtime,
     theirs: &Summary,
@@ -157,8 +164,8 @@ pub async fn answer(
     summary(runtime, &theirs.node)
 }
 
-/// Exchanges summaries with a peer. Returns the peer's summary, or `None` if the peer's release
-/// keeps no lineage.
+/// Exchanges store run histories (lineages) with a peer. Returns the peer's `Summary`, or `None` if
+/// the peer runs a release that does not support this.
 async fn exchange(
     runtime: &Runtime,
     peer: &NodeName,

@@ -83,7 +83,7 @@ pub(crate) struct Replicator {
     requests: InFlight,
     /// Replica responses that are not counted yet, in order of arrival.
     answers: Vec<ReplicaAnswer>,
-    /// The read repairs that wait for their second fetch, oldest first.
+    /// The read repairs that are waiting to fetch from the replicas a second time, oldest first.
     pending_repairs: VecDeque<PendingReadRepair>,
     pulled: Pulled,
     fanout: Fanout,
@@ -101,7 +101,7 @@ pub(crate) struct Replicator {
 }
 
 impl Replicator {
-    /// The replicator of an executor on a node that starts with `view`.
+    /// Creates an executor's replicator. `view` is the node's view of the cluster at startup.
     pub(crate) fn new(executor: usize, view: &View) -> Replicator {
         Replicator {
             executor,
@@ -136,21 +136,22 @@ impl Replicator {
         }
     }
 
-    /// Forwards a command that follows a write that the local store has refused. If there is no
-    /// next replica, that write has failed, and the command runs locally.
+    /// Forwards a command to the next replica, to keep it ordered after an earlier write that the
+    /// local store refused. If there is no next replica, the earlier write has failed, and the
+    /// command runs locally.
     pub(crate) fn follow_refused(port: &mut impl Port, request: Box<Request>) {
         Self::wait_at_barrier(port, request, Progress::Returned);
     }
 
-    /// Records the members that have come back up. For a while, writes to their ranges read from a
-    /// quorum first.
+    /// Records the members that have come back up. For a limited time, each write to their ranges
+    /// is preceded by a quorum read.
     pub(crate) fn on_view_changed(&mut self, old: &View, new: &View) {
         self.rejoin_window.open_for_rejoined(old, new);
         self.fanout.on_view_changed(old, new);
     }
 
     /// Called when a request is rerouted, possibly through other nodes. If the request replicates a
-    /// write, this cancels the delegation of client replies to its target replica.
+    /// write, its target replica is no longer relied on to send the client replies.
     pub(crate) fn on_resubmitted(&mut self, reply_to: &ReplyTo) {
         if let Some((request, replica)) = self.waiting_at(reply_to)
             && let Purpose::Write(written) = &mut request.purpose
@@ -167,8 +168,8 @@ impl Replicator {
         }
     }
 
-    /// Periodic maintenance: closes expired rejoin windows and records whether the local store is
-    /// read-only.
+    /// Periodic maintenance: prunes the list of recently rejoined members, and records whether the
+    /// local store is read-only.
     pub(crate) fn on_tick(&mut self, now: Instant, store_is_read_only: bool) {
         self.rejoin_window.close_expired(now);
         self.read_only = store_is_read_only;
@@ -231,7 +232,8 @@ impl Replicator {
             && !self.has_commands_at_barriers()
     }
 
-    /// Whether [`Replicator::open_barriers`] must be called again.
+    /// Whether any command is waiting for its sender's earlier commands to finish. If so,
+    /// [`Replicator::open_barriers`] must be called again to release it.
     pub(crate) fn has_commands_at_barriers(&self) -> bool {
         self.barriers.has_waiting()
     }

@@ -23,7 +23,8 @@ const TRIED: u8 = u8::MAX - 1;
 pub enum To<'a> {
     /// A replica in a preference list, or its current fallback.
     Holder(Holder),
-    /// A vnode on a given node, regardless of the preference lists. The request is never rerouted.
+    /// A specific vnode on a specific node, whether or not it is in the preference list. A request
+    /// to it is never rerouted.
     Vnode(&'a NodeName, PartitionId, Role),
     /// This node's vnode for a partition, whether or not this node owns the partition.
     Here(PartitionId),

@@ -57,11 +57,11 @@ pub struct Manifest {
 
 /// Records which of this node's replicas are complete, and the lineage of its store.
 pub struct ReplicaState {
-    /// The record's file, locked during a write. `None` for a memory store.
+    /// The file in which this state is saved, locked during a write. `None` for a memory store.
     file: Mutex<Option<RecordFile>>,
     state: Mutex<State>,
-    /// Whether `suspect_before_ms` is set. This copy lets executors check for a quarantine without
-    /// a lock.
+    /// Whether the store is quarantined, that is, whether `suspect_before_ms` is set. The flag is
+    /// duplicated here so that executors can read it without a lock.
     quarantined: AtomicBool,
     changes: watch::Sender<()>,
 }
@@ -71,9 +71,9 @@ struct State {
     view: Arc<View>,
     record: Record,
     saved: Record,
-    /// The set of complete replicas that the most recent save has started to write to disk.
+    /// The set of complete replicas in the most recently started save to disk.
     saving: Completeness,
-    /// The recovery epoch; see [`Report::era`].
+    /// The loss generation; see [`Report::era`].
     era: u64,
     /// Partitions that are being handed off to this node. They are not persisted, because a restart
     /// may lose their rows.
@@ -83,8 +83,9 @@ struct State {
     obstacle: Option<String>,
     /// Whether the store already had rows when this process started.
     reopened: bool,
-    /// Whether replicas may become aliases. True once the store can no longer be opened by an older
-    /// release that lacks alias support.
+    /// Whether a replica may stop storing rows that another replica on this node has (become an
+    /// *alias*). True once the store is in a format that releases without alias support cannot
+    /// open.
     may_alias: bool,
 }
 
@@ -152,8 +153,8 @@ impl ReplicaState {
                 state.record.has_joined = view.nodes().len() > 1 && !replaces;
                 state.may_alias = false;
             }
-            // If the cluster map lists any service, the feature level is at least 2, so aliases are
-            // supported.
+            // If the cluster map lists any service, the feature level is at least 2. That level
+            // supports aliases (replicas that share the rows of another local replica).
             state.may_alias |= !view.map().services().is_empty();
             state.services.retain(|service| !service.is_retired());
             state
@@ -163,8 +164,8 @@ impl ReplicaState {
             state.complete_new_services(&before);
             let (members, transfers) = (view.map().members(), view.map().transfers());
             state.arriving.retain(|partition, manifest| {
-                // Trust the manifest only if its sender is still a member. A sender that was
-                // removed by force may not have finished the handoff.
+                // Trust the sender's list of complete replicas only if the sender is still a
+                // member. A sender that was removed by force may not have finished the handoff.
                 let arrived = view.owns(*partition)
                     && before.ring().is_owner(&manifest.from, *partition)
                     && members.contains_key(&manifest.from);
@@ -205,8 +206,8 @@ impl ReplicaState {
         }
     }
 
-    /// Stores a manifest until the handoff of its partition finishes. Returns false if this node's
-    /// cluster map shows no such incoming handoff yet.
+    /// Stores the sender's list of complete replicas until the handoff of the partition finishes.
+    /// Returns false if this node's cluster map does not show that handoff yet.
     pub fn expect(&self, manifest: Manifest) -> bool {
         let mut state = self.lock();
         let transfer = state.view.map().transfers().get(&manifest.partition);
@@ -217,8 +218,8 @@ impl ReplicaState {
         comes
     }
 
-    /// Marks replicas as complete, unless they may have lost rows or missed writes since the
-    /// recovery epoch `era`.
+    /// Marks replicas as complete. Does nothing if the node's loss generation is no longer `era`,
+    /// because the replicas may then have lost rows or missed writes.
     pub fn mark_complete(&self, era: u64, replicas: &[(&Arc<Service>, ReplicaId)]) {
         self.change(|state| {
             for (service, ReplicaId { partition, range }) in replicas {
@@ -264,7 +265,7 @@ impl ReplicaState {
         self.lock().obstacle = obstacle;
     }
 
-    /// The recovery epoch; see [`Report::era`].
+    /// The loss generation; see [`Report::era`].
     pub fn era(&self) -> u64 {
         self.lock().era
     }
@@ -288,7 +289,8 @@ impl ReplicaState {
         }
     }
 
-    /// The lineage to send to peers, which includes only the saved history.
+    /// The store's run history (lineage) to send to peers. It includes only the part that has been
+    /// saved to disk.
     pub(crate) fn lineage(&self) -> Lineage {
         let state = self.lock();
         state.record.lineage.with_history_of(&state.saved.lineage)
@@ -318,9 +320,10 @@ impl ReplicaState {
         state.readiness.awaited(&state.view).cloned().collect()
     }
 
-    /// Merges the lineage of the peer with member number `number`, and uses it to detect whether
-    /// this node's store has lost data. If the store has missed deletes, only rows written before
-    /// `started_ms` are suspected of belonging to deleted keys.
+    /// Merges a peer's checkpoint history (`theirs`) into this node's, and uses it to detect
+    /// whether the local store has lost data. `number` is the peer's member number. If the store
+    /// has missed deletes, only rows written before `started_ms` are suspected of belonging to
+    /// deleted keys.
     pub(crate) fn compare(&self, number: u64, theirs: &Lineage, started_ms: u64) {
         self.change(|state| {
             let Some(me) = member_number(&state.view) else {
@@ -351,20 +354,21 @@ impl ReplicaState {
         self.quarantined.load(Ordering::Acquire)
     }
 
-    /// Whether this node has compared lineages with all peers that are up, and its store is not
-    /// quarantined.
+    /// Whether this node's store can be trusted: its checkpoint history has been compared with that
+    /// of every peer that is up, and it is not quarantined as an older, restored copy.
     pub fn is_trusted(&self) -> bool {
         let state = self.lock();
         state.readiness.has_heard_all(&state.view) && !self.is_quarantined()
     }
 
-    /// While the store is quarantined, rows written before this time may belong to keys that have
-    /// since been deleted. `None` if the store is not quarantined.
+    /// Returns a time if the store is quarantined because it may have missed deletes, and otherwise
+    /// `None`. Rows written before that time may belong to keys that have since been deleted.
     pub fn suspect_before_ms(&self) -> Option<u64> {
         self.lock().record.suspect_before_ms
     }
 
-    /// Ends the quarantine, unless more data loss was detected since the recovery epoch `era`.
+    /// Ends the quarantine of a store that was restored from an older copy. Does nothing if more
+    /// data loss was detected since the loss generation `era`.
     pub fn lift_quarantine(&self, era: u64) {
         self.change(|state| {
             if state.era == era {
@@ -413,7 +417,8 @@ impl ReplicaState {
 }
 
 impl State {
-    /// Marks every replica as incomplete, and starts a new recovery epoch.
+    /// Marks every replica as incomplete. Also increments `era`, so that repairs that started
+    /// earlier cannot mark a replica as complete.
     fn distrust(&mut self) {
         self.record.complete.clear();
         self.arriving.clear();
@@ -465,7 +470,7 @@ fn first_record(view: &View, services: &[Arc<Service>], reopened: bool) -> Recor
     for service in services {
         let complete = match (reopened, view.nodes().len()) {
             // An older release wrote this store, most likely with the cluster's initial `n`. Assume
-            // that this many replicas are complete.
+            // that the first `n` replicas are complete.
             (true, _) => view.map().n(),
             // A new single-node cluster has no rows yet, so all replicas are complete.
             (false, 1) => service.n(),

@@ -65,8 +65,8 @@ impl Throttle {
     /// Counts `bytes` of sent data against the rate limit. A `per_second` of 0 means no limit.
     pub fn take(&mut self, bytes: u64, per_second: u64, now: u64) {
         if per_second != self.per_second {
-            // The limit has changed, so drop the token bucket's debt, which was computed for the
-            // old limit.
+            // The rate limit has changed, so reset the token bucket. Any delay that is still owed
+            // was computed for the old limit.
             *self = Throttle {
                 paid_ms: 0,
                 per_second,
@@ -102,7 +102,8 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Accounts for a step of this duration, and sleeps if enough pause time has accumulated.
+    /// Adds the duration of a work step to the accumulated pause time, and sleeps for that time
+    /// once it reaches `PAUSE_MIN`.
     pub async fn after(&mut self, step: Duration) {
         if let Some(pause) = self.due(step) {
             tokio::time::sleep(pause).await;
@@ -148,7 +149,7 @@ mod tests {
         let mut throttle = Throttle::default();
         throttle.take(100_000, 20_000, 1_000);
         assert_eq!(throttle.owes(20_000, 1_000), 5_000 - BURST_MS);
-        // Changing the limit cancels the remaining wait.
+        // Changing the rate limit cancels the wait that the earlier page caused.
         assert_eq!(throttle.owes(200_000, 1_000), 0);
         throttle.take(100_000, 200_000, 1_000);
         assert_eq!(throttle.owes(200_000, 1_000), 500 - BURST_MS);

@@ -44,8 +44,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// Maximum tombstones that are checked in one request.
 const PER_REQUEST: usize = 512;
-/// Maximum tombstones that are removed after one lineage checkpoint. This bounds the memory of a GC
-/// pass.
+/// The maximum number of tombstones that are removed after each checkpoint (the marker by which
+/// peers detect a restored store). This bounds the memory use of tombstone GC.
 const PER_CHECKPOINT: usize = 16 * 1024;
 
 /// Removes the tombstones of this node's ranges when they are old enough, for as long as the node
@@ -78,12 +78,12 @@ pub async fn reap(runtime: Arc<Runtime>) {
     }
 }
 
-/// The time between two passes over a service with this grace period.
+/// Returns the pause between two tombstone GC scans of a service, given the tombstone grace period.
 fn pause(grace: Duration) -> Duration {
     (grace / 24).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
-/// One pass over this node's ranges of a service.
+/// One tombstone GC pass over the ranges of a service that this node stores.
 struct Pass<'a> {
     runtime: &'a Runtime,
     service: &'a Arc<Service>,
@@ -224,13 +224,13 @@ fn may_collect(view: &View, range: PartitionId) -> bool {
     all_up && still && mine
 }
 
-/// What a vnode must hold under a key before the key's tombstone can be removed.
+/// What a vnode must store for a deleted key before the key's tombstone can be removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Holds {
-    /// The vnode is the range's first replica on its node, so it must have the tombstone.
+    /// The vnode is the first of the range's replicas on its node, so it must have the tombstone.
     Tombstone,
-    /// The vnode is not the range's first replica on its node, and may be an alias. It must have
-    /// either the tombstone or nothing.
+    /// The vnode is not the first of the range's replicas on its node, so it may store no rows of
+    /// its own. It must have either the tombstone or no row for the key.
     TombstoneOrNothing,
     /// The vnode is not a replica of the range, so it must have nothing under the key.
     Nothing,
@@ -255,8 +255,8 @@ fn candidate_vnodes(view: &View, range: PartitionId, n: u16) -> Vec<(To<'_>, Hol
             let owns = |step| ring.is_owner(node, ring.size().after(range, step));
             let (role, holds) = match owns(step) && step < n {
                 true if !(0..step).any(owns) => (Role::Primary, Holds::Tombstone),
-                // This replica may be an alias. Query it in the fallback role, so that it reports
-                // its own leftover rows and does not redirect to its backing replica.
+                // This replica may be an alias, which redirects requests to another local replica.
+                // Query it in the fallback role, so that it reports its own leftover rows instead.
                 true => (Role::Fallback, Holds::TombstoneOrNothing),
                 false => (Role::Fallback, Holds::Nothing),
             };

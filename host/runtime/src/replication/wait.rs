@@ -33,7 +33,8 @@ pub(crate) struct WriteSet {
     ranges: BTreeMap<(u16, PartitionId), RangeWrites>,
     /// Whether any write went to a service with `n = 1`.
     unreplicated: bool,
-    /// The smallest number of followers that any write to a strong service went to.
+    /// The minimum, over the recorded writes to strong services, of the number of followers that a
+    /// write was sent to.
     followers: Option<usize>,
 }
 
@@ -144,8 +145,8 @@ impl WriteSet {
         })
     }
 
-    /// After a resize, treats each write made on the previous ring as a write to every range of its
-    /// service.
+    /// Adapts the recorded writes to a resized ring. Each write from the previous ring is treated
+    /// as a write to every range of its service.
     fn follow_resize(&mut self, size: RingSize) {
         let mut earlier: BTreeMap<u16, RangeWrites> = BTreeMap::new();
         let outdated = self
@@ -211,13 +212,14 @@ impl Replicas<'_> {
         .await;
     }
 
-    /// Collects on one owner all writes that the connection made to this range, and returns that
-    /// owner. Usually one owner ran all the writes, so nothing has to be sent.
+    /// Copies all of the connection's writes in this range to one owner, and returns that owner.
+    /// Usually one owner ran all the writes, so nothing has to be copied.
     async fn gather(&self, writes: &RangeWrites) -> Option<Holder> {
         let sources = writes.sources(&self.up, self.service.n().into())?;
         let (first, others) = sources.split_first()?;
         let target = self.vnode(first)?;
-        // Read the fallbacks first, so that rows handed off meanwhile are found on an owner.
+        // Read the fallbacks before the owners. If a fallback hands off its rows in between, they
+        // are then still found on an owner.
         for (node, partition) in writes.fallbacks() {
             if self.view.nodes().contains(node) {
                 let pair = self.pair(To::Vnode(node, *partition, Role::Fallback), target);

@@ -291,8 +291,8 @@ impl Running<'_> {
         Ok(joined.into_reply())
     }
 
-    /// Reads the remaining keys to measure the reply, but discards their values. A reply that
-    /// exceeds the size limit is thus refused without being buffered.
+    /// Reads the remaining keys only to compute the reply's size, and discards their values. A
+    /// reply that exceeds the size limit is thus refused without being buffered.
     async fn check_size(
         &self,
         words: &CommandArgs,
@@ -326,8 +326,8 @@ impl Running<'_> {
         {
             let part = CommandArgs::copy(positions.map(|at| words.get(at)));
             let key = self.spec.key_positions(part.len()).next();
-            // End the group at a repeated key, since two concurrent writes to one key could run in
-            // either order.
+            // Start a new group of concurrent calls when a key repeats, since two concurrent writes
+            // to one key could run in either order.
             if self.spec.writes() && key.is_some_and(|at| !keys.insert(part.get(at).to_vec())) {
                 break;
             }

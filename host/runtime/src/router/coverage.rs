@@ -33,11 +33,11 @@ use crate::scheduler::blocking_pool::PageRequest;
 use crate::scheduler::inbox::Message;
 use crate::{Runtime, join_all};
 
-/// A `SCAN` page continues into the next range while it has fewer items than this.
+/// A `SCAN` reply is filled from further ranges until it has at least this many items.
 const PAGE_ITEMS_MIN: usize = 10;
 /// How long a page is retried while its range is moving, before the command fails.
 const MOVES_WITHIN: Duration = Duration::from_secs(5);
-/// The interval between retries of a page whose range is moving.
+/// How long a coverage command waits before it retries a page whose range is moving.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// The number of ranges that are read concurrently.
 const WINDOW: usize = 8;
@@ -337,8 +337,8 @@ fn plan(
     Ok(covered)
 }
 
-/// Runs anti-entropy on the planned ranges if the command has a read quorum. A vnode that was down
-/// may lack writes that the other replicas have.
+/// Runs anti-entropy on the ranges in `plan` if the command has a read quorum. Otherwise the
+/// command could read from a vnode that missed writes while it was down.
 async fn sync_replicas(runtime: &Arc<Runtime>, target: GuestCommand, plan: &[Covered]) {
     let Some(service) = runtime.service_at(target.service) else {
         return;
@@ -514,12 +514,12 @@ async fn scan_page(
     Ok(out)
 }
 
-/// Adjusts the result of a command or page during which the ring was resized. `None` means that it
-/// must be retried on the new ring.
+/// Adjusts the result of a coverage command or page that was running while the ring was resized.
+/// Returns `None` if it must be retried on the new ring.
 ///
-/// Reads are always retried: pages from two rings do not fit together, and a vnode that had not
-/// seen the new ring may lack writes made on that ring. Writes are never run twice, so a write
-/// fails unless it certainly succeeded.
+/// Reads are always retried: pages from two rings cannot be combined, and a vnode that had not seen
+/// the new ring may lack writes made on that ring. Writes are never run twice, so a write is
+/// reported as failed unless it certainly succeeded.
 fn after_resize<T>(ended: Result<T, Failure>, writes: bool) -> Option<Result<T, Failure>> {
     match (writes, ended) {
         (false, _) => None,

@@ -32,7 +32,7 @@ pub(crate) struct Situation<'a, F> {
 /// The state of a strong range.
 #[derive(Clone, Copy)]
 pub(crate) struct StrongRange {
-    /// The primary's position in the view; `None` if the primary is down.
+    /// The primary's index in the view's node list; `None` if the primary is down.
     pub(crate) primary: Option<u16>,
     /// Whether earlier commands of the range wait for a primary.
     pub(crate) has_waiting: bool,
@@ -41,8 +41,8 @@ pub(crate) struct StrongRange {
 /// Which node last routed the request.
 #[derive(Clone, Copy)]
 pub(crate) enum Source {
-    /// This node chooses the request's destination. The request's partitions must belong to the
-    /// view's ring.
+    /// The request is routed by this node rather than by a peer. Its partition numbers must refer
+    /// to the ring of the current view.
     Here,
     /// A peer sent the request to this node. Holds the epoch of the peer's cluster map at that
     /// time.
@@ -69,7 +69,8 @@ pub(crate) enum Local {
     Addressed,
     /// The primary of a strong range.
     Primary,
-    /// The node answers the request itself, without a vnode. This applies to term confirmations.
+    /// The node answers the request itself, without a vnode. This applies when a primary asks the
+    /// node to confirm that its term is still current.
     Node,
 }
 
@@ -78,7 +79,7 @@ pub(crate) enum Local {
 pub(crate) enum Peer {
     /// The given replica of a causal range.
     Replica(Holder),
-    /// The primary of a strong range, on the node at this position of the view.
+    /// The primary of a strong range. The number is the index of its node in the view.
     Primary(u16),
 }
 
@@ -96,8 +97,8 @@ pub(crate) enum Until {
 pub(crate) enum Refusal {
     NobodyUp,
     NoSuchPartition,
-    /// The service was converted to strong mode after this request was sent. The request was meant
-    /// to run once on each replica, but all its copies would run on the same primary.
+    /// The service was converted to strong mode after this request was sent. The request must run
+    /// once on each replica, but in strong mode every copy of it would run on the same primary.
     BecameStrong,
 }
 

@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use tokio::time::Instant;
 use vnode::request::Request;
 
-/// Maximum deferred commands of one executor.
+/// The maximum number of commands on one executor that may wait for a newer cluster map.
 const DEFERRED_MAX: usize = 64 * 1024;
 
-/// One executor's deferred commands, oldest first, each with the epoch that it waits for.
+/// One executor's commands that wait for a newer cluster map, oldest first. Each is stored with the
+/// epoch that it needs.
 #[derive(Default)]
 pub(crate) struct Deferred(VecDeque<(Box<Request>, u64)>);
 

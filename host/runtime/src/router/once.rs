@@ -52,13 +52,14 @@ impl Token {
         }
     }
 
-    /// The hash at which the token's reservation is stored.
+    /// The key hash under which the idempotency token's reservation is stored.
     pub(super) fn hash(self) -> u64 {
         self.0.prefix()
     }
 
-    /// Derives a request id from the token. `None` gives the id of the token reservation, and
-    /// `Some(n)` the id of the command's nth part.
+    /// Derives a request id from the idempotency token. If `part` is `None`, returns the id of the
+    /// request that reserves the token. If it is `Some(n)`, returns the id of the command's nth
+    /// part.
     pub(super) fn id(self, part: Option<usize>) -> u64 {
         let part = part.map_or(0, |nth| nth as u64 + 1);
         digest(&self.0.0, &part.to_le_bytes()).prefix()

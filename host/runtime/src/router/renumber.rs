@@ -104,8 +104,8 @@ fn divide(routes: &Routes, request: Box<Request>) -> Renumbered {
     }
 }
 
-/// The vnodes that must receive a request that was created on the previous ring. Each is a
-/// replica on the current ring, paired with the old partition that its rows came from.
+/// Maps a request that was created before a resize to the vnodes of the current ring that must
+/// receive it. Each vnode is paired with the old partition that its rows came from.
 pub(crate) fn resize_targets(routes: &Routes, request: &Request) -> Vec<(Holder, PartitionId)> {
     let size = routes.view().ring().size();
     let range = rows_by_range(&request.words, size);

@@ -7,7 +7,8 @@ use vnode_protocol::resp::write;
 pub enum Reply {
     /// One encoded value.
     Whole(Vec<u8>),
-    /// A long array. Each piece is converted and freed on its own, so the array is never copied.
+    /// A long array, stored in pieces. Each piece is converted and freed separately, so the whole
+    /// array is never copied.
     Array(Vec<Items>),
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn is_retried(reply: &[u8]) -> bool {
     reply.starts_with(b"-") && RETRIED.iter().any(|word| reply.starts_with(word))
 }
 
-/// Whether this reply signals to the library or its caller that resending the command is safe.
+/// Whether this reply tells a client library or application that the command is safe to resend.
 pub(crate) fn invites_retry(reply: &[u8]) -> bool {
     is_retried(reply) || reply.starts_with(b"-BUSY ")
 }
@@ -45,9 +45,9 @@ fn had_no_effect(kind: CommandKind, error: &[u8]) -> bool {
     let refused_up_front = error.ends_with(b"; nothing was written\r\n");
     match kind {
         CommandKind::Read | CommandKind::Coverage | CommandKind::Any => true,
-        // A write command runs on one vnode, after its read quorum is met. The only error possible
-        // after it was applied is a missed write quorum, so any other error means that it had no
-        // effect.
+        // A write command runs on one vnode, after its read quorum is met. Once the write is
+        // applied, the only possible error is a missed write quorum. Any other error therefore
+        // means that the write had no effect.
         CommandKind::Write => {
             refused_up_front
                 || error.starts_with(b"-NOREPLICAS wanted r=")

@@ -23,7 +23,7 @@ pub enum Route {
     One {
         /// The vnode's partition.
         partition: PartitionId,
-        /// The hash prefix of the stored form of the command's first key.
+        /// The hash prefix of the command's first key, in the form in which that key is stored.
         hash: u64,
     },
     /// The command runs on one vnode for each key, and the replies are combined.

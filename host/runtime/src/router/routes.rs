@@ -114,7 +114,7 @@ impl Routes {
         self.changed_at = Instant::now();
     }
 
-    /// The number of [changes](Routes::note_change) so far.
+    /// A counter that increases with each [change of the routes](Routes::note_change).
     pub(crate) fn version(&self) -> u64 {
         self.version
     }

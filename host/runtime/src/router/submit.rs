@@ -86,8 +86,9 @@ pub(crate) async fn submit(
     submit_on(runtime, None, submission, writes).await
 }
 
-/// Like [`submit`], for a task that may run on an executor. The task's requests then stay on that
-/// thread, so requests for several keys can share guest calls, fetches and writes to peers.
+/// Like [`submit`], but routes the request through `executor`, the thread on which the calling task
+/// runs, if there is one. Requests on the same executor can share guest calls, replica reads and
+/// writes to peers.
 pub(crate) async fn submit_on(
     runtime: &Runtime,
     executor: Option<usize>,

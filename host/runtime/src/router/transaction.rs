@@ -26,12 +26,12 @@ use crate::{Runtime, join_all};
 /// A command with its arguments, whose arity has been checked.
 pub(crate) type Command = (GuestCommand, CommandArgs);
 
-/// A key's watch version in one service, taken when a client began to watch the key.
+/// A key that a client is watching in one service, with the key's version at the time of `WATCH`.
 pub(crate) struct Watch {
     service: usize,
     pub(crate) key: Vec<u8>,
-    /// The vnode's reply, which holds the watch version. If the reply is an error, the key counts
-    /// as changed.
+    /// The vnode's reply to `WATCH`, which holds the key's version. If the reply is an error, the
+    /// key counts as changed.
     stamp: Vec<u8>,
 }
 
@@ -70,8 +70,8 @@ pub(super) fn plan(
     watches: &[Watch],
 ) -> Result<Plan, Failure> {
     let unknown = route::no_such_command;
-    // One command represents the whole transaction, and determines how a lost reply is reported.
-    // Prefer a write command.
+    // Choose one command to represent the transaction, preferably a write. That command determines
+    // which error the client gets if the reply is lost.
     let rank = |(target, _): &&Command| {
         table
             .spec(*target)
@@ -163,8 +163,8 @@ pub(crate) async fn execute(
     for (target, words) in commands {
         hot_keys::offer_call(runtime, &table, (*target, words));
     }
-    // A key has no watch version in a service that was deployed after the `WATCH`. Such a key
-    // counts as changed.
+    // If the service was deployed after the `WATCH`, no version was recorded for the watched key.
+    // Treat such a key as changed.
     let is_stamped = |watch: &Watch| {
         watches
             .iter()
@@ -263,7 +263,8 @@ pub(crate) async fn watch(runtime: &Arc<Runtime>, keys: &[&[u8]]) -> Result<Vec<
     Ok(watches)
 }
 
-/// The watch version of a key, or an error.
+/// Fetches the version of a key that `WATCH` compares. Returns it, or an error, as an encoded
+/// reply.
 async fn stamp(runtime: &Runtime, index: usize, key: &[u8]) -> Vec<u8> {
     let Some(service) = runtime.service_at(index) else {
         return reply::encode(&Failure::Usage("no such service".into()));

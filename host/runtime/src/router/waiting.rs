@@ -26,7 +26,8 @@ const CHECK_CLIENT_EVERY: Duration = Duration::from_millis(500);
 /// The pause before retrying an error that a failover may have caused.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// Calls `run` until its reply is final. `hashes` are those of the command's tags.
+/// Calls `run`, and calls it again each time the blocked command is woken, until the command no
+/// longer blocks. `hashes` are the hashes of the command's tags.
 pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     runtime: &Runtime,
     target: GuestCommand,
@@ -50,7 +51,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
             None if timeout.is_some() && retry::is_retried(&reply) => RETRY_AFTER,
             None => return reply,
         };
-        // The first of several identical commands checks for all of them.
+        // Of several identical blocked commands, only the first is rerun periodically, on behalf of
+        // all of them.
         let checks = waiter.block() || pause == RETRY_AFTER;
         let limited = timeout.filter(|timeout| !timeout.is_zero());
         let deadline = limited.and_then(|timeout| begun.checked_add(timeout));
@@ -82,7 +84,8 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     reply::encode(&Failure::Draining)
 }
 
-/// Bytes that are equal only for commands that do the same.
+/// Encodes a command's service, name, user and arguments, so that identical blocking commands can
+/// be recognized.
 fn identity(target: GuestCommand, words: &CommandArgs) -> Identity {
     let caller = words.caller().map(|name| name.as_bytes());
     let args = Vec::from_iter(words.args());

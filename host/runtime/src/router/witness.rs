@@ -10,16 +10,16 @@ use vnode_ring::{Holder, PartitionId};
 
 use crate::router::routes::Routes;
 
-/// With more commands than this in flight to a peer, a write is forwarded without this node's
-/// digest. The peer then batches many writes into one fetch and one commit, which was about 12%
-/// faster in measurements.
+/// The number of commands in flight to a peer above which writes are forwarded without this node's
+/// digest of the key. The peer then batches many writes into one quorum read and one commit, which
+/// was about 12% faster in measurements.
 const PEER_BACKLOG_MAX: usize = 64;
 
-/// Decides whether an executor attaches this node's digest of a key to the commands that it
-/// forwards.
+/// Decides whether an executor sends the digest of its local copy of a key along with a command
+/// that it forwards.
 #[derive(Default)]
 pub(crate) struct Witnesses {
-    /// Whether all members accept a digest along with a forwarded command.
+    /// Whether all members support forwarded commands that carry the sender's digest of the key.
     are_accepted: bool,
     peer_backlog: usize,
 }
@@ -38,14 +38,15 @@ impl Witnesses {
         self.peer_backlog = self.peer_backlog.max(commands);
     }
 
-    /// Decays the recorded peak backlog. The decay is slow, because one pass sees only a small part
-    /// of a busy peer's real backlog.
+    /// Decays the recorded peak number of commands in flight between this node and a peer. The
+    /// decay is slow, because one executor pass sees only a small part of a busy peer's backlog.
     pub(crate) fn end_pass(&mut self) {
         self.peer_backlog = self.peer_backlog * 7 / 8;
     }
 
-    /// Returns the local digest to forward with a command, if this node and the remote
-    /// `coordinator` together satisfy the command's read quorum.
+    /// Returns this node's digest of the command's key, to be forwarded with the command. Returns
+    /// `None` unless this node and the remote `coordinator` together satisfy the command's read
+    /// quorum.
     pub(crate) fn of(
         &self,
         routes: &Routes,

@@ -58,13 +58,14 @@ pub struct VnodeCell {
     /// The vnode runs on the blocking pool until this time, because its guest exceeded its time
     /// budget.
     offloaded_until: Option<Instant>,
-    /// After a handoff, the vnode keeps a safety copy of its rows until this time.
+    /// When the vnode may delete the copy of its rows that it keeps as a precaution after a
+    /// handoff.
     kept_until: Option<Instant>,
-    /// The partition's new owner, until the guest has been notified.
+    /// The partition's new owner. It is cleared once the guest has been notified of the change.
     unannounced_owner: Option<NodeName>,
 }
 
-/// The commands that a cell did not accept.
+/// The commands that could not be queued in a vnode's mailbox.
 #[derive(Default)]
 pub(crate) struct Rejected {
     /// Commands that did not fit in the mailbox.
@@ -73,12 +74,13 @@ pub(crate) struct Rejected {
     pub(crate) elsewhere: Requests,
 }
 
-/// The work for which a vnode was taken from its cell.
+/// The work that a thread must do after it has taken a vnode out of its slot.
 pub(crate) enum CellJob {
     /// Run `commands` on the executor now.
     Run {
         commands: Requests,
-        /// How many leading commands are already known to need no row from disk.
+        /// How many commands at the front of `commands` have already been checked and need no disk
+        /// read.
         checked: usize,
     },
     /// Run this work on the blocking pool.
@@ -126,7 +128,7 @@ impl VnodeCell {
         }
     }
 
-    /// The status of a strong service's vnode when it last returned to the cell.
+    /// The status of a strong service's vnode, as recorded when it last finished running.
     pub fn strong_status(&self) -> Option<Status> {
         self.snapshot.strong
     }
@@ -175,8 +177,8 @@ impl VnodeCell {
         self.reservations.contains(Reservation::Filling)
     }
 
-    /// Closes the cell after a resize, so that the vnode is no longer scheduled. The retention
-    /// deadline of its rows is kept. Returns all queued requests.
+    /// Closes the cell after a resize, so that its vnode is never scheduled again. The deadline for
+    /// retaining the vnode's rows is unchanged. Returns all queued requests.
     #[must_use = "the returned commands must be rerouted or answered"]
     pub fn close(&mut self) -> Requests {
         self.ownership.on(Event::Closed);
@@ -184,7 +186,7 @@ impl VnodeCell {
         self.mailbox.take_all()
     }
 
-    /// Whether the cell was closed by a resize.
+    /// Whether this vnode has stopped serving because a resize replaced the ring.
     pub fn is_closed(&self) -> bool {
         self.ownership.is_closed()
     }
@@ -219,7 +221,8 @@ impl VnodeCell {
             .on(if frozen { Event::Frozen } else { Event::Thawed });
     }
 
-    /// Sets whether the vnode is reserved for a guest swap, and so is not scheduled.
+    /// Sets whether the vnode is reserved for a change of its guest version. A reserved vnode is
+    /// not scheduled.
     pub fn set_held(&mut self, held: bool) {
         self.reservations.set(Reservation::Swap, held);
     }
@@ -250,25 +253,26 @@ impl VnodeCell {
         !self.reservations.is_empty() || self.is_closed()
     }
 
-    /// The vnode's statistics when it last returned to the cell.
+    /// The vnode's statistics, as of the last time that a thread finished running the vnode.
     pub fn figures(&self) -> &Figures {
         &self.snapshot.figures
     }
 
-    /// Whether the vnode has rows of ranges that it does not replicate. The result dates from the
-    /// last time that the vnode was put back in the cell.
+    /// Whether the vnode has rows of ranges that it does not replicate. The result is cached, and
+    /// is updated each time that a thread finishes using the vnode.
     pub fn has_surplus(&self) -> bool {
         self.snapshot.has_surplus
     }
 
-    /// A bit set of the preference list positions at which the vnode is an idle alias. It is
-    /// updated together with [`has_surplus`](Self::has_surplus).
+    /// A bit set of the preference list positions for which the vnode stores no rows, because
+    /// another replica on the same node has them. It is updated together with
+    /// [`has_surplus`](Self::has_surplus).
     pub fn idle_positions(&self) -> u8 {
         self.snapshot.idle_positions
     }
 
-    /// Whether the vnode's guest version and rollout guard state match `assignment`. The result
-    /// dates from the last time that the vnode was put back in the cell.
+    /// Whether the vnode's guest version and rollout guard state matched `assignment` when the
+    /// vnode was last put back in its cell.
     pub fn runs(&self, assignment: &Assignment) -> bool {
         self.snapshot.runs(assignment)
     }
@@ -341,8 +345,8 @@ impl VnodeCell {
         CellJob::Run { commands, checked }
     }
 
-    /// Requeues requests that wait for rows to be loaded from disk. The cell is not scheduled for
-    /// them until a load finishes.
+    /// Requeues requests that are waiting for rows to be loaded from disk. These requests do not
+    /// cause the vnode to be scheduled until a load finishes.
     pub(crate) fn requeue_cold(&mut self, requests: &mut Requests) {
         self.mailbox.requeue_cold(requests);
     }

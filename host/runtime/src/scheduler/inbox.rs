@@ -39,7 +39,8 @@ pub enum Message {
     /// Deliver these replies, which the given cell's vnode produced on another thread, and schedule
     /// the vnode again.
     Returned(usize, Replies),
-    /// Queue this request for one page of a coverage command's results on the given cell's vnode.
+    /// Queue this request on the vnode with the given cell index. It requests one page of a
+    /// coverage command's results.
     Page(usize, Box<PageRequest>),
     /// Run this closure on the executor's thread.
     Inspect(Box<dyn FnOnce(&mut Executor) + Send>),
@@ -69,7 +70,8 @@ const ASLEEP: u8 = 2;
 #[derive(Default)]
 pub struct Inbox {
     messages: Mutex<Messages>,
-    /// `AWAKE`, `CALLED` or `ASLEEP`. Senders skip the notification unless the executor sleeps.
+    /// The executor's state: `AWAKE`, `CALLED` or `ASLEEP`. Senders notify the executor only if it
+    /// is `ASLEEP`.
     state: AtomicU8,
     wake: Notify,
     /// How busy the executor is.
@@ -116,7 +118,7 @@ impl Inbox {
         self.send(Message::ConnectStream(stream));
     }
 
-    /// Hands a client of another executor to this one.
+    /// Moves a client connection from another executor to this executor.
     pub(crate) fn take_over(&self, moving: Box<Moving>) {
         self.connections.fetch_add(1, Ordering::Relaxed);
         self.send(Message::Move(moving));
@@ -146,8 +148,8 @@ impl Inbox {
 
     /// Makes the executor run a pass, which sees everything submitted so far.
     pub(crate) fn wake(&self) {
-        // A relaxed load suffices. If it reads a stale `CALLED`, the executor still has to check
-        // its queue, and will find the message there.
+        // A relaxed load suffices. If the load returns a stale `CALLED`, the executor has yet to
+        // check its queue, and will find the message there.
         if self.state.load(Ordering::Relaxed) != CALLED
             && self.state.swap(CALLED, Ordering::AcqRel) == ASLEEP
         {

@@ -35,14 +35,18 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(60);
 const FRESH: Duration = Duration::from_millis(300);
 /// The load, in thousandths, at which an executor counts as saturated.
 const SATURATED: u32 = 900;
-/// The minimum idle CPU capacity, in thousandths of a core, for spreading load to another executor.
+/// Load is spread to another executor only if at least this much CPU capacity is idle, in
+/// thousandths of a core.
 const IDLE: u32 = 330;
-/// After this many consecutive saturated samples, an executor moves both clients and peer links to
-/// another executor. Before that, it moves only one of the two kinds.
+/// How many consecutive load samples must show an executor as saturated before it moves both
+/// clients and peer links to another executor. Until then it moves either clients or links, but not
+/// both.
 const SATURATED_SAMPLES_LONG: u32 = 3;
-/// The load, in thousandths, below which an executor can take over clients.
+/// An executor can take over clients from another executor only while its load is below this value,
+/// in thousandths.
 const HALF: u32 = 500;
-/// An executor that has not read its messages for this long gets no more clients.
+/// An executor that has not read its message queue for this long is considered stuck, and is
+/// assigned no new clients.
 const STUCK: Duration = Duration::from_millis(50);
 
 /// The fraction of time in which an executor's thread ran or waited for a core. Other threads read
@@ -50,7 +54,7 @@ const STUCK: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(crate) struct Load {
     thousandths: AtomicU32,
-    /// Whether the thread was saturated while a core was idle.
+    /// Whether the thread was fully busy while the machine had an idle core.
     needs_help: AtomicBool,
     /// When the load was measured, in milliseconds of the monotonic clock.
     at: AtomicU64,

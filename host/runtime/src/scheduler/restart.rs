@@ -31,8 +31,8 @@ pub async fn restart_failed(runtime: Arc<Runtime>) {
     }
 }
 
-/// The cells of this node's partitions whose guest is down. Excludes cells that are waiting for
-/// another guest version, since the rollout handles them.
+/// Returns the cell numbers of the vnodes that this node owns and whose guest is down. Excludes
+/// vnodes that are waiting for another guest version, since the rollout handles them.
 fn failed_cells(runtime: &Runtime) -> Vec<usize> {
     let cells = runtime.scheduler.cells().views(runtime.ring_size());
     cells

@@ -12,7 +12,7 @@ use vnode_store::vital::Vital;
 use crate::Runtime;
 use crate::scheduler::inbox::Message;
 
-/// Maximum concurrent loads per executor.
+/// The maximum number of concurrent row loads from disk per executor.
 pub const LOADS_MAX: usize = 16;
 /// How long loading rows from disk takes in the simulator.
 const SIMULATED_LOAD: Duration = Duration::from_millis(1);

@@ -15,7 +15,8 @@ use vnode_ring::PartitionId;
 
 const ENTRY_BYTES: usize = 10;
 
-/// Encodes the range and term of each exchange as the arguments of a confirmation round.
+/// Encodes the arguments of a request that asks a follower to confirm the terms of several ranges.
+/// Each of `exchanges` supplies one range and its term.
 pub(super) fn words(exchanges: &[Exchange]) -> CommandArgs {
     let mut entries = Vec::with_capacity(exchanges.len() * ENTRY_BYTES);
     for exchange in exchanges {
@@ -29,8 +30,8 @@ pub(crate) fn is_round(request: &Request) -> bool {
     request.work == Work::Replicate && request.words.get(0).is_empty()
 }
 
-/// Builds the response to a confirmation round. `confirms` returns whether this node confirms the
-/// given term of a range.
+/// Builds the response to a primary's batch of term confirmation requests. `confirms` returns
+/// whether this node confirms the given term of a range.
 pub(crate) fn answer(words: &CommandArgs, confirms: impl Fn(PartitionId, u64) -> bool) -> Vec<u8> {
     let (entries, _) = words.get(1).as_chunks::<ENTRY_BYTES>();
     let verdicts = entries.iter().map(|&[low, high, term @ ..]| {
@@ -40,8 +41,8 @@ pub(crate) fn answer(words: &CommandArgs, confirms: impl Fn(PartitionId, u64) ->
     DONE.iter().copied().chain(verdicts).collect()
 }
 
-/// Decodes the answer to a confirmation round. Yields whether each range is confirmed, and then
-/// `false` indefinitely. An error answer confirms no range.
+/// Decodes a peer's response to a request to confirm the primary's terms. Yields whether the peer
+/// confirmed each range's term, and then `false` indefinitely. An error response confirms nothing.
 pub(super) fn verdicts(answer: &[u8]) -> impl Iterator<Item = bool> {
     let verdicts = is_done(answer).unwrap_or_default().iter();
     let verdicts = verdicts.map(|verdict| *verdict == 1);

@@ -25,9 +25,10 @@ const SIT_OUT_FOR: Duration = Duration::from_secs(5);
 /// attempt.
 const CATCH_UP_FOR: Duration = Duration::from_secs(5);
 const CATCH_UP_PAUSE: Duration = Duration::from_secs(15);
-/// Maximum reconfigurations in one cluster map event.
+/// The maximum number of changes to in-sync sets that one cluster map event may carry.
 const CHANGES_MAX: usize = 4096;
-/// How long proposals are batched, since those caused by one failure arrive close together.
+/// How long to collect reconfiguration proposals into one batch. One failure causes many proposals
+/// within a short time.
 const COLLECT_FOR: Duration = Duration::from_millis(2);
 /// How long a stopping node tries to hand its strong ranges over to other nodes, and how often it
 /// checks the progress.
@@ -51,7 +52,8 @@ fn strong_services(runtime: &Runtime) -> impl Iterator<Item = &Arc<Service>> {
         .filter(|service| service.is_strong() && !service.is_retired())
 }
 
-/// Applies `change` to the node's strong state, and notifies the strong vnodes.
+/// Applies `change` to the node's strong replication state, and notifies the vnodes of strong
+/// services.
 pub(super) fn update(runtime: &Runtime, change: impl FnOnce(&mut State)) {
     let _topology = runtime.scheduler.topology();
     change(&mut runtime.strong.state.lock());
@@ -98,8 +100,8 @@ fn tick_vnodes(runtime: &Runtime) {
     for service in strong_services(runtime).filter(|service| service.coordination.take_ticks()) {
         for range in runtime.ring_size().partitions() {
             let cell = runtime.scheduler.lock_cell(service.index, range);
-            // Also send a tick to a vnode that is running, because the status recorded in its cell
-            // may be outdated.
+            // Tick the busy vnodes, and also those that are running right now, whose recorded
+            // status may be outdated.
             if cell.is_some_and(|cell| {
                 cell.is_taken() || cell.strong_status().is_some_and(|one| one.is_busy)
             }) {
@@ -166,7 +168,7 @@ struct DiskWatch {
     /// A commit that is not durable yet, and the number of ticks it has been pending.
     awaited: Option<(Commit, u16)>,
     unhealthy_until: Option<Instant>,
-    /// The time since which the node has had a full store and has been missing from an in-sync set.
+    /// When the node began to be missing from an in-sync set while its store was full.
     excluded_since: Option<Instant>,
 }
 
@@ -245,7 +247,8 @@ async fn propose_next(runtime: &Runtime) -> Option<Result<(), String>> {
         return None;
     }
     sleep(COLLECT_FOR).await;
-    // A joining node may still have the view of its previous cluster.
+    // Check that the view belongs to this node's cluster. A joining node may still have the view of
+    // its previous cluster.
     let is_current = || runtime.cluster.me().cluster() == Some(view.map().cluster());
     if !is_current() || runtime.replica_state.is_quarantined() {
         return Some(Err("this node is still joining or is quarantined".into()));
@@ -335,7 +338,7 @@ pub async fn suspend_if_alone(runtime: &Arc<Runtime>) -> Option<Suspension> {
     for service in strong_services(runtime) {
         for range in runtime.ring_size().partitions() {
             let cell = runtime.scheduler.cell(service.index.into(), range);
-            // Ignore the error: it only occurs if the vnode runs no more commands anyway.
+            // Ignore the error: it occurs only if the vnode has already stopped running commands.
             drop(super::retire_in_place(runtime, cell).await);
         }
     }

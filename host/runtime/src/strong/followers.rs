@@ -22,8 +22,9 @@ use crate::peer::outbound::{OutboundLinks, SendOptions};
 /// Timeout for a follower's response. The primary treats the follower as too slow much earlier, but
 /// may still need its response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// The term number that marks a reply address as belonging to a confirmation round. The `seq` of
-/// such an address is the round's key. Real terms are greater than 0.
+/// A sentinel term number; real terms are greater than 0. In a reply address, it marks the reply to
+/// a batch of term confirmations (a round). The address's `seq` is then the batch's key in
+/// `rounds`.
 const ROUND: u64 = 0;
 
 /// A function that looks up a member. It returns the member's position in the view (`None` if the
@@ -39,11 +40,13 @@ pub(crate) type Answers = VecDeque<((u16, PartitionId), Event)>;
 /// One executor's replication traffic with the followers of strong ranges.
 #[derive(Default)]
 pub(crate) struct Followers {
-    /// Whether all members support confirmation rounds.
+    /// Whether all members support batching the term confirmations of several ranges into one
+    /// request (a round).
     has_rounds: bool,
-    /// The confirmation requests that will be sent in the next rounds.
+    /// The term confirmation requests that have not been sent yet.
     unsent: Vec<Exchange>,
-    /// The term confirmations of each round that has been sent but not yet answered.
+    /// The requests to confirm a term that have been sent but not yet answered, grouped by the
+    /// message (round) that carried them.
     rounds: Slab<Vec<Exchange>>,
     /// Responses from followers or the disk that have not been delivered to the local vnodes yet.
     answers: Answers,
@@ -65,8 +68,8 @@ impl Followers {
         self.transmit((links, locate), exchange, exchange.term, words);
     }
 
-    /// Asks a follower to confirm a term. If all members support confirmation rounds, the
-    /// confirmation is queued for the next round. Otherwise `request` is sent directly.
+    /// Asks a follower to confirm a term. If all members support batched confirmations, the
+    /// confirmation is queued for the next batch. Otherwise `request` is sent directly.
     pub(crate) fn confirm(
         &mut self,
         network: (&mut OutboundLinks, impl Locate),
@@ -115,8 +118,8 @@ impl Followers {
         let work = (Work::Replicate, words);
         let mut request = super::request(address.service, address.range, work, ANSWER_WITHIN);
         request.reply_to = ReplyTo::Primary(Box::new(address));
-        // Send an epoch that is at least the primary's term, so that the follower waits until it
-        // knows that term. This executor's view may still be older.
+        // Send an epoch that is at least the primary's term, so that the follower waits until its
+        // cluster map has that term. This executor's own epoch may still be lower than the term.
         let sent = links.send(
             node.into(),
             request,
@@ -154,7 +157,7 @@ impl Followers {
         !self.answers.is_empty()
     }
 
-    /// Moves the answers to the empty queue `into`, grouped by range.
+    /// Moves the followers' responses to the empty queue `into`, grouped by range.
     pub(crate) fn take_answers(&mut self, into: &mut Answers) {
         std::mem::swap(&mut self.answers, into);
         into.make_contiguous().sort_by_key(|(range, _)| *range);

@@ -15,8 +15,8 @@ use vnode_ring::strong::MemberId;
 use crate::Runtime;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// A range can stop using nodes whose store is full if at least this many of its other nodes are up
-/// and have free space.
+/// A strong range can exclude its nodes that have a full store, provided that at least this many of
+/// its other nodes are up and have free space.
 const ENOUGH: usize = 2;
 
 /// Keeps the list of members with a full store up to date, for as long as the node runs. Strong

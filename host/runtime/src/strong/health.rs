@@ -22,7 +22,8 @@ pub struct RangeCounts {
     pub in_sync_here: usize,
 }
 
-/// The range counts of each strong service, by service name.
+/// Counts the ranges of each strong service by their replication health. Returns the counts with
+/// the service names.
 pub fn counts(view: &View) -> Vec<(&str, RangeCounts)> {
     let (map, down, me) = (view.map(), super::down(view), member_number(view));
     let services = map.groups().iter().map(|(name, groups)| {
@@ -35,8 +36,8 @@ pub fn counts(view: &View) -> Vec<(&str, RangeCounts)> {
             let up = group.members.iter().filter(|id| !down.contains(id)).count();
             let is_missing = |id| !group.members.contains(id) && !down.contains(id);
             let has_extra = group.has_all(&wanted) && group.members.len() > wanted.len();
-            // The preferred primary takes over again only if all members are up and all of the
-            // range's assigned nodes are in sync.
+            // Check whether the primary role is about to return to the preferred node. That happens
+            // only if all in-sync members are up and all of the range's assigned nodes are in sync.
             let is_returning = up == group.members.len()
                 && group.has_all(&wanted)
                 && group.primary() != wanted.first().copied();

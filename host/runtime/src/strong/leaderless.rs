@@ -47,7 +47,7 @@ impl Leaderless {
         Ok(())
     }
 
-    /// Records that some waiting commands can be routed by the current view.
+    /// Records that some of the waiting commands can be routed now, and should be retried.
     pub(crate) fn set_due(&mut self) {
         self.is_due = true;
     }

@@ -46,8 +46,9 @@ impl Primaries {
         self.members.get(&member).copied()
     }
 
-    /// The position of a range's primary; `None` if it is down. `name` returns the service's name,
-    /// and is called only for a service that was installed after this table was built.
+    /// The index of a range's primary in the view's node list; `None` if the primary is down.
+    /// `name` returns the service's name, and is called only for a service that was installed after
+    /// this table was built.
     #[inline]
     pub(crate) fn of<'a>(
         &self,

@@ -41,8 +41,9 @@ impl From<Failure> for Failed {
     }
 }
 
-/// Makes one attempt to run a task. `identity` is set for a message, if the feature level allows
-/// sending identities. `is_repeat` means that an earlier attempt may have been made.
+/// Makes one attempt to run a task. `identity` is the id of a message; it is set only if the
+/// cluster's feature level supports sending such ids. `is_repeat` means that an earlier attempt may
+/// have been made.
 pub(super) async fn run(
     runtime: &Runtime,
     service: &Service,

@@ -17,7 +17,8 @@ use vnode_ring::{PartitionId, View};
 use super::{led_ranges, request};
 use crate::{Runtime, join_all};
 
-/// Timeout for all ranges to answer. The count is advisory, so it must not delay an operation.
+/// The time limit for counting the tasks of all ranges. It is short because the count is only
+/// informational, and must not delay an operation.
 const COUNT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Counts the tasks in the ranges whose commands this node runs.

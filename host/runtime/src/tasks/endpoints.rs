@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 /// The maximum number of requests in progress to one endpoint.
 const ENDPOINT_SLOTS: usize = 32;
-/// The slots that the endpoints share. An endpoint without a request in progress may exceed it.
+/// The maximum number of requests in progress across all endpoints. An endpoint with no request in
+/// progress may start one even at this limit.
 const SHARED_SLOTS: usize = 128;
 
 /// An allowed URL prefix.
@@ -20,7 +21,8 @@ struct Queue<K, T> {
 /// What happens to a request that is [added](Endpoints::add).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Added {
-    /// The request has a slot, which [`Endpoints::finish`] frees.
+    /// The request may start now. It holds a concurrency slot until [`Endpoints::finish`] is
+    /// called.
     Started,
     /// The request waits until [`Endpoints::start_next`] returns it.
     Queued,
@@ -45,8 +47,9 @@ impl<K, T> Default for Endpoints<K, T> {
     }
 }
 
-/// Whether an endpoint that holds `own` of the `all` slots in use may take another. It must hold
-/// fewer than are free, so endpoints that hang leave slots for the others.
+/// Whether an HTTP endpoint may start another request. `own` is the number of request slots that it
+/// holds, and `all` is the number that all endpoints hold. An endpoint must hold fewer slots than
+/// are free, so that one that hangs leaves slots for the others. It may always take its first slot.
 fn may_start(own: usize, all: usize) -> bool {
     own == 0 || own < ENDPOINT_SLOTS.min(SHARED_SLOTS.saturating_sub(all))
 }
@@ -70,7 +73,8 @@ impl<K: Copy + Ord, T> Endpoints<K, T> {
         Added::Queued
     }
 
-    /// Gives a slot to the oldest waiting request of the endpoint that holds the fewest.
+    /// Starts the oldest waiting request of the endpoint that has the fewest requests in progress,
+    /// if the concurrency limit allows it.
     pub(super) fn start_next(&mut self) -> Option<(Endpoint, K, T)> {
         let waiting = (self.queues.iter_mut()).filter(|(_, queue)| !queue.waiting.is_empty());
         let (endpoint, queue) = waiting.min_by_key(|(_, queue)| queue.running)?;

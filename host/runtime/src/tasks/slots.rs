@@ -17,13 +17,14 @@ use crate::Runtime;
 /// The maximum number of concurrent attempts of timers, and separately of messages.
 const COMMAND_SLOTS: usize = 256;
 
-/// The slots for one kind of task of one service.
+/// Limits how many tasks of one kind a service runs concurrently.
 pub(super) struct Slots {
     runtime: Arc<Runtime>,
     service: Arc<Service>,
     commands: Arc<Semaphore>,
-    /// The HTTP requests, each with whether an earlier attempt may have been made. A request that
-    /// waits is kept without its body, and read again when it gets a slot.
+    /// The HTTP requests that are waiting or in progress. The `bool` says whether an earlier
+    /// attempt may have been made. A waiting request is kept without its body, which is read from
+    /// the store again when the request starts.
     requests: Mutex<Endpoints<TaskVersion, bool>>,
 }
 
@@ -37,8 +38,9 @@ impl Slots {
         })
     }
 
-    /// Starts an attempt. For a timer or a message, it first waits for a slot. An HTTP request is
-    /// queued instead, so that it does not delay the requests to other endpoints.
+    /// Starts an attempt to run a task. For a timer or a message, this call waits until the
+    /// concurrency limit allows the attempt. For an HTTP request it does not wait: the request is
+    /// queued by endpoint, so that it does not delay requests to other endpoints.
     pub(super) async fn start(
         self: &Arc<Self>,
         (stored, identity): (StoredTask, Option<u64>),
@@ -66,14 +68,16 @@ impl Slots {
         });
     }
 
-    /// The longest allowed prefix of a URL; empty if the URL is no longer allowed.
+    /// Returns the longest prefix on the service's endpoint allowlist that matches `url`; empty if
+    /// none matches.
     fn endpoint_of(&self, url: &str) -> Endpoint {
         let settings = self.service.settings();
         let prefixes = settings.endpoints.iter().filter(|one| url.starts_with(one));
         prefixes.last().unwrap_or_default().into()
     }
 
-    /// Makes the attempt of a request that has a slot, and then passes the slot on.
+    /// Spawns a task that sends an HTTP request for which a concurrency slot is reserved, and then
+    /// gives the slot to the next waiting request.
     fn spawn_request(
         self: &Arc<Self>,
         (endpoint, version, is_repeat): (Endpoint, TaskVersion, bool),
@@ -96,8 +100,8 @@ impl Slots {
         });
     }
 
-    /// Reads a task that has waited for a slot. Returns `None` if the task has changed, or if this
-    /// node no longer dispatches it.
+    /// Re-reads a task that was delayed by the limit on concurrent attempts. Returns `None` if the
+    /// task has changed, or if this node no longer dispatches it.
     async fn read_again(&self, version: TaskVersion) -> Option<StoredTask> {
         let Slots {
             runtime, service, ..

@@ -18,8 +18,8 @@ use crate::observe::query_node;
 
 /// How often the clocks are compared for skew reports.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// How often the members' clocks are compared before this node has verified its time, and while it
-/// ignores its system clock.
+/// The interval between comparisons of the members' clocks in two cases: this node has not verified
+/// its time yet, or it is ignoring its system clock.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Timeout for a clock RPC. A slower reply is too imprecise to use.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -189,8 +189,8 @@ async fn read(
     let answer = Extension::Clocks.call(runtime, node, ANSWER_WITHIN).await;
     let report = match answer.ok()? {
         Some(report) => report,
-        // The member runs an older release, which reports only its system clock and no time that
-        // was checked against the cluster.
+        // The member runs an older release, which reports only its system clock and not its
+        // cluster-verified time.
         None => ClockReport {
             system_ms: query_node(runtime, node, Observe::Clock).await?,
             time_ms: None,

@@ -8,8 +8,8 @@ use vnode_runtime::replication::state::ReplicaState;
 
 use crate::health::Problem;
 
-/// How long a restarted node waits for its peers to resume routing commands to it. After that, it
-/// reports a problem. Flap damping can delay marking the node as up by several seconds.
+/// How long a restarted node waits for its peers to route commands to it again before it reports a
+/// problem. The peers' flap damping can take several seconds to mark the node as up.
 const HANDOVER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Returns the name and the result of each readiness check that `/readyz` reports.

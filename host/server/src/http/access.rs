@@ -64,7 +64,7 @@ impl Identity {
     }
 }
 
-/// The router's layer for [`check`].
+/// The HTTP middleware that runs [`check`] on each request.
 pub(super) async fn layer(
     State(node): Node,
     route: MatchedPath,

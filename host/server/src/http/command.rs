@@ -40,7 +40,8 @@ use crate::shared::Shared;
 
 /// The route of [`run_command`].
 pub(super) const ROUTE: &str = "/v1/services/{service}/commands/{command}";
-/// The size of the largest request body or reply that an executor converts from or to JSON.
+/// The largest request body or reply that is converted from or to JSON on an executor thread.
+/// Larger ones are converted on the control runtime.
 pub(super) const SMALL_BYTES_MAX: usize = 64 * 1024;
 /// The hint for a request that exceeds a size limit.
 const SIZE_LIMIT_HINT: &str = "send a smaller request; `host config show` lists the size limits";
@@ -88,7 +89,8 @@ pub(super) async fn run_command(
     run(&node, (&service, &command), request, None).await
 }
 
-/// The placement of a request's connection, and the executors to which that connection may move.
+/// The state that tracks which thread serves an HTTP connection, and the executors to which the
+/// connection may move.
 type Threads<'a> = (&'a Placement, &'a Executors);
 
 /// Runs a command that has passed `access::check`. If `threads` is `None`, the connection is not

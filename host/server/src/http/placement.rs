@@ -19,8 +19,9 @@ use vnode_runtime::scheduler::load::first_with_time;
 
 pub(super) use self::socket::Socket;
 
-/// The number of connections that an executor gets before the next one is used. Connections on one
-/// executor share guest calls, commits and wake-ups, but beyond this number they gain little.
+/// The number of connections that are assigned to one executor before the next executor is used.
+/// Connections on one executor share guest calls, commits and wake-ups, but larger groups add
+/// little benefit.
 const GROUP_SIZE: usize = 64;
 
 /// A connection that is being served.
@@ -76,7 +77,7 @@ struct State {
     /// The executor that the connection is on or is moving to; `None` for the control runtime.
     executor: Option<Arc<Executor>>,
     is_moving: bool,
-    /// The number of completed moves.
+    /// The number of times that the connection has moved to another thread.
     moves: u64,
 }
 
@@ -120,7 +121,8 @@ impl Placement {
             let mut state = self.0.lock();
             (state.executor, state.is_moving) = (executor, true);
         }
-        // No waker is needed, because the new thread polls the connection when it arrives.
+        // No waker is needed, because the destination thread polls the connection as soon as it
+        // receives it.
         poll_fn(|_| match self.is_moving() {
             true => Poll::Pending,
             false => Poll::Ready(()),

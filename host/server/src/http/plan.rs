@@ -44,7 +44,8 @@ pub(super) async fn plan(State(node): Node) -> Result<Json<api::Plan>, Problem> 
     let senders = plan.moves.iter().filter(|step| !step.lossy);
     let mut senders: BTreeSet<NodeName> = senders.map(|step| step.from.clone()).collect();
     if started_resize(&plan).is_some() {
-        // In a resize every node copies its own rows.
+        // In a resize every node copies its own rows, so request the partition sizes from all
+        // members.
         senders.extend(view.map().members().keys().cloned());
     }
     let holdings = partition_sizes::collect(node.runtime(), &senders).await;

@@ -19,7 +19,8 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// Maximum number of open connections beyond the connection limit.
 const OVERFLOW_MAX: usize = 32;
-/// Minimum lifetime of an over-limit connection before a newer one evicts it.
+/// How long a connection beyond the connection limit is kept before a newer connection may evict
+/// it.
 const OVERFLOW_GRACE: Duration = Duration::from_millis(50);
 
 /// Serves requests until `end` fires, then finishes the requests in progress.

@@ -146,8 +146,8 @@ pub(super) async fn stop_shadow(
     Ok(Json(current_report(&node, &service)?))
 }
 
-/// Refuses to start a shadow run during a rollout, because the rollout's canaries already run the
-/// old version as their shadow.
+/// Refuses to start a shadow run during a rollout, because the rollout's canary vnodes already run
+/// the old version alongside the new one.
 fn refuse_during_rollout(view: &View, service: &Service) -> Result<(), Problem> {
     let versions = view.map().versions().get(service.name());
     match versions.and_then(Versions::under_way) {

@@ -123,7 +123,7 @@ fn body<T>(body: Body<T>) -> Result<T, Problem> {
     })
 }
 
-/// Limit transfers
+/// Set the limits on partition transfers
 #[utoipa::path(
     post,
     path = "/v1/transfers/limit",

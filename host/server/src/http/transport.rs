@@ -34,7 +34,8 @@ pub(super) struct OverTls;
 
 /// Answers the requests of a listener.
 pub(super) trait Handler: Send + Sync + 'static {
-    /// Answers one request. `placement` belongs to the request's connection.
+    /// Answers one request. The handler can use `placement` to move the request's connection to
+    /// another thread.
     fn handle(
         &self,
         request: Request<Incoming>,
@@ -112,8 +113,8 @@ impl<H: Handler> Connection<H> {
         } else if self.transport.requires_tls(request.uri().path()) {
             return Ok(self.transport.refuse_plaintext());
         }
-        // Refuse requests with side effects on a connection beyond the connection limit, because it
-        // may be closed in the middle of a request.
+        // A connection that exceeds the connection limit may be closed in the middle of a request,
+        // so refuse its requests that have side effects.
         if !self.within_limit && !request.method().is_safe() {
             return Ok(too_many_connections());
         }

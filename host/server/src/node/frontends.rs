@@ -70,8 +70,8 @@ impl Frontends {
         })
     }
 
-    /// Starts answering requests with `LOADING`. The error gives the reason that was last sent on
-    /// the returned channel.
+    /// Starts answering requests with a `LOADING` error. The caller sets the reason shown in that
+    /// error through the returned channel.
     pub(super) fn answer_loading(&self) -> watch::Sender<String> {
         self.stage.send_replace(Stage::Loading);
         self.reason.clone()

@@ -24,7 +24,7 @@ use vnode_runtime::peer::net;
 use self::seeds::Seeds;
 use super::{Addresses, NodeError, Shared, membership, system};
 
-/// The pause between two rounds of probes.
+/// The pause between two rounds of probing other nodes to find the cluster.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// The longest pause between probe rounds while a member is unreachable. It must be short: a member
 /// that restarts with an empty data directory creates a new cluster unless it is probed within
@@ -42,7 +42,7 @@ const COMPLETE_POLL: Duration = Duration::from_millis(10);
 pub(super) struct Search {
     seeds: Seeds,
     discovery: Arc<Discovery>,
-    /// Answers probes on the peer port until the node is a member.
+    /// The task that answers discovery probes on the peer port until the node is a member.
     listener: JoinSet<()>,
     /// The decision to join or create a cluster, if it has been made but not yet carried out.
     outcome: Option<Outcome>,

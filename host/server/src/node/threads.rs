@@ -114,8 +114,8 @@ pub(super) fn start(
         handles.push(thread);
     }
     drop(started);
-    // Read exactly one startup result per thread. The channel never closes, because the executors
-    // keep their senders.
+    // Read exactly one startup result per thread. Reading until the channel closes would block
+    // forever, because the executors keep their senders.
     for outcome in all_started.iter().take(handles.len()) {
         outcome?;
     }

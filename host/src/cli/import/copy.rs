@@ -20,8 +20,8 @@ enum Stop {
     /// The import stopped with no write in flight, so it can remove its partly copied keys before
     /// it exits.
     Orderly(Failure),
-    /// The target failed, and writes in flight may still take effect. Partly copied keys stay
-    /// recorded, so that the next import removes them.
+    /// The target service failed, and writes in flight may still take effect. Partly copied keys
+    /// stay on the list of unfinished keys, so that the next import deletes them.
     Target(Failure),
 }
 

@@ -260,8 +260,8 @@ impl Source {
             true => ("PEXPIRETIME", 0),
             false => ("PTTL", now_ms()),
         };
-        // Read each key's expiry after its page. The expiry reply then also shows whether the key
-        // still existed after the page was read.
+        // Read each key's expiry time after reading a page of its value. The expiry reply then also
+        // shows whether the key still existed after the page was read.
         let commands = readers.iter().flat_map(|reader| {
             let expiry = cmd(expiry).arg(&reader.entry.key).take();
             [reader.command(), expiry]

@@ -33,12 +33,12 @@ fn cluster_wait_blocks_until_all_eligible_members_are_raft_voters() {
     let (exit, output, _) = node.run("host cluster wait");
     assert_eq!(exit.unwrap(), Exit::Ok);
     assert_eq!(output, "n1, n2 are not Raft voters yet\nsettled\n");
-    // With seven members and five voters, `cluster wait` returns, because a cluster has at most
-    // five voters.
+    // `cluster wait` must not wait for all seven members to become voters, because a cluster has at
+    // most five voters.
     let (_, output, _) = FakeNode::with(&[view(5, 7, true), moves(&[])]).run("host cluster wait");
     assert_eq!(output, "settled\n");
-    // The wait continues while a member is unreachable, because it would be unsafe to stop another
-    // node.
+    // `cluster wait` blocks while a member is unreachable, because it would be unsafe to stop
+    // another node.
     let views = [view(2, 3, false), moves(&[]), view(3, 3, true), moves(&[])];
     let (_, output, _) = FakeNode::with(&views).run("host cluster wait");
     assert_eq!(output, "n2 is not up\nsettled\n");

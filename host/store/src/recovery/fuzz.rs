@@ -39,7 +39,8 @@ pub fn check(input: &[u8]) {
     if let Some((fewer, ..)) = read(&bytes[..good - good / 4], true) {
         assert!(commits.starts_with(&fewer));
     }
-    // Reading the truncated segment at the next startup must give the same result.
+    // Recovery truncates the segment to its intact part. Reading that part at the next startup must
+    // give the same commits.
     assert_eq!(read(&bytes[..good], false), Some((commits, last, good)));
 }
 

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The number of recent lookups whose positions are cached.
 const RECENT_ROWS: usize = 64;
 
-/// A cache of row positions, keyed by a uniformly distributed number (the *name*). A lookup uses a
-/// checksum of the row's hash and key as the name, so that the rows of one tag do not evict each
-/// other. A prefetch uses the hash alone, because it does not have the key.
+/// A cache of row positions. Its key is a uniformly distributed number, the parameter `name`. For a
+/// lookup, `name` is a checksum of the row's hash and key, so that the rows of one tag do not evict
+/// each other. For a prefetch, the row's key is unknown, so `name` is the hash alone.
 #[derive(Debug)]
 pub(super) struct Recent([AtomicU64; RECENT_ROWS]);
 

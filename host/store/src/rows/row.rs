@@ -67,9 +67,9 @@ impl Row {
             .then_with(|| self.parts().0.cmp(row.key))
     }
 
-    /// Like [`order`](Self::order), but reads the key only if the sketches are equal. Returns
-    /// `Equal` if and only if the rows are equal. Unequal rows may compare in the wrong order; see
-    /// [`sketch`].
+    /// Like [`order`](Self::order), but first compares the keys' 64-bit summaries, and reads the
+    /// key only if those are equal. Returns `Equal` if and only if the rows are equal. Unequal rows
+    /// may compare in the wrong order; see [`sketch`].
     #[inline]
     pub(super) fn likely_order(&self, row: RowKey<'_>, sketch: u64) -> cmp::Ordering {
         (self.hash, self.sketch)

@@ -11,7 +11,7 @@ use crate::catalog::PartitionKey;
 
 const PREFIX: usize = 12;
 
-/// A flag in a partition's stored byte count: the count is an estimate.
+/// The bit that marks a partition's stored byte count as an estimate.
 const GUESSED: u64 = 1 << 63;
 
 /// A partition's row count, size and last flushed commit.

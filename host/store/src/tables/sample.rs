@@ -28,7 +28,7 @@ pub(crate) struct Sample {
     pub(crate) table_bytes: u64,
     /// Bytes of rows that a newer table has replaced or removed.
     pub(crate) garbage_bytes: u64,
-    /// Keys of the sampled rows that are not garbage.
+    /// Keys of the sampled rows that no newer table has replaced or removed.
     current: Vec<Slice>,
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Span {
     pub(super) end: Slice,
 }
 
-/// The tables at one moment. Their files exist for as long as the snapshot does.
+/// A point-in-time view of the tables. Their files are not deleted while the snapshot exists.
 pub(super) struct Snapshot {
     blocks: Blocks,
     /// The sorted runs, newest first. The tables within a run are in key order and do not overlap.
@@ -46,7 +46,7 @@ impl Snapshot {
         tables.map(|table| table.metadata.file_size).sum()
     }
 
-    /// All tables, each with the position of its run.
+    /// All tables, each with the index of the sorted run that contains it.
     pub(super) fn tables(&self) -> impl Iterator<Item = (usize, &Table)> {
         let runs = self.runs.iter().enumerate();
         runs.flat_map(|(position, run)| run.iter().map(move |table| (position, table)))
@@ -100,8 +100,8 @@ impl Snapshot {
         let Some(handle) = handle else {
             return Ok(None);
         };
-        // Bypasses the block cache, because the row is kept in the row cache. That leaves the block
-        // cache for filters and indexes.
+        // The data block is not added to the block cache, because the row is kept in the row cache.
+        // That leaves the block cache for filters and indexes.
         let block = self.blocks.read(table, (handle, BlockType::Data), io)?;
         Ok(DataBlock::new(block).point_read(key, SeqNo::MAX))
     }
@@ -203,8 +203,9 @@ fn is_partitioned(table: &Table) -> bool {
 
 /// A scan of a key range in a single table.
 struct TableScan {
-    /// Declared before `snapshot` so that it is dropped first. The scan then never holds the
-    /// table's last reference, whose drop would delete the file on the reader's thread.
+    /// This field is declared before `snapshot`, so that it is dropped first. The scan then never
+    /// holds the last reference to the table. Dropping the last reference would delete the file on
+    /// the reader's thread.
     table: Table,
     snapshot: Arc<Snapshot>,
     span: Span,

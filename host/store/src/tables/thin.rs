@@ -24,7 +24,7 @@ use crate::{StoreError, sealed};
 const DIRECTORY: &str = "thinning";
 /// The number of rows that are sampled in each table to estimate its garbage.
 const SAMPLES: u64 = 32;
-/// A table is rewritten if at least one in this many of its bytes is garbage.
+/// The garbage threshold for rewriting a table: at least 1/N of its bytes, where N is this value.
 const GARBAGE_ONE_IN: u64 = 16;
 /// While a table is rewritten, the new file's size is checked against the available space each time
 /// this many bytes of rows have been written.
@@ -35,8 +35,8 @@ const CHECK_BYTES: usize = 128 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
     pending: Vec<TableId>,
-    /// The version of the set of tables when the last sweep began. No new sweep starts until that
-    /// version changes.
+    /// The version of the set of tables when the last search for garbage began. No new search
+    /// starts until that version changes.
     walked: Option<u64>,
 }
 
@@ -45,8 +45,8 @@ impl Walk {
         !self.pending.is_empty()
     }
 
-    /// Allows a new sweep for garbage even though the tables have not changed. The disk may now
-    /// have room to rewrite a table that the last sweep skipped.
+    /// Allows another garbage collection sweep even though the tables have not changed. The last
+    /// sweep may have skipped a table for lack of disk space, and there may be enough now.
     pub(crate) fn repeat(&mut self) {
         self.walked = None;
     }
@@ -68,9 +68,9 @@ enum Attempt {
 }
 
 impl Tables {
-    /// Rewrites tables without their garbage. Continues the sweep in `walk`, or starts a new sweep
-    /// if the tables have changed. Stops when the copies take `room` bytes or `should_stop` returns
-    /// true. Only the merge thread may call this.
+    /// Rewrites tables to remove their garbage. Continues the sweep in `walk`, or starts a new
+    /// sweep if the tables have changed. Stops when the rewritten tables total `room` bytes or
+    /// `should_stop` returns true. Only the merge thread may call this.
     pub(crate) fn thin(
         &self,
         walk: &mut Walk,
@@ -178,8 +178,8 @@ fn copy_table(
     let mut unchecked = 0;
     for entry in current_entries(snapshot, run, table)? {
         let mut entry = entry?;
-        // Subtracts the table's sequence number offset. The offset is stored in the list of tables,
-        // and reads add it back.
+        // Store the sequence number relative to the table's `global_seqno`. That offset is kept in
+        // the list of tables, and reads add it back.
         entry.key.seqno -= table.global_seqno();
         unchecked += entry.key.user_key.len() + entry.value.len();
         writer.write(entry)?;
@@ -198,7 +198,8 @@ fn copy_table(
     })
 }
 
-/// Estimates the bytes of a table's rows that newer runs have replaced or removed.
+/// Estimates how many bytes of a table belong to rows that newer sorted runs have overwritten or
+/// deleted.
 fn garbage_bytes(snapshot: &Snapshot, run: usize, table: &Table) -> lsm_tree::Result<u64> {
     let size = table.metadata.file_size;
     let samples = table.metadata.data_block_count.clamp(1, SAMPLES);

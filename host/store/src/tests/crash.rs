@@ -107,7 +107,8 @@ struct Reports {
 }
 
 impl Reports {
-    /// Parses a line of a child's output. Returns whether it was a report.
+    /// Parses a line of a child process's output. Returns whether the line reported a durable
+    /// commit.
     fn line(&mut self, line: &str) -> bool {
         // Search within the line, because the test harness prefixes the first line with its own
         // output.

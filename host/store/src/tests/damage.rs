@@ -217,7 +217,8 @@ fn torn_journal_tail_loses_only_whole_write_batches_at_the_end() {
     for cut in (SEGMENT_HEAD..end).step_by(41).chain([end]) {
         let _ = fs::remove_dir_all(&bad);
         copy_all(&good, &bad);
-        // For odd offsets the tail is missing. For even offsets it is replaced with zeros.
+        // Simulate a torn write at offset `cut`: truncate the file if the offset is odd, and
+        // replace the tail with zeros if it is even.
         let mut torn = bytes[..cut].to_vec();
         if cut % 2 == 0 {
             torn.resize(cut + 500, 0);
@@ -271,7 +272,7 @@ fn recovery_ignores_a_forged_journal_record_inside_a_value() {
         .windows(RECORD_HEAD)
         .position(|window| window == &object[100..100 + RECORD_HEAD])
         .unwrap();
-    // Simulates a crash that lost the end of the enclosing record.
+    // Simulate a crash that lost the end of the journal record that contains the fake record.
     let file = fs::OpenOptions::new().write(true).open(&segment).unwrap();
     file.set_len((torn + RECORD_HEAD + 10) as u64).unwrap();
     let engine = Engine::disk(&crashed, tiny(Durability::Always)).unwrap();
@@ -303,8 +304,8 @@ fn recovery_succeeds_if_the_last_journal_segment_has_an_incomplete_header() {
     }
 }
 
-/// Cleanup finds leftover rows through the catalog's list of partitions, so a partition that was
-/// removed from the list must have no rows, even after a crash.
+/// After a crash, a partition that is missing from the store's catalog must have no rows. Cleanup
+/// visits only the partitions in the catalog, so it would never delete those rows.
 #[test]
 fn partition_is_removed_from_the_store_catalog_only_after_its_row_deletions_are_durable() {
     let directory = tempfile::tempdir().unwrap();

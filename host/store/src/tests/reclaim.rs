@@ -9,7 +9,8 @@ use std::process::Command;
 use super::*;
 
 const DIRECTORY: &str = "STORE_RECLAIM_DIRECTORY";
-/// Each batch adds one row and removes the row from this many batches earlier.
+/// The number of live rows in the store. Write batch `n` adds one row, and removes the row that
+/// batch `n - WINDOW` added.
 const WINDOW: u64 = 20;
 
 /// Opens a store whose buffers never fill in this test, so that only space reclamation triggers

@@ -3,8 +3,8 @@
 
 use guest_sdk::prelude::*;
 
-/// Counts the calls to this instance. Fields are only a cache, so a restart or an upgrade resets
-/// the count.
+/// A vnode that counts the calls to its instance. Struct fields are not persisted, so a restart or
+/// an upgrade resets the count.
 #[derive(Default)]
 pub struct Ping {
     calls: i64,
@@ -15,7 +15,8 @@ guest_sdk::export!(Ping);
 impl Vnode for Ping {
     const NAME: &'static str = "{{name}}";
     const COMMANDS: &'static [CommandSpec] = &[
-        // Without a key, a random partition replies. A given key always reaches the same partition.
+        // Without a key, a random partition replies. With a key, the command always runs on that
+        // key's partition.
         any("PING").arity(-1).key(1).syntax("[key]").summary("Get the partition and node that ran this command"),
         any("CALLS").arity(-1).key(1).syntax("[key]").summary("Count this vnode's calls"),
     ];

@@ -22,7 +22,8 @@ use crate::runner::GuestRunner;
 pub(crate) enum Settled {
     /// Every command has been answered or put back in the mailbox.
     All,
-    /// The guest has deferred the command that is now at the head of the mailbox.
+    /// The guest has declined to run a command in the batch. That command is back at the head of
+    /// the mailbox.
     Deferred,
     /// The guest call failed. None of these commands was applied, and each must run again in its
     /// own call.
@@ -54,7 +55,8 @@ impl Call {
             }
         };
         let committed = runner.commit();
-        // The guest instance is stale if it may have cached writes that were not applied.
+        // Treat the guest instance as stale if some writes were not applied, because the guest may
+        // have cached them.
         let mut is_stale = committed.is_err() || answered < answers.len();
         self.requests
             .drain(answered..)
@@ -91,8 +93,9 @@ impl Call {
         Settled::Deferred
     }
 
-    /// Stages the effects of the guest's answers, skipping answers that the host refuses. Stops at
-    /// the first command that must run again. Returns the number of commands before that point.
+    /// Stages the changes that the guest returned for each command, skipping answers that the host
+    /// refuses. Stops at the first command that must run again. Returns the number of commands
+    /// before that one.
     fn stage(
         &mut self,
         runner: &mut GuestRunner,

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Guard;
 
-/// The maximum number of keys that one node records for a rollout.
+/// The maximum number of keys in one node's undo log for a rollout.
 const KEYS_MAX: usize = 100_000;
 /// The limit on the total size of the recorded keys and their earlier objects.
 const BYTES_MAX: usize = 32 << 20;
@@ -25,22 +25,24 @@ const BYTES_MAX: usize = 32 << 20;
 #[derive(Default)]
 pub struct UndoLog {
     keys: BTreeMap<Vec<u8>, Undo>,
-    /// For each group of rows that is restored atomically, the keys whose writes can still be
-    /// undone.
+    /// The keys whose writes can still be undone, by group. A group is a set of rows that must be
+    /// restored atomically.
     restorable: BTreeMap<u64, Vec<Vec<u8>>>,
     bytes: usize,
     unrecorded: u64,
 }
 
-/// The data needed to undo the most recent unbroken sequence of recorded writes to a key.
+/// The data needed to undo the latest recorded writes to a key. It covers only the writes made
+/// since the key's last unrecorded write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undo {
     /// The encoded object before the first write.
     before: Option<Vec<u8>>,
     /// The digest of the object after the last write.
     after: u64,
-    /// The number of private rows that the replica had deleted before the first write. If the
-    /// replica's count has grown since, the earlier value may refer to deleted private rows.
+    /// The replica's count of deleted private rows before the first recorded write to this key. If
+    /// the count has grown since, the saved old value may refer to private rows that have been
+    /// deleted.
     private_deletions: u64,
     /// Whether the writes can no longer be undone, because something irreversible depends on them.
     is_final: bool,
@@ -92,9 +94,9 @@ impl UndoLog {
     /// Records the rows of a commit. `is_final` is true if the commit cannot be undone.
     fn record(&mut self, writes: Vec<Write>, mut is_final: bool) {
         for write in &writes {
-            // A digest mismatch shows that an unrecorded write has changed this key. That write may
-            // depend on any row of the group, so the group's earlier writes can no longer be
-            // undone.
+            // A digest mismatch means that a write missing from the undo log has changed this key.
+            // That write may depend on any row that is restored atomically with the key, so earlier
+            // writes to those rows can no longer be undone.
             let undo = self.keys.get(&write.key);
             if undo.is_some_and(|undo| !undo.is_final && undo.after != write.replaced) {
                 self.finalize(write.group);
@@ -193,7 +195,7 @@ pub(crate) fn commit<T>(
             }
         };
         let writes = rows.into_iter().map(write).collect();
-        // A message or timer is irreversible, so the rows in the same commit are marked
+        // Messages and timers cannot be undone, so rows that were committed with one are marked as
         // irreversible too.
         guard
             .undo()
@@ -202,8 +204,8 @@ pub(crate) fn commit<T>(
     done
 }
 
-/// Stages the earlier values of these keys. Skips a group of keys if any of its rows has been
-/// written again since.
+/// Stages writes that restore the earlier values of these keys. If a key has been written again
+/// since, its whole all-or-nothing group of keys is skipped.
 pub(crate) fn stage_restore(
     replica: &mut Replica,
     (placement, is_strong): (&Placement, bool),
@@ -272,7 +274,8 @@ mod tests {
             vec![row("head", "0", (1, 2)), row("page1", "0", (1, 2))],
             false,
         );
-        // An unrecorded write has changed the digest of the key `head` from 2 to 3.
+        // Simulate a write that the undo log did not record: the digest of the key `head` is 3
+        // here, but was 2 after the last recorded write.
         log.record(
             vec![row("page2", "0", (1, 2)), row("head", "2", (3, 4))],
             false,

@@ -59,7 +59,8 @@ fn module_of(path: &str) -> &str {
     path.split(['/', '.', ':']).next().unwrap()
 }
 
-/// The position in `order` of the module of a file or of an imported path.
+/// Finds the module that `path` belongs to, and returns its position in `order`. `path` is a file
+/// path or an import path.
 pub(super) fn rank(order: &str, path: &str) -> Option<usize> {
     order
         .split_whitespace()

@@ -35,8 +35,8 @@ const WAITS: &[u8] = b"+\r";
 /// Older hosts refuse it.
 pub const CENSUS: &[u8] = b"\xffcensus";
 
-/// Sent after a [`TaskRequest`](crate::tasks::TaskRequest) to have the identity of each task
-/// appended to the listing. Older hosts ignore it.
+/// An argument that follows a [`TaskRequest`](crate::tasks::TaskRequest). It asks the vnode to
+/// append each task's identity to the list of tasks in its reply. Older hosts ignore it.
 pub const IDENTITIES: &[u8] = b"\xffidentities";
 
 macro_rules! wire_numbers {
@@ -242,7 +242,7 @@ pub fn timeout_of_wait(reply: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(timeout_ms))
 }
 
-/// The arguments of a merge: rows, and in a bulk transfer their checksum.
+/// The arguments of a merge request: the rows, followed by their checksum in a bulk transfer.
 #[derive(Clone, Copy)]
 pub(crate) struct Rows<'a>(&'a CommandArgs);
 
@@ -276,7 +276,8 @@ pub fn checksum_matches(words: &CommandArgs) -> bool {
     Rows(words).is_intact()
 }
 
-/// Pairs of a key and its [`Held`] digest, optionally followed by a tag [`query`].
+/// The arguments of a fetch request: pairs of a key and the requester's digest of it ([`Held`]). A
+/// [`query`] for the digests of whole tags may follow.
 #[derive(Clone, Copy)]
 pub(crate) struct Digests<'a>(&'a CommandArgs);
 

@@ -1,4 +1,5 @@
-//! The replies of one commit of a strong range, held back until the in-sync set confirms it.
+//! The replies to the commands of one commit in a strong service. They are held back until the
+//! in-sync replicas confirm the commit.
 
 use std::sync::Arc;
 
@@ -34,8 +35,8 @@ struct HeldReply {
 }
 
 impl Held {
-    /// Collects the replies to hold back. `has_written` is true if the replies depend on a new log
-    /// entry.
+    /// Collects the replies that must wait for confirmation from the in-sync set. `has_written` is
+    /// true if the replies depend on a new log entry.
     pub(super) fn new<'a>(
         answers: impl Iterator<Item = Answered<'a>>,
         subscribers: Option<ReplyTo>,
@@ -86,7 +87,7 @@ impl Held {
         self.deadline.is_some_and(|deadline| deadline < now)
     }
 
-    /// Sends the held replies. Call it once they are confirmed.
+    /// Sends the replies that were held back. Call this only after replication has confirmed them.
     pub(super) fn send(self, layout: &Layout, site: Site<'_>, replies: &mut Replies) {
         let mut start = 0;
         for HeldReply {

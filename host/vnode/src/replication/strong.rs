@@ -150,7 +150,8 @@ impl Strong {
         self.machine.on_answer(member, id, answer, replica);
     }
 
-    /// Fails the replies that were not confirmed in time.
+    /// Advances the replication timers. Fails the commands whose replies have waited too long for
+    /// the followers' confirmation.
     pub(super) fn tick(&mut self, partition: PartitionId, replies: &mut Replies) {
         self.machine.tick();
         let now = Instant::now();
@@ -251,8 +252,9 @@ fn answer_when_durable(
     replies.answer(to, commit, true, &[DONE, &strong::encode(answer)].concat());
 }
 
-/// Fails the held replies, which were never confirmed. A request that wrote nothing gets the error
-/// passed as `harmless`. A request that wrote gets `Failure::Unconfirmed`.
+/// Fails the requests whose replies were waiting for a confirmation that never came. A request that
+/// wrote nothing gets the error passed as `harmless`. A request that wrote gets
+/// `Failure::Unconfirmed`.
 fn fail(
     held: VecDeque<(u64, Held)>,
     partition: PartitionId,

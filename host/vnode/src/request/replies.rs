@@ -29,8 +29,8 @@ pub struct Replies {
     /// Commands whose writes the local store refused, with the reason. Another replica may run
     /// them.
     pub unstored: Vec<(Box<Request>, Failure)>,
-    /// Commands that follow a write in `unstored`. They must run on the same replica as that write,
-    /// so that they see its result.
+    /// Commands that were queued after one of the refused writes in `unstored`. They must run on
+    /// the same replica as that write, so that they see its result.
     #[doc(hidden)]
     pub behind_unstored: Vec<Box<Request>>,
     /// Encoded requests that a strong range's primary sends to its followers.
@@ -132,7 +132,8 @@ impl HeldReplies {
         });
     }
 
-    /// Passes each reply to `take`, with the replica that it was delegated to, if any.
+    /// Calls `take` with each reply. The last argument is the replica whose node was asked to send
+    /// that reply to the client, if any.
     pub fn each(self, mut take: impl FnMut(ReplyTo, &[u8], Option<usize>)) {
         let mut start = 0;
         for HeldReply {
@@ -171,12 +172,13 @@ impl HeldReplies {
         left
     }
 
-    /// Whether all replies have been delegated to other replicas' nodes.
+    /// Whether every reply is to be sent to its client by another replica's node.
     pub fn are_left(&self) -> bool {
         self.waiting.iter().all(|held| held.delegated_to.is_some())
     }
 
-    /// Cancels the delegation of all replies that the node of `replica` was to send.
+    /// Cancels the arrangement by which the node of `replica` sends client replies on this node's
+    /// behalf. This node then sends those replies itself.
     pub fn take_back(&mut self, replica: usize) {
         for held in &mut self.waiting {
             held.delegated_to = held
@@ -265,7 +267,7 @@ pub struct Reply {
     /// Whether the reply waits for a disk sync regardless of the `sync` setting.
     pub on_disk: bool,
     /// Whether the commit in `after` belongs to another command, whose writes this command may have
-    /// read. In that case the reply is sent even if the commit fails to become durable.
+    /// read. If so, this command's reply is sent even if that commit fails to become durable.
     pub is_seen: bool,
     range: Range<usize>,
 }

@@ -22,7 +22,7 @@ pub(crate) struct Site<'a> {
     pub(crate) partition: PartitionId,
     /// The assigned version.
     pub(crate) version: &'a Arc<GuestVersion>,
-    /// See [`GuestRunner::serving`].
+    /// The guest version that serves commands; see [`GuestRunner::serving`].
     pub(crate) serving: &'a Arc<GuestVersion>,
 }
 
@@ -45,7 +45,8 @@ pub(crate) enum Stopped {
     Down(Failure),
     /// The guest failed, and its instance must be dropped.
     Guest(GuestError),
-    /// The call would have waited for the disk on an executor, and had no effect.
+    /// The call was aborted without effect, because it needed a disk read and executor threads must
+    /// not block.
     Cold,
 }
 
@@ -75,8 +76,8 @@ impl GuestRunner {
         &self.version
     }
 
-    /// The guest version whose instance owns the vnode's rows: the old version while a guard
-    /// compares versions, and otherwise the assigned version.
+    /// The guest version whose instance holds the vnode's rows. This is the old version while a
+    /// guarded rollout compares two versions, and otherwise the assigned version.
     pub(crate) fn serving(&self) -> &Arc<GuestVersion> {
         let candidate = self.candidate.as_ref();
         candidate.map_or(&self.version, |candidate| &candidate.reference)
@@ -87,8 +88,8 @@ impl GuestRunner {
         self.version.guest.limits().command_budget
     }
 
-    /// Whether a call timed out with less than the command's full time budget. If so, it must run
-    /// again on the blocking pool.
+    /// Whether a guest call timed out after being given less than the command's full time budget.
+    /// If so, the command must run again on the blocking pool.
     pub(crate) fn needs_more_time(&self, error: &GuestError, budget: Duration) -> bool {
         *error == GuestError::Deadline && budget < self.budget()
     }
@@ -186,13 +187,14 @@ impl GuestRunner {
         self.candidate.as_ref()?.instance.as_ref()?.as_ref().ok()
     }
 
-    /// Whether the serving instance and the candidate are both running.
+    /// Whether both the serving guest instance and the instance of the new version under test are
+    /// running.
     pub(crate) fn runs_both(&self) -> bool {
         self.peek().is_some() && self.candidate().is_some()
     }
 
-    /// Returns the candidate's instance and the serving instance's state, which holds the vnode's
-    /// rows. Fails if either is unavailable.
+    /// Returns the instance of the new guest version, and the state of the serving instance, which
+    /// holds the vnode's rows. Fails if either is unavailable.
     pub(crate) fn both(
         &mut self,
     ) -> Result<(Site<'_>, &mut Instance, &mut VnodeState), GuestError> {
@@ -210,7 +212,7 @@ impl GuestRunner {
             && (!self.has_candidate() || self.candidate().is_some_and(Instance::serves_any))
     }
 
-    /// Whether the next guest call is one of those that are timed.
+    /// Whether the next guest call is sampled for timing.
     pub(crate) fn is_timed(&mut self) -> bool {
         self.sampler.is_due()
     }

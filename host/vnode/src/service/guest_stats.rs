@@ -54,7 +54,7 @@ impl GuestStats {
         .map(|(reason, counter)| (reason, counter.load(Ordering::Relaxed)))
     }
 
-    /// The number of instance restarts after a stop that was not clean.
+    /// The number of times that a guest instance was restarted after an abnormal stop.
     pub fn restarts(&self) -> u64 {
         self.restarts.load(Ordering::Relaxed)
     }

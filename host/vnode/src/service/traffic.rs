@@ -1,7 +1,8 @@
 //! Per-service statistics on the replies to this node's clients: outcomes and value sizes.
 //!
-//! Vnodes keep separate counters per guest version, which measure the guest for the rollout gates.
-//! The counters here also include failures that the guest never sees, such as a missed quorum.
+//! Vnodes keep separate counters per guest version, which decide whether a rollout may advance.
+//! Unlike those, the counters in this module include failures that the guest never sees, such as a
+//! missed quorum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

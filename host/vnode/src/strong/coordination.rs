@@ -1,5 +1,6 @@
 //! State shared between the vnodes of a strong service and the node's control task. The task
-//! publishes the layout; vnodes submit proposals and requests for ticks.
+//! publishes the current and target members of each range. The vnodes submit reconfiguration
+//! proposals and request timer ticks.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +12,8 @@ use vnode_ring::strong::{Context, Group, Groups, MemberId, Reconfiguration};
 use vnode_ring::{ClusterMap, NodeName, PartitionId};
 use vnode_store::Commit;
 
-/// The number of ticks after which a member or a disk counts as too slow.
+/// The number of timer ticks without a response after which a member or a disk is considered too
+/// slow.
 pub const PATIENCE: u16 = 8;
 
 /// Identifies this node, its current run and its cluster.
@@ -21,8 +23,8 @@ pub struct Identity {
     pub cluster: u64,
     /// This node's member id; see [`Context::me`].
     pub me: MemberId,
-    /// Identifies the node's current run. It is a cluster map epoch that began after the node
-    /// started; see [`Context::started`].
+    /// Distinguishes this start of the node from earlier starts. It is a cluster map epoch that
+    /// began after the node started; see [`Context::started`].
     pub started: u64,
 }
 
@@ -42,7 +44,7 @@ pub struct Conditions {
     pub can_reconfigure: bool,
     /// Whether this node should leave all in-sync sets, because it is stopping or unhealthy.
     pub is_resigning: bool,
-    /// All ranges should stop serving for a resize.
+    /// Whether all ranges should stop serving commands so that the ring can be resized.
     pub is_sealing: bool,
 }
 
@@ -69,13 +71,15 @@ impl Layout {
         group.filter(|_| self.map.ring().size().contains(range))
     }
 
-    /// Whether a range has lost its only copy, and its rows are being collected again.
+    /// Whether a range lost its only copy just after its conversion to strong consistency, so that
+    /// its rows must be collected again from the causal replicas.
     pub(crate) fn awaits_rows(&self, range: PartitionId) -> bool {
         self.group(range).is_some_and(Group::awaits_rows)
     }
 
-    /// Builds the context for a range's state machine. Returns `None` if the range belongs to
-    /// another ring, or its rows are still being collected.
+    /// Builds the context for a range's replication state machine. Returns `None` if the range
+    /// belongs to another ring, or if its rows must first be copied from the causal replicas after
+    /// a conversion to strong.
     pub(crate) fn context(&self, range: PartitionId) -> Option<Context> {
         let group = self.group(range).filter(|group| !group.awaits_rows())?;
         Some(Context {
@@ -129,8 +133,8 @@ pub struct Coordination {
 }
 
 impl Coordination {
-    /// The service's current layout. `None` until the service is in the cluster map and the node
-    /// has registered its start.
+    /// The service's current `Layout`. It is `None` until the cluster map contains the service and
+    /// has recorded this node's startup.
     pub fn layout(&self) -> Option<Arc<Layout>> {
         self.layout.read().clone()
     }
@@ -146,8 +150,9 @@ impl Coordination {
         self.is_restored.load(Ordering::Relaxed)
     }
 
-    /// Whether this node confirms, for a read, that `term` is the current term of `range`. Only the
-    /// layout is checked, because no vnode can have seen a later term than the layout's.
+    /// Whether `term` is the current term of `range` on this node. A primary needs this
+    /// confirmation before it answers a read. Only this node's snapshot of the cluster map
+    /// (`layout`) is checked, because no local vnode can have seen a later term.
     pub(crate) fn confirms(&self, range: PartitionId, term: u64) -> bool {
         self.layout.read().as_ref().is_some_and(|layout| {
             let group = layout.group(range);
@@ -162,8 +167,9 @@ impl Coordination {
             .is_some_and(|current| Arc::ptr_eq(current, layout))
     }
 
-    /// Replaces the layout, and returns whether the new layout differs. `wake` is notified when a
-    /// vnode submits a proposal or requests ticks.
+    /// Replaces the replication layout (each range's current and target members), and returns
+    /// whether it has changed. `wake` is notified when a vnode proposes a change to its in-sync set
+    /// or needs timer ticks.
     pub fn set_layout(&self, layout: Option<Layout>, wake: &Arc<Notify>) -> bool {
         self.wake.get_or_init(|| Arc::clone(wake));
         let mut current = self.layout.write();
@@ -212,12 +218,13 @@ impl Coordination {
         }
     }
 
-    /// Whether ticks have been requested since the last call of [`take_ticks`](Self::take_ticks).
+    /// Whether a vnode has requested timer ticks since the last call of
+    /// [`take_ticks`](Self::take_ticks).
     pub fn wants_ticks(&self) -> bool {
         self.wants_ticks.load(Ordering::Acquire)
     }
 
-    /// Like [`wants_ticks`](Self::wants_ticks), but also clears the request.
+    /// Like [`wants_ticks`](Self::wants_ticks), but also resets the flag.
     pub fn take_ticks(&self) -> bool {
         self.wants_ticks.swap(false, Ordering::AcqRel)
     }

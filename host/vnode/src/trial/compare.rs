@@ -1,4 +1,5 @@
-//! The dry runs and result comparison that guards and shadow runs share.
+//! Runs commands without committing them, and compares the results of two guest versions. Used by
+//! guarded rollouts and shadow runs.
 
 use std::time::Duration;
 
@@ -47,8 +48,8 @@ pub(super) fn compare_on_rows(
     )
 }
 
-/// Like [`compare_on_rows`], for a caller that may not have the rows. They are used only if the two
-/// results write different keys or set different lifetimes.
+/// Like [`compare_on_rows`], but `rows` is optional. The rows are needed only if the two results
+/// write different keys or set different lifetimes.
 pub(super) fn compare_answers(
     old: Option<Outcome>,
     new: Option<Outcome>,
@@ -64,14 +65,14 @@ pub(super) fn compare_answers(
     }
 }
 
-/// One version's result for a job.
+/// The result of running a job in one of the two guest versions that are compared.
 pub(super) struct Attempt {
     /// The job's reply and effects; `None` if its writes cannot be read.
     pub(super) outcome: Option<Outcome>,
     /// The cursor of the next page.
     pub(super) next: Option<Vec<u8>>,
-    /// The run time. It excludes conversions between schemas, because they are needed only during
-    /// the rollout.
+    /// How long the command ran. This excludes conversions between schemas, because they are needed
+    /// only during the rollout.
     pub(super) took: Duration,
 }
 

@@ -45,9 +45,9 @@ pub(super) fn execute(
     // Run the new version alone if the old version fails to start, since there is no result to
     // compare with.
     let alone = runner.instance().is_err() || role == Role::New;
-    // A transaction may mix commands that are declared to differ with commands that must be
-    // compared. Run such a transaction on the old version, so that no unverified result of the new
-    // version is committed.
+    // A transaction may mix commands whose results are allowed to differ between the two versions
+    // with commands whose results must match. Run such a transaction on the old version, so that no
+    // unverified result of the new version is committed.
     let is_mixed = role == Role::Declared && roles().any(|role| role == Role::Compared);
     if !alone && (guard.has_overrun() || is_mixed) {
         return serve(runner, job, true, budget);
@@ -125,8 +125,8 @@ fn compare_job(
     let (prepared, old) = attempt(runner.instance()?, job, budget)?;
     let failed = new.is_err();
     match new {
-        // This timeout is not counted as a failure: the new version had a shortened time limit,
-        // which the old version would probably have exceeded too.
+        // Do not count this timeout as a failure. The new version had a shortened time limit, which
+        // the old version would probably have exceeded too.
         Err(GuestError::Deadline) if limit < budget && old.took > limit / 2 => {}
         Err(error) => {
             guard.failed(job.number, &error);
@@ -294,8 +294,8 @@ fn examine(
     candidate.state().allow(budget.left().unwrap_or_default());
     let new = Outcome::of_answer(candidate.state(), spec, request, new);
     let old = Outcome::of_answer(serving, spec, request, old);
-    // Pass the vnode's rows only if the call is not shared. A call that several vnodes share has no
-    // access to the rows of the command's own vnode.
+    // Give the comparison access to the vnode's rows only if the guest call serves this vnode
+    // alone. A call that several vnodes share cannot access the rows of each command's vnode.
     let mismatch = match compare_answers(old, new, (!call.is_shared).then_some(serving)) {
         Verdict::Unknown => return None,
         Verdict::Same => {
@@ -387,7 +387,8 @@ fn probe(
     once()
 }
 
-/// Records a mismatch as a difference between the versions.
+/// Records that the two guest versions gave different results for a command. The mismatch counts as
+/// a real difference, rather than as nondeterminism in the guest.
 fn record(guard: &Guard, (number, name, key): Command<'_>, mismatch: &Mismatch) {
     guard.differed(number, mismatch.new.differences(&mismatch.old, name, key));
 }

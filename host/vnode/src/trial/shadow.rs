@@ -30,8 +30,8 @@ use crate::outcome::{Outcome, first_key};
 use crate::request::Request;
 use crate::runner::{GuestRunner, Stopped};
 
-/// The maximum number of commands per guest call that the shadow runs. The rest are skipped, so
-/// that a large batch does not take twice as long.
+/// The maximum number of commands from one batch that are replayed on the shadow version. The rest
+/// are skipped, so that a large batch does not take twice as long.
 const COMMANDS_MAX: usize = 16;
 
 /// A shadow version on one vnode.
@@ -44,8 +44,8 @@ pub(super) struct Shadow {
     comparable: Vec<bool>,
     patience: FailureBudget,
     pace: Throttle,
-    /// Whether the shadow gets only one command per call. Set after a failure, so that the next
-    /// failure can be attributed to a command.
+    /// Whether each call of the shadow guest carries only one command. It is set after a failed
+    /// call, so that the next failure can be attributed to one command.
     singly: bool,
     frames: FrameWriter,
 }
@@ -239,11 +239,13 @@ impl Drop for Shadow {
     }
 }
 
-/// Replays the commands of a batch call on the shadow's instance, which borrows the vnode's rows.
+/// Replays the commands of a batch call on the shadow guest version, whose results are only
+/// compared. The shadow's instance borrows the vnode's rows.
 struct Replay<'a> {
     instance: &'a mut Instance,
     running: &'a mut VnodeState,
-    /// The serving version. `own` is the shadow's version.
+    /// The guest version that serves commands. The `own` field holds the version that runs as the
+    /// shadow.
     version: &'a GuestVersion,
     own: &'a GuestVersion,
     /// The serving version's run time for each command.
@@ -252,9 +254,10 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Replays the served commands on the shadow instance, and returns whether the instance can be
-    /// reused. An instance that deferred a command cannot be reused, because it may have cached
-    /// writes that were not applied. An error includes the number of the failed command, if known.
+    /// Replays already answered commands on the shadow instance, and returns whether the instance
+    /// can be reused. It cannot be reused if it deferred a command to the typed interface, because
+    /// it may have cached writes that were not applied. An error includes the number of the failed
+    /// command, if known.
     fn run(
         &mut self,
         served: &[Served<'_>],
@@ -278,7 +281,8 @@ impl Replay<'_> {
             if shared.left().is_none() {
                 break;
             }
-            // A command gets its whole budget, because running out of time counts against it.
+            // Give each command its full time budget, because a timeout counts as a failure of the
+            // shadow version.
             self.run_typed(one, budget)
                 .map_err(|error| (error, Some(one.0.command)))?;
         }
@@ -299,7 +303,7 @@ impl Replay<'_> {
         };
         let job = Job::plain(request.command, command, request.words.caller());
         let (prepared, new) = attempt(self.instance, &job, budget)?;
-        // Discards the shadow's writes first, because the serving version's outcome must be
+        // Discard the shadow version's writes first, because the serving version's outcome must be
         // normalized against the original rows.
         self.instance.state().roll_back();
         let old = Outcome::of_answer(self.running, spec, request, answer);

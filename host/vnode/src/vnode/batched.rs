@@ -32,7 +32,7 @@ impl Vnode {
             && !call.is_sharing_suspended(self.guest_version())
     }
 
-    /// Runs a batch call that contains only this vnode's commands.
+    /// Runs a batched guest call that contains only this vnode's commands.
     pub(crate) fn run_call(
         &mut self,
         call: &mut Call,
@@ -56,7 +56,8 @@ impl Vnode {
         rerun(call.take_part(), &error)
     }
 
-    /// Calls the guest with all commands of `call`, and compares the versions. Applies nothing.
+    /// Calls the guest with all commands of `call`, and returns its answers without applying them.
+    /// If a second guest version is being tested, also runs that version and compares the results.
     pub(crate) fn answer_call<'a>(
         &mut self,
         call: &mut Call,
@@ -77,7 +78,8 @@ impl Vnode {
         Ok(answers)
     }
 
-    /// Applies the answers to this vnode's commands, which must be at the front of `call`.
+    /// Applies the guest's answers for this vnode's commands. Those commands must be at the front
+    /// of `call`.
     pub(crate) fn settle(
         &mut self,
         call: &mut Call,
@@ -90,8 +92,8 @@ impl Vnode {
         match call.settle(runner, answers, mailbox, &mut out, budget) {
             Settled::All => {}
             Settled::Failed(requests, error) => return rerun(requests, &error),
-            // Repeat the quorum read. The first read covered only the command's keys, but a typed
-            // command may read any row of its tag.
+            // Repeat the quorum read. The first read covered only the command's keys, but on the
+            // typed interface the command may read any row of its tag.
             Settled::Deferred => {
                 if let Some(first) = mailbox
                     .front_mut()
@@ -104,7 +106,7 @@ impl Vnode {
         Ran::All
     }
 
-    /// The version whose shared instance runs this vnode's batch calls.
+    /// The guest version whose shared instance runs this vnode's batch calls.
     pub(crate) fn serving(&self) -> &Arc<GuestVersion> {
         self.runner.serving()
     }

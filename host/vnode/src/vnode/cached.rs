@@ -1,5 +1,5 @@
-//! Checks whether the rows of queued requests are cached, and prefetches them, so that an executor
-//! does not wait for them.
+//! Checks whether the rows that queued requests need are cached, and prefetches those rows, so that
+//! executors do not stall on reads.
 
 use std::collections::VecDeque;
 

@@ -23,14 +23,14 @@ use crate::turn::Unfinished;
 use crate::typed::Retry;
 use crate::{rows, serial, typed};
 
-/// The commands that a run left unfinished.
+/// The commands that are still unfinished after a vnode has run its queued commands.
 pub enum Ran {
     /// No command was left unfinished. More commands may still be queued in the mailbox.
     All,
     /// These commands were not applied. Each must run alone on the blocking pool.
     Left(Vec<Box<Request>>),
-    /// The guest ran out of time on these commands. The vnode should be offloaded to the blocking
-    /// pool for a while.
+    /// The guest exceeded its time budget on these commands. The caller should run the vnode on the
+    /// blocking pool for a while.
     Overran(Vec<Box<Request>>),
 }
 
@@ -41,8 +41,8 @@ impl Vnode {
             is_inline,
             guest: self.runner.readiness(),
             is_compared: self.trial.is_active(),
-            // Passing `false` is safe even for a strong replica, because `admit` rejects causal
-            // requests to such a replica.
+            // `is_strong` can be false even for a strong replica. The flag only makes the vnode
+            // refuse causal replication requests, and `admit` already rejects those.
             is_strong: false,
             scans_need_disk: self.runner.replica().is_some_and(Replica::has_cold_rows),
             typed_needs_disk: self.cold.typed_needs_disk(),
@@ -73,7 +73,8 @@ impl Vnode {
         )
     }
 
-    /// Runs as many commands from the front of the mailbox as fit into one guest call or one turn.
+    /// Runs commands from the front of the mailbox, as many as fit into one guest call or one
+    /// scheduling turn of the vnode.
     pub fn run(
         &mut self,
         call: &mut Call,
@@ -137,7 +138,7 @@ impl Vnode {
             }
             Next::Start => Ran::Left(std::iter::once(request).chain(mailbox.drain(..)).collect()),
             Next::RefuseDown => {
-                // Refuse this request and the queued requests that are handled the same way. Later
+                // Refuse this request and the queued requests that also need the guest. Later
                 // requests that need no guest stay in the mailbox.
                 let failure = runner.down_failure();
                 for request in take_alike(request, mailbox, |next| alike(runner, next)) {
@@ -149,9 +150,9 @@ impl Vnode {
         })
     }
 
-    /// Runs one command through the typed interface. If `budget` is less than the command's full
-    /// time budget, and the guest times out or needs a disk read, returns the request so that it
-    /// can be retried.
+    /// Runs one command through the typed interface. Returns the request for a retry if the guest
+    /// times out or needs a disk read, provided that `budget` is less than the command's full time
+    /// budget.
     pub fn run_one(
         &mut self,
         request: Box<Request>,

@@ -1,4 +1,5 @@
-//! Runs the pages of coverage commands, and replicates commits that no request in the mailbox made.
+//! Runs coverage commands one page at a time. Also replicates the commits that were not made by a
+//! request from the vnode's mailbox.
 
 use std::collections::VecDeque;
 use std::time::Duration;

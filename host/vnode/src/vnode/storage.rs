@@ -184,8 +184,9 @@ impl Vnode {
             .is_some_and(|replica| replica.has_surplus())
     }
 
-    /// Checks again whether the vnode has rows of ranges that it does not replicate. Call it after
-    /// removing such rows, or after the service's aliases have changed.
+    /// Recomputes whether the vnode has rows of ranges that it does not replicate. Call it after
+    /// removing such rows, or after a change in which of the node's replicas share one stored copy
+    /// (aliases).
     pub fn check_surplus(&mut self) {
         let (service, partition) = (Arc::clone(self.service()), self.runner.partition());
         if let Some(replica) = self.runner.replica() {
@@ -238,8 +239,9 @@ impl Vnode {
             .is_some_and(|replica| replica.holds_uncounted().unwrap_or(true))
     }
 
-    /// Restores the earlier values of these keys, skipping each group in which a row has been
-    /// written again. Returns the restored rows, packed as in a [`Batch`].
+    /// Restores the earlier values of these keys. Rows that must be restored atomically are all
+    /// skipped if one of them has been written again. Returns the restored rows, packed as in a
+    /// [`Batch`].
     pub fn restore(&mut self, keys: &[(Vec<u8>, Undo)], now_ms: u64) -> Result<Vec<u8>, Failure> {
         let (is_strong, partition) = (self.service().is_strong(), self.runner.partition());
         if is_strong && !matches!(self.replication.admission(Mode::Strong), Admission::Run(_)) {

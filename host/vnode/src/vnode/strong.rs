@@ -58,8 +58,8 @@ impl Vnode {
         match self.replication.admission(mode) {
             _ if mode == Mode::Causal => return true,
             Admission::Run(_) => {
-                // A command that was queued before the service became strong still has causal
-                // quorums, which are replaced here.
+                // A command that was queued before the service became strong still has its causal
+                // quorums. Replace them with single-replica quorums.
                 for request in mailbox.iter_mut().filter(|one| one.consistency.n > 1) {
                     request.consistency = Consistency::single(request.consistency.within());
                 }
@@ -71,9 +71,9 @@ impl Vnode {
         false
     }
 
-    /// Applies events from the vnode's own node, as [`admit`](Self::admit) does for those that
-    /// arrive as [`Work::Notify`](crate::request::Work::Notify). They may unblock queued commands;
-    /// see [`strong_status`](Self::strong_status).
+    /// Applies strong replication events from the local node. [`admit`](Self::admit) does the same
+    /// for events that arrive as [`Work::Notify`](crate::request::Work::Notify). An event may
+    /// unblock queued commands; see [`strong_status`](Self::strong_status).
     #[doc(hidden)]
     pub fn on_events(&mut self, events: impl Iterator<Item = Event>, replies: &mut Replies) {
         let Vnode {
@@ -87,7 +87,7 @@ impl Vnode {
         replication.advance(runner, upkeep, replies);
     }
 
-    /// The vnode's strong status; `None` in a causal service.
+    /// The vnode's status in the strong replication protocol; `None` in a causal service.
     pub fn strong_status(&self) -> Option<strong::Status> {
         self.service()
             .is_strong()

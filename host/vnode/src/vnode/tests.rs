@@ -1,4 +1,5 @@
-//! Runs the `wallet` guest on a vnode. The clock is paused, so no turn ends for lack of time.
+//! Tests of a vnode that runs the `wallet` guest. The clock is paused, so a time limit never ends a
+//! series of commands that share a commit.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -28,8 +29,8 @@ static WALLET: LazyLock<Arc<Guest>> = LazyLock::new(|| {
         table_elements_max: 10_000,
         stack_bytes_max: 512 << 10,
         command_budget: BUDGET,
-        // This limit is enough for any single update, but a STATEMENT of eight entries exceeds it
-        // and traps.
+        // Allow enough host calls for any single update, but too few for a STATEMENT of eight
+        // entries, which therefore traps.
         host_calls_max: 8,
         reply_bytes_max: 1 << 20,
         component_bytes_max: 64 << 20,
@@ -227,7 +228,8 @@ impl Fixture {
             .set_layout(Some(layout), &Arc::default());
         self.vnode
             .on_events([Event::Changed].into_iter(), &mut self.replies);
-        // The follower reports its position, and then catches up.
+        // Two acknowledgements are needed: the follower first reports its log position, and then
+        // catches up.
         self.acknowledge();
         self.acknowledge();
         // Becoming the primary stops the vnode's guest, so start the guest again.
@@ -315,7 +317,8 @@ async fn group_commit_ends_after_a_command_with_an_effect_or_at_its_size_limit()
 async fn turn_takes_no_further_command_while_the_store_is_nearly_full() {
     let mut fixture = Fixture::new(Mode::Causal, 1);
     let lines = ["DEPOSIT a 1"; 3];
-    // The store has room for each command's rows, but not for the largest possible turn.
+    // The store has room for each command's rows, but not for the largest group of commands that
+    // could share a commit.
     fixture.room.store(4096, Ordering::Relaxed);
     assert_eq!(fixture.run(&lines), 3);
     assert_eq!(fixture.answers(), [":1", ":2", ":3"]);

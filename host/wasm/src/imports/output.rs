@@ -121,7 +121,7 @@ impl GuestOutput {
     }
 }
 
-/// Flushes the output of instances that are dropped right after their call.
+/// Flushes any remaining output, in case the instance is dropped immediately after its call.
 impl Drop for GuestOutput {
     fn drop(&mut self) {
         self.end();

@@ -20,12 +20,12 @@ const EFFECTS_MAX: usize = 1024;
 /// The maximum length of a queue, including its dead letters. A queue holds one tag's messages to
 /// one receiver, or its HTTP requests to one URL.
 const QUEUE_MAX: usize = 1000;
-/// The higher queue limit that applies while a backup pauses message delivery, so that a backup
-/// does not make commands fail.
+/// The limit on queued messages while a backup pauses message delivery. It is higher than
+/// `QUEUE_MAX`, so that a backup does not make commands fail.
 const HELD_QUEUE_MAX: usize = 100_000;
 /// The shortest period of a timer.
 const PERIOD_MIN_MS: u64 = 10;
-/// The size limits of a publication's channel and message.
+/// The size limits for the channel name and the payload of a published message.
 const CHANNEL_BYTES_MAX: usize = 1024;
 const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
@@ -44,7 +44,8 @@ const RESERVED_HEADERS: [&str; 7] = [
 /// Why a call of the `effects` interface is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum EffectError {
-    /// The running command is not a write with a key, so there is no tag to store the effect under.
+    /// Only a write command with a key can create a timer, message or other effect, because effects
+    /// are stored under the key's tag.
     #[error("only a write command with a key can create timers, messages or other effects")]
     NoOwner,
     /// The command that a timer, message or HTTP request would run later is invalid.

@@ -117,7 +117,8 @@ impl VnodeState {
         lifetimes(writes.map(|(at, write)| (cursor::row(at).key, write.object.as_slice())))
     }
 
-    /// The lifetimes of the last commit's writes that have a deadline.
+    /// The expiry deadlines of the rows that the last commit wrote. Rows without a deadline are
+    /// omitted.
     pub fn committed_lifetimes(&self) -> Lifetimes {
         let changes = self.replica.committed().changes();
         lifetimes(changes.filter_map(|change| Some((change.row.key, change.object?))))

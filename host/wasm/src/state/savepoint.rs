@@ -1,8 +1,9 @@
-//! Lets several commands share one commit. A savepoint rolls back a single command.
+//! Savepoints: they let several commands share one commit, and roll back a single command that
+//! fails.
 //!
-//! The commands of a transaction also share their limits. The commands of a *turn* (consecutive
-//! typed commands that are committed together) stay independent: each must behave as if the earlier
-//! ones were already committed.
+//! The commands of a transaction also share their resource limits. In contrast, consecutive
+//! commands that are committed together only for efficiency (a *turn*) stay independent: each must
+//! behave as if the earlier ones were already committed.
 
 use vnode_store::RowKey;
 
@@ -14,8 +15,8 @@ const TURN_BYTES_MAX: usize = 256 * 1024;
 /// A placeholder key, used to check whether the store has space for a new row.
 const NO_ROW: RowKey<'_> = RowKey { hash: 0, key: b"" };
 
-/// Tracks the uncommitted commands of a turn, to decide whether another command may share their
-/// commit.
+/// Tracks the commands that have run but are not committed yet, to decide whether another command
+/// may share their commit.
 #[derive(Default)]
 pub(super) struct Uncommitted {
     /// The number of deferred effects at the savepoint, if there is one.
@@ -62,8 +63,8 @@ impl VnodeState {
         self.set_savepoint();
     }
 
-    /// Whether the running command has written a row or deferred an effect. For use in a turn,
-    /// where several independent commands share one commit.
+    /// Whether the running command has written a row or queued an effect. Use this when several
+    /// independent commands share one commit.
     #[doc(hidden)]
     pub fn has_changes_in_turn(&self) -> bool {
         self.writes.changed_since_savepoint() || !self.deferrals.pending.is_empty()

@@ -15,7 +15,8 @@ pub(super) struct TagHash {
 }
 
 impl TagHash {
-    /// The same as [`Placement::hash_of`]. All calls must pass the same placement.
+    /// Returns the same hash as [`Placement::hash_of`], but caches the hash of the last tag. All
+    /// calls must pass the same placement.
     pub(super) fn of(&mut self, placement: &Placement, key: &[u8]) -> u64 {
         let tag = placement.hash.tag(key);
         let known = private_hash(key).or_else(|| self.hash.filter(|_| self.tag == tag));

@@ -1,4 +1,5 @@
-//! Reads callgrind's profile of one thread, and separates its work from its waiting.
+//! Parses callgrind's profile of one thread, and separates the cost of useful work from the cost of
+//! polling and yielding.
 
 /// The functions whose calls count as an executor's work. An executor spends the rest of its time
 /// polling and yielding, and that cost depends on timing.

@@ -133,8 +133,9 @@ fn puts(label: &'static str, seen: Seen) -> Figures {
     ]
 }
 
-/// Returns an upper bound for the 99th percentile of the vnodes' swap pauses, in milliseconds. It
-/// is the smallest histogram bucket bound that covers 99 % of the pauses.
+/// Returns an upper bound for the 99th percentile of the time that a vnode pauses to switch guest
+/// versions, in milliseconds. It is the smallest histogram bucket bound that covers 99 % of the
+/// pauses.
 fn pause_bound(nodes: &Nodes) -> f64 {
     const BUCKET: &str = "vnode_swap_pause_seconds_bucket";
     let wanted = 0.99 * nodes.metric("vnode_swap_pause_seconds_count", "");

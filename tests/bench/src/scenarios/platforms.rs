@@ -78,7 +78,8 @@ pub(super) fn run(bench: &Bench) {
     }
 }
 
-/// Draws a bar for each system of each setup, in one column for each load.
+/// Draws a bar chart of throughput, with one bar for each system in each setup. The left column is
+/// the load with 1000 wallets, and the right column the load with one.
 fn chart(setups: &[(&str, [Figures; 2])]) -> String {
     let rates = setups.iter().flat_map(|setup| setup.1.iter().flatten());
     let highest = rates.map(|(_, rate)| *rate).fold(1.0, f64::max);

@@ -82,8 +82,8 @@ impl Vnode for Clerk {
         if cfg!(feature = "quirks") {
             config::parse::<u32>("limit").map_err(|error| error.to_string())?;
         }
-        // The `trap-init` variant panics only if its vnode has rows, so it passes the host's trial
-        // start on an empty store.
+        // The `trap-init` variant panics only if its vnode has rows. It therefore passes the check
+        // in which the host starts a new guest on an empty store.
         if cfg!(feature = "trap-init") {
             let rows = store::scan(None, 1, store::Projection::Keys);
             if !rows.map_err(|error| error.to_string())?.rows.is_empty() {

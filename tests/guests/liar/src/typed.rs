@@ -1,4 +1,4 @@
-//! The typed interface.
+//! The `liar` guest's implementation of the typed interface, which runs one command per call.
 
 use crate::bindings::exports::vnode::host::vnode::CoveragePage;
 use crate::bindings::vnode::host::store::{self, Projection};
@@ -39,7 +39,8 @@ pub(crate) fn handle(command: &Command) -> Result<Reply, Error> {
             Ok(vec![Node::Simple("OK".into())])
         }
         _ => {
-            // ADD creates a sibling, which `merge` later combines with the others.
+            // ADD stores its value as a concurrent version (a sibling), which `merge` later
+            // combines with the key's other versions.
             store::put_object(key, &command.args[1], &[])?;
             Ok(vec![Node::Simple("OK".into())])
         }

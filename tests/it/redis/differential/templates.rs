@@ -113,8 +113,8 @@ pub(super) const UNQUEUED: &[&str] = &[
     "!SSCAN $set 0 [MATCH $pattern] [COUNT 100|1000] [TYPE|MATCH]",
     "!ZSCAN $zset 0 [MATCH $pattern] [COUNT 100|1000]",
     "!SPOP $set [$count|-1]",
-    // The test does not send these commands in transactions, because Redis then replies with a
-    // different nil type than after a timeout.
+    // The test does not send these blocking commands in transactions. In a transaction, Redis
+    // replies to them with a different nil type than it does after a timeout.
     "!BLMOVE $list $list LEFT|RIGHT LEFT|RIGHT|x $timeout",
     "!BRPOPLPUSH $list $list $timeout",
 ];

@@ -101,7 +101,8 @@ pub(super) fn search(
 /// Statistics on the writes and reads of one value.
 #[derive(Clone, Copy, Debug)]
 struct ValueStats {
-    /// The number of writes of the value, plus 1 if it is a possible initial value.
+    /// The number of writes of this value. If the register may have had the value initially, that
+    /// counts as one more write.
     sources: usize,
     /// The number of reads of the value.
     reads: usize,
@@ -142,9 +143,9 @@ fn prepared(
         let value = values.get(&call.held)?;
         match call.needed {
             false if value.reads == 0 => None,
-            // The write must take effect before the first read of its value completes, but not
-            // before the write was invoked. If that read completed before the invocation, the
-            // search fails when it reaches the read's completion.
+            // Narrow the write's time interval: it must take effect after it was invoked, and
+            // before the first read of its value completes. If that read completed before the write
+            // was invoked, the history is not linearizable, and the search fails at that read.
             false if value.sources == 1 => Some(Call {
                 completed: value.first_read.min(call.completed).max(call.invoked),
                 needed: true,
@@ -190,8 +191,9 @@ impl Search<'_> {
         SearchResult::Explained
     }
 
-    /// Handles the completion of the call at `bit`. Keeps a configuration if the call is already
-    /// linearized in it, can be linearized now, or may be omitted (`needed` is false).
+    /// Handles the completion of the call with index `bit`. The search keeps a configuration only
+    /// if the call is already linearized in it, can be linearized now, or may be omitted (`needed`
+    /// is false).
     fn complete(&mut self, bit: usize, needed: bool) -> SearchResult {
         let this = 1 << bit;
         let mut kept = BTreeSet::new();

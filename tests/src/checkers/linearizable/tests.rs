@@ -93,7 +93,8 @@ fn linearizability_violation_is_reported_with_a_minimal_sequence_of_operations()
         operations.push(done(1, write(value), at..at + 3));
         operations.push(read(2, &[value], at + 4..at + 6));
     }
-    // Read an old value long after it was overwritten, while an unrelated write is open.
+    // Read an old value long after it was overwritten, while an unrelated write has an unknown
+    // outcome.
     operations.push(unknown(3, write(1000), 799..802));
     operations.push(read(3, &[49], 807..809));
     let verdict = judged(operations);

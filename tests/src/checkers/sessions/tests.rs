@@ -21,7 +21,7 @@ fn session_checker_requires_set_reads_to_include_elements_the_client_added_or_re
         done(1, add(1), 0..2),
         read(1, &[1], 3..4),
         done(2, add(2), 3..5),
-        // Another client's element need not be visible yet.
+        // Client 1 is not yet required to see the element that client 2 added.
         read(1, &[1], 6..7),
         read(1, &[1, 2], 8..9),
     ];

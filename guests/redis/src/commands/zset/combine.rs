@@ -19,7 +19,8 @@ pub(super) enum Operation {
     Difference,
 }
 
-/// How a command uses the combined set. This determines which options the command accepts.
+/// What a command does with the result of a union, intersection or difference. This determines
+/// which options the command accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Output {
     Members,

@@ -140,7 +140,7 @@ fn query(
     let mut set = SortedSet::open(command, command.bytes(position)?)?;
     let mut ranks = bounds.ranks(&mut set, direction)?;
     if by != By::Rank {
-        // A negative offset selects nothing.
+        // A negative `LIMIT` offset selects no members.
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         ranks = direction.select(ranks.clone(), number::limited(offset, count, ranks.len()));
     }

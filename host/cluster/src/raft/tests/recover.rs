@@ -71,7 +71,8 @@ fn recovery_refuses_a_directory_without_a_map_and_leaves_it_unchanged() {
 
 #[tokio::test]
 async fn former_voter_does_not_campaign_until_its_log_includes_the_forced_recovery() {
-    // When no leader is expected, wait three seconds, which is long enough for several elections.
+    // In the case where no leader should be elected, wait three seconds, which is long enough for
+    // several elections.
     for (era, leads, seconds) in [(0, true, 60), (1000, false, 3)] {
         let directory = tempfile::tempdir().unwrap();
         let standing = Standing {

@@ -26,8 +26,9 @@ impl Dispatcher {
         self.submit_with(request, may_overtake);
     }
 
-    /// Like [`Dispatcher::submit`]. `may_overtake` says that the command may safely run before
-    /// earlier reads of its key. Only then is it forwarded with this node's digest of the key.
+    /// Like [`Dispatcher::submit`]. `may_overtake` means that the command may safely run before
+    /// earlier reads of its key. Only such a command is forwarded together with this node's digest
+    /// of the key.
     pub(crate) fn submit_with(&mut self, mut request: Box<Request>, may_overtake: bool) {
         request.end_detours();
         self.delivery.replicator.on_resubmitted(&request.reply_to);
@@ -180,9 +181,9 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Fails a request that did not reach a remote replica. A merge is stored locally as a hint.
-    /// The hint does not count towards the quorum, since this node may already hold another
-    /// replica.
+    /// Fails a request that did not reach a remote replica. If it is a merge request, its rows are
+    /// stored locally as a hint. The hint does not count towards the quorum, since this node may
+    /// already hold another replica.
     fn fail_undelivered(&mut self, request: Box<Request>, failure: &Failure) {
         let view = self.routes.view();
         let is_foreign =
@@ -228,7 +229,8 @@ impl Dispatcher {
         }
     }
 
-    /// Handles a node's answer that it does not serve the request's range at its `epoch`.
+    /// Handles a peer's response that it does not serve the request's range. `epoch` is the epoch
+    /// of the peer's cluster map.
     pub(crate) fn stale(&mut self, request: Box<Request>, epoch: u64) {
         self.adopt_newest();
         let is_behind = epoch > self.routes.epoch();

@@ -48,8 +48,8 @@ impl PeerNames {
         if let Some(target) = known.as_ref().and_then(|known| known.target(request)) {
             return Some(target);
         }
-        // Look the names up again, since the service, or a guest version with this command, may
-        // have been installed since the last lookup.
+        // Resolve the service and command names again. The service, or a guest version with this
+        // command, may have been installed since the last lookup.
         let (name, commands) = self.announced.get(usize::from(request.service))?;
         let service = registry.stored_as(name)?;
         let found = Known {

@@ -14,7 +14,7 @@ use crate::Runtime;
 /// with an error.
 const TAG: u8 = 250;
 
-/// A request. Variant order is wire format.
+/// An RPC request. The order of the variants is part of the wire format.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Extension {

@@ -17,7 +17,7 @@ pub struct Receive {
     pub partition: PartitionId,
     /// The service's name, if the transfer covers only one service.
     pub service: Option<String>,
-    /// Whether the transfer has finished, which releases the permit.
+    /// Whether the transfer has finished. If so, the receiver releases the transfer's slot.
     pub over: bool,
 }
 

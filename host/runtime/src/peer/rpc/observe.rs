@@ -34,7 +34,7 @@ pub struct KeyRate {
 /// Consecutive lines of a service's log on one node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LogLines {
-    /// The id of the line just before the first one returned.
+    /// The id of the log line that precedes the first line in `lines`.
     pub after: u64,
     /// The number of requested lines that had already been dropped from the log.
     pub missed: u64,

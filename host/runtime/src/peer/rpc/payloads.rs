@@ -6,7 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use vnode_ring::PartitionId;
 
-/// A request for the key counts of some replicas of a service. Field order is wire format.
+/// A request for the key counts of some replicas of a service. The order of the fields is part of
+/// the wire format.
 #[derive(Serialize, Deserialize)]
 pub struct Query {
     /// The storage name of the service.
@@ -24,20 +25,21 @@ pub enum Notice {
     Changed(u64),
 }
 
-/// The handover stage that a node announces to its peers. Variant order is wire format.
+/// The stage of a graceful restart, as a node announces it to its peers. Variant order is part of
+/// the wire format.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Stage {
     /// The sender has restarted. The peer responds with true once it has links to the sender, and
-    /// the nodes that stood in for the sender have answered all of the peer's commands.
+    /// once all commands that it routed to the sender's substitutes are answered.
     Returned,
     /// The sender is about to stop, so the peer must delay new commands that it would route to the
     /// sender. The peer responds with true once all commands that it has already sent are answered.
     Stopping,
-    /// The sender has stopped coordinating, so the peer must route around it.
+    /// The sender has stopped coordinating commands, so the peer must route them to other replicas.
     Stopped,
 }
 
-/// A request for one page from a vnode of the called node.
+/// An RPC that requests one page of a coverage command's results from a vnode on the remote node.
 #[derive(Serialize, Deserialize)]
 pub struct PageRpc {
     pub(crate) service: String,

@@ -14,8 +14,8 @@ use super::Port;
 /// backing replica receives the same command.
 pub(super) const SAME_AS_KEEPER: &[u8] = b"-ERR another replica on this node ran the command\r\n";
 
-/// If the local `partition` is an alias, returns the backing partition that handles the request in
-/// its place.
+/// If the local `partition` is an alias, returns the partition that stores its rows and handles the
+/// request in its place.
 pub(super) fn keeper(
     port: &impl Port,
     request: &Request,
@@ -23,8 +23,9 @@ pub(super) fn keeper(
 ) -> Option<PartitionId> {
     let alias = port.alias(request.service, partition, request.range)?;
     let is_taken = match request.work {
-        // Do not redirect a request that addresses the alias in the fallback role. Only background
-        // tasks do that, in order to reach the rows that the alias itself still stores.
+        // Do not redirect a request in the fallback role to the backing replica. Only background
+        // tasks send such requests, in order to reach the leftover rows that this replica still
+        // stores.
         _ if role == Role::Fallback => false,
         Work::Merge => alias.state == AliasState::Idle,
         Work::Each => alias.state != AliasState::Retiring,
@@ -34,7 +35,8 @@ pub(super) fn keeper(
     is_taken.then_some(alias.keeper)
 }
 
-/// Redirects a request for an alias to its backing replica. Returns `None` if it was answered here.
+/// If the request is for an alias, redirects it to the replica on this node that stores the alias's
+/// rows. Returns `None` if this function has already replied to the request.
 pub(super) fn redirect(port: &mut impl Port, mut request: Box<Request>) -> Option<Box<Request>> {
     match keeper(port, &request, (request.partition, request.role)) {
         Some(_) if request.work == Work::Each => {
@@ -47,8 +49,8 @@ pub(super) fn redirect(port: &mut impl Port, mut request: Box<Request>) -> Optio
     Some(request)
 }
 
-/// Whether the local vnode of `partition` meets every quorum by itself, because all other replicas
-/// of `range` are idle aliases of that vnode.
+/// Whether the local vnode of `partition` meets every quorum by itself. That is the case if all
+/// other replicas of `range` are idle aliases, which share that vnode's rows.
 pub(super) fn is_sole(
     port: &impl Port,
     (service, partition, range): (u16, PartitionId, PartitionId),

@@ -1,13 +1,13 @@
-//! Keeps a sender's commands in order when the local store refuses writes, and the commands move to
-//! the next replica.
+//! Keeps a sender's commands in order when they are forwarded to the next replica because the local
+//! store refuses writes.
 //!
-//! A command could otherwise overtake an earlier one that is still in the local vnode, that is not
-//! replicated yet, or that another executor forwards over its own link. So the command waits at a
-//! *barrier* on its sender's executor, and so do the sender's later commands. The barrier opens
-//! once each unanswered command of the sender is either waiting there or already forwarded.
+//! A forwarded command could overtake an earlier one that is still in the local vnode, is not
+//! replicated yet, or is being forwarded by another executor. To prevent that, the command and the
+//! sender's later commands wait at a *barrier* on the sender's executor. The barrier opens once
+//! each of the sender's unanswered commands is either waiting there or already forwarded.
 //!
-//! A barrier never waits for a forwarded command. Three full nodes that forward to each other
-//! would otherwise deadlock.
+//! A barrier never waits for a forwarded command. Otherwise, three nodes with full stores that
+//! forward to each other would deadlock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,8 +24,9 @@ pub(crate) enum Sender {
     Link(u64),
 }
 
-/// A command's sender and that sender's executor. Returns `None` for a command from an internal
-/// task, which awaits each reply before it sends a dependent command.
+/// Returns the executor and the connection or link that a command came from. Returns `None` for a
+/// command from an internal task. Such a task needs no ordering, because it awaits each reply
+/// before it sends a dependent command.
 fn sender_of(request: &Request) -> Option<(usize, Sender)> {
     match *request.reply_to.sender() {
         ReplyTo::Connection {
@@ -38,41 +39,45 @@ fn sender_of(request: &Request) -> Option<(usize, Sender)> {
     }
 }
 
-/// How far a command had come before it reached a barrier.
+/// The processing stage of a command at the time when it began to wait at an ordering barrier.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// The command has not been admitted yet.
+    /// The command has just arrived, and has not been passed to the local vnode yet.
     Arrived,
-    /// The local vnode has returned the command, which must run on another replica.
+    /// The local vnode has handed the command back, because it must run on another replica.
     Returned,
 }
 
 #[derive(Default)]
 struct Barrier {
     waiting: Vec<(Box<Request>, Progress)>,
-    /// Each unanswered command that was forwarded from this barrier holds a clone.
+    /// A reference count of the unanswered commands that were forwarded from this barrier. Each of
+    /// them holds a clone of this `Arc`.
     forwarded: Arc<()>,
 }
 
 impl Barrier {
-    /// The number of unanswered commands that wait at this barrier or were forwarded from it.
+    /// The number of unanswered commands that are held at this ordering barrier, or that were held
+    /// and then forwarded.
     fn accounts_for(&self) -> usize {
         self.waiting.len() + Arc::strong_count(&self.forwarded) - 1
     }
 }
 
-/// The barriers of one executor's senders.
+/// One executor's ordering barriers, by sender (a client connection or a peer link). A barrier
+/// holds a sender's commands back until its earlier commands have been answered or forwarded.
 #[derive(Default)]
 pub(super) struct Barriers(BTreeMap<Sender, Barrier>);
 
 impl Barriers {
-    /// Whether any command waits at a barrier.
+    /// Whether any command is waiting for its sender's earlier commands before it can be forwarded.
     #[inline]
     pub(super) fn has_waiting(&self) -> bool {
         !self.0.is_empty() && self.0.values().any(|one| !one.waiting.is_empty())
     }
 
-    /// Removes the commands that have timed out, and the barriers that are no longer needed.
+    /// Removes and returns the waiting commands that have timed out. Also drops the barriers that
+    /// are no longer needed.
     pub(super) fn take_late(&mut self, now: Instant) -> Vec<Box<Request>> {
         let mut late = Vec::new();
         self.0.retain(|_, barrier| {
@@ -85,7 +90,7 @@ impl Barriers {
 }
 
 impl Replicator {
-    /// Whether earlier commands of this command's sender wait at a barrier.
+    /// Whether earlier commands from the same sender are waiting at that sender's ordering barrier.
     #[inline]
     pub(super) fn is_behind_barrier(&self, request: &Request) -> bool {
         !self.barriers.0.is_empty()
@@ -95,7 +100,9 @@ impl Replicator {
                 .is_some_and(|barrier| !barrier.waiting.is_empty())
     }
 
-    /// Makes a command wait at its sender's barrier, which may be on another executor.
+    /// Holds a command back until it cannot overtake earlier commands from the same connection or
+    /// link. The command waits on the executor of that connection or link, which may not be this
+    /// executor.
     pub(crate) fn wait_at_barrier(port: &mut impl Port, request: Box<Request>, progress: Progress) {
         match sender_of(&request) {
             None => proceed(port, (request, progress), &Arc::default()),
@@ -107,7 +114,8 @@ impl Replicator {
         }
     }
 
-    /// Releases the commands of each sender that has no other command in progress on this node.
+    /// Resumes the commands that were held back to keep their order during a failover. A sender's
+    /// commands resume once that sender has no other command in progress on this node.
     pub(crate) fn open_barriers(port: &mut impl Port) {
         if !port.replicator().barriers.has_waiting() {
             return;
@@ -129,8 +137,8 @@ impl Replicator {
     }
 }
 
-/// Forwards a command that has passed its barrier, or runs it here if the store accepts writes
-/// again or no other replica is left.
+/// Forwards a command to another replica once the sender's earlier commands allow it. Runs the
+/// command locally instead if the store accepts writes again, or if no other replica is left.
 fn proceed(
     port: &mut impl Port,
     (mut request, progress): (Box<Request>, Progress),

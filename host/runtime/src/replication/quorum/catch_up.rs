@@ -22,11 +22,11 @@ use super::read::{last_arrival, merge_of};
 use super::request::Purpose;
 use super::{Port, Replicator, SendOptions, failover, in_flight, wait_for_one};
 
-/// The set of pulled digests is cleared when it reaches this size.
+/// The maximum number of digests in `Pulled`. The set is cleared when it reaches this size.
 const PULLED_MAX: usize = 16 * 1024;
 
-/// The tag digests from remote replicas whose rows a local vnode has already pulled and merged.
-/// Each digest is specific to that vnode's actor.
+/// The digests of the remote tags whose rows a local vnode has already fetched and merged. Each
+/// digest is specific to the actor id of that vnode.
 #[derive(Default)]
 pub(super) struct Pulled(BTreeSet<u64>);
 
@@ -39,14 +39,14 @@ impl Pulled {
     }
 }
 
-/// One step of updating the local replica from other replicas, before it runs the commands of a
-/// quorum read.
+/// One step of updating the local replica from the other replicas in a quorum read. The commands
+/// that wait for the read run after the last step.
 pub(super) enum Step {
     /// Merges rows into the local vnode.
     Merge(Box<Request>),
     /// Fetches the next page of a tag's rows from another replica.
     Pull(Box<Pull>),
-    /// Records that all rows of the tag with this digest are merged.
+    /// Records this tag digest as merged, so that the same rows are not fetched again.
     Remember(u64),
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Pull {
     pub(super) digest: u64,
     /// Where the next page starts.
     pub(super) cursor: Vec<u8>,
-    /// The fetch request of the quorum read. It identifies the local vnode.
+    /// The quorum read's request for rows, which is kept because it identifies the local vnode.
     pub(super) fetch: Request,
 }
 
@@ -70,7 +70,8 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Starts the next merge or pull of the catch-up. If none is left, queues the waiting commands.
+    /// Starts the next catch-up step, which merges rows locally or fetches them from another
+    /// replica. If no step is left, queues the waiting commands.
     pub(super) fn advance(mut self, port: &mut impl Port) {
         while let Some(step) = self.steps.pop() {
             match step {
@@ -113,8 +114,8 @@ impl CatchUp {
         port.send(&from, request, &SendOptions::default());
     }
 
-    /// Routes the commands again, because the catch-up cannot get the rows from a replica of their
-    /// read quorum.
+    /// Abandons the catch-up and routes its commands again. Called when the missing rows cannot be
+    /// fetched from a replica that answered the quorum read.
     fn start_over(self, port: &mut impl Port) {
         for Looked { mut request, .. } in self.commands {
             request.work = Work::Command;
@@ -161,7 +162,8 @@ pub(super) fn on_merged(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     let store_refused = matches!(&*first_word(answer), "ERR" | "OOM");
     port.replicator_mut().read_only = port.is_store_read_only();
     for Looked { mut request, .. } in catch_up.commands {
-        // A traced command does not fail over, because its trace must describe this replica.
+        // A traced command does not fail over to another node, because its trace must describe the
+        // local replica.
         let fails_over = store_refused && request.trace.is_none();
         if fails_over && failover::next_node(port, &request).is_some() {
             request.work = Work::Command;

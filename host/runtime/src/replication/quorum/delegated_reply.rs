@@ -1,4 +1,5 @@
-//! Lets the receiving node reply to a forwarded write without waiting for the coordinating replica.
+//! Lets the node that a client is connected to (the *receiving node*) reply to a forwarded write
+//! without waiting for the coordinating replica.
 //!
 //! The receiving node often has a replica of the key. If that replica completes the write quorum,
 //! the coordinating replica sends the client's reply along with the rows. The receiving node passes
@@ -6,9 +7,9 @@
 //! replica responds first, the coordinating replica also sends the reply in the usual way, and the
 //! receiving node ignores the second copy.
 //!
-//! When all replies are delegated, no client waits for the replicas' acknowledgements, so the
-//! acknowledgements are batched. On two cores with 50 unpipelined clients, that halved the socket
-//! writes between three nodes.
+//! When all replies are delegated in this way, no client waits for the replicas' acknowledgements,
+//! so the acknowledgements are batched. On two cores with 50 unpipelined clients, that halved the
+//! socket writes between three nodes.
 
 use smallvec::SmallVec;
 use vnode::request::ReplyTo;
@@ -20,9 +21,9 @@ use super::request::{Purpose, QuorumRequest};
 use super::{Port, REPLICAS, SendOptions};
 use crate::peer::frame;
 
-/// Decides which of a write's client replies are delegated to their receiving nodes, which can then
-/// reply without waiting for this node. Returns the send options for each replica, or an empty list
-/// if the defaults apply. The local replica is at position `local` of `holders`.
+/// Decides which replies to a write can be sent by the node that the client is connected to,
+/// without waiting for this node. Returns the send options for each replica, or an empty list if
+/// the defaults apply. The local replica is at position `local` of `holders`.
 pub(super) fn plan(
     port: &impl Port,
     request: &mut QuorumRequest,
@@ -64,16 +65,17 @@ pub(super) fn plan(
     options
 }
 
-/// Finishes a delegated reply once the quorum is met. `answer` is the response of the replica to
-/// which the reply was delegated, if it has arrived.
+/// Finishes a write whose client reply was delegated to another replica's node. Called once the
+/// quorum is met. `answer` is that replica's response, if it has arrived.
 pub(super) fn complete(port: &mut impl Port, to: ReplyTo, reply: &[u8], answer: Option<Answer>) {
     match (to, answer) {
-        // The receiving node has stored the rows, so it has already replied to its client.
+        // The node that forwarded the write has stored the rows, so it has already replied to its
+        // client.
         (ReplyTo::Peer { link, .. }, Some(Answer::Applied | Answer::Durable)) => {
             port.skip_reply(link);
         }
-        // The receiving node will probably reply to its client first, so this duplicate reply may
-        // be delayed for batching.
+        // The node that forwarded the command was sent the reply along with the rows, and will
+        // probably use that copy. This second copy may therefore be delayed for batching.
         (ReplyTo::Peer { executor, link, id }, None) => {
             let id = frame::patiently(id);
             port.reply(ReplyTo::Peer { executor, link, id }, reply);

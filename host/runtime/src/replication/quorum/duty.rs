@@ -25,12 +25,13 @@ pub(crate) enum Duty {
     /// The executor forwards commands to the replica that coordinated their range while this node
     /// was down.
     Deferring,
-    /// The executor delays new commands until the forwarded commands are answered.
+    /// The executor is about to resume coordinating. It delays new commands until the commands that
+    /// it forwarded have been answered.
     Resuming,
 }
 
-/// Counts, for each node, the unanswered commands that were routed around it. Each such command
-/// holds a clone of the node's `Arc`.
+/// Counts, for each node, the unanswered commands that skipped that node and were sent to another
+/// replica. Each such command holds a clone of the skipped node's `Arc`.
 #[derive(Default)]
 pub(super) struct Detours(BTreeMap<NodeName, Arc<()>>);
 
@@ -39,13 +40,14 @@ impl Replicator {
         self.duty = duty;
     }
 
-    /// Counts a command as routed around `node`, until the command is answered or routed again.
+    /// Records that a command was routed to another node in place of `node`. The record lasts until
+    /// the command is answered or routed again.
     pub(crate) fn begin_detour(&mut self, node: &NodeName, request: &mut Request) {
         let token = Arc::clone(self.detours.0.entry(node.clone()).or_default());
         request.begin_detour(token);
     }
 
-    /// Whether a command that was routed around `node` is still unanswered.
+    /// Whether any command that was sent to another replica instead of `node` is still unanswered.
     pub(crate) fn has_detours(&self, node: &NodeName) -> bool {
         let token = self.detours.0.get(node);
         token.is_some_and(|token| Arc::strong_count(token) > 1)

@@ -29,8 +29,8 @@ impl HandedOn {
     }
 }
 
-/// Forwards a command that the local replica cannot coordinate for now. The local replica resumes
-/// coordinating only after that command is answered.
+/// Forwards a command to another replica, because the local replica temporarily cannot coordinate
+/// it. The local replica resumes coordinating only after the command is answered.
 pub(super) fn hand_on(port: &mut impl Port, mut request: Box<Request>, holder: &Holder) {
     let replica = (request.service, request.partition, request.range);
     let token = port.replicator_mut().handed_on.0.entry(replica);
@@ -52,9 +52,9 @@ pub(super) fn next_node(port: &impl Port, request: &Request) -> Option<Holder> {
     later_primaries(port, request).find(|later| !has_passed(port, request, later))
 }
 
-/// Whether the node of `later` also has a replica that precedes the request's replica in the
-/// preference list. If so, `later` may be an alias of the earlier replica, and forwarding the
-/// request to `later` would cause a loop.
+/// Whether the node that hosts `later` also has a replica that precedes the request's replica in
+/// the preference list. If so, the two replicas may share their rows, and forwarding the request to
+/// `later` would cause a loop.
 pub(super) fn has_passed(port: &impl Port, request: &Request, later: &Holder) -> bool {
     let holders = port
         .view()

@@ -17,14 +17,16 @@ use super::in_flight::RequestId;
 use super::request::{Purpose, QuorumRequest};
 use super::{Port, REPLICAS, Replicator, SendOptions, in_flight, incomplete};
 
-/// How long a read waits before it also queries the replicas that it left out. This exceeds the 20
-/// ms for which a guest call may block a replica.
+/// How long a quorum read waits for the replicas that it queried first, before it queries the
+/// remaining replicas too. This is longer than the 20 ms for which a guest call may block a
+/// replica.
 pub(super) const HEDGE_AFTER: Duration = Duration::from_millis(25);
-/// One read in this many queries all replicas. So does the first read after no reads for `PAUSE`.
+/// The sampling interval for reads that query all replicas: one read in this many does so. The
+/// first read after an idle time of `PAUSE` also queries all replicas.
 pub(super) const SAMPLE_EVERY: u32 = 64;
 const PAUSE: Duration = Duration::from_millis(100);
-/// After a read repair, every read queries all replicas for this long, since a replica that is
-/// stale for one key is usually stale for others too.
+/// How long reads query all replicas after a read repair. A replica that is stale for one key is
+/// usually stale for others too.
 const THOROUGH_FOR: Duration = Duration::from_secs(5);
 
 /// One executor's state for choosing the replicas of its reads.
@@ -132,8 +134,8 @@ pub(super) fn needs_fetch(port: &mut impl Port, command: &Request) -> bool {
     }
 }
 
-/// The positions of the replicas that a fetch can leave out. The replicas at the positions in
-/// `answering` count towards the quorum without a request.
+/// The positions of the replicas that a quorum read does not need to contact. `answering` lists the
+/// positions of the replicas that count towards the quorum without being sent a request.
 pub(super) fn reserve(
     port: &mut impl Port,
     (fetch, request): (&Request, &QuorumRequest),
@@ -165,7 +167,7 @@ pub(super) fn reserve(
     others.into_iter().skip(queried).collect()
 }
 
-/// Records which replicas a new read has left out, and schedules the hedged request to them.
+/// Records the replicas that a new read did not query, and schedules a hedged request to them.
 pub(super) fn hold_in_reserve(port: &mut impl Port, id: RequestId, reserve: &[usize]) {
     let Replicator {
         fanout, requests, ..

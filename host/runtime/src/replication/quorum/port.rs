@@ -17,7 +17,7 @@ use super::{Progress, Replicator, SendOptions, Sender};
 /// Methods that take `&self` are queries. Methods that take `&mut self` have immediate side
 /// effects, and may call back into the replicator before they return.
 pub(crate) trait Port {
-    /// The replicator that this port serves.
+    /// The replicator that uses this `Port`.
     fn replicator(&self) -> &Replicator;
 
     /// Mutable access to the replicator.
@@ -35,11 +35,12 @@ pub(crate) trait Port {
     /// Whether the local vnode of `partition` may lack rows of `range`.
     fn has_gap(&self, service: u16, partition: PartitionId, range: PartitionId) -> bool;
 
-    /// The alias state of the local replica of `range` in `partition`; `None` if that replica is
-    /// not an alias.
+    /// The alias state of the local replica of `range` in `partition`. An alias relies on another
+    /// replica on this node for its rows. `None` if the replica is not an alias.
     fn alias(&self, service: u16, partition: PartitionId, range: PartitionId) -> Option<Alias>;
 
-    /// The number of idle aliases on this node that are backed by the first replica of `range`.
+    /// The number of this node's replicas of `range` that store no rows, because they use the rows
+    /// of the range's first replica.
     fn idle_aliases_of_first(&self, service: u16, range: PartitionId) -> u8;
 
     /// The local vnode's digest of a command's only key, if it is available without waiting.
@@ -52,11 +53,12 @@ pub(crate) trait Port {
     /// down.
     fn is_stopping(&self, holder: &Holder) -> bool;
 
-    /// The remote endpoint of an inbound link, if that link comes from the holder's node.
+    /// The remote endpoint of an inbound link, if that link comes from the node of replica
+    /// `holder`.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd>;
 
-    /// The number of a sender's unanswered commands. For a link, it includes only those that were
-    /// passed to [`Port::count_command`].
+    /// The number of unanswered commands from a client connection or a peer link. For a peer link,
+    /// only commands that were passed to [`Port::count_command`] are counted.
     fn unanswered(&self, sender: Sender) -> usize;
 
     /// Counts the command with this reply address as [unanswered](Port::unanswered), if it came
@@ -69,7 +71,8 @@ pub(crate) trait Port {
     /// Whether the local store refuses writes.
     fn is_store_read_only(&self) -> bool;
 
-    /// Whether a local commit may be acknowledged. `on_disk` overrides the `sync` setting.
+    /// Whether a local commit is durable enough to be acknowledged. If `on_disk` is set, the commit
+    /// must be on disk regardless of the `sync` setting.
     fn durability(&self, commit: Commit, on_disk: bool) -> Verdict;
 
     /// For a request created before a resize, returns its replicas in the current ring. Each
@@ -91,8 +94,8 @@ pub(crate) trait Port {
     /// Routes a command again, using the newest view.
     fn retry(&mut self, request: Box<Request>);
 
-    /// Defers a command until the view or the executor's coordination mode changes, then routes it
-    /// again.
+    /// Defers a command, and routes it again when the cluster view or the executor's `Duty`
+    /// changes.
     fn hold(&mut self, request: Box<Request>);
 
     /// Delivers a reply.

@@ -27,8 +27,8 @@ use super::in_flight::RequestId;
 use super::request::{AnswerBytes, Purpose, QuorumRequest};
 use super::{Port, Replicator, in_flight, incomplete};
 
-/// Maximum commands that share one fetch. The limit bounds the response, which may contain a value
-/// for each command.
+/// The maximum number of commands whose keys are fetched from a replica in one request. This limits
+/// the size of the response, which may contain a value for each command.
 const COMMANDS_PER_FETCH: usize = 32;
 
 impl Replicator {
@@ -87,8 +87,8 @@ fn fetch(port: &mut impl Port, commands: Vec<Looked>, tags: Vec<TagDigest>) {
     };
     let (id, local) = Replicator::send_to_replicas(port, &fetch, Purpose::Read(read));
     if let Some(to) = local {
-        // The local replica's response needs only a header, because the other responses are
-        // compared with the local digests.
+        // Reply for the local replica with only a header. Its objects are not needed, because the
+        // other responses are compared with the local digests.
         let is_incomplete = incomplete::is_incomplete(port, &fetch);
         port.reply(to, &fetch_header(version.as_deref(), is_incomplete));
     }
@@ -108,8 +108,8 @@ fn quorum_of(port: &impl Port, command: &Request) -> Consistency {
     wanted
 }
 
-/// Builds the arguments of a fetch: each key followed by its hash and local digest, and finally the
-/// query for `tags`.
+/// Builds the arguments of the request that fetches keys from another replica. Each key is followed
+/// by its hash and local digest. If `tags` is not empty, a query for their digests comes last.
 fn fetch_args(port: &impl Port, commands: &[Looked], tags: &[TagDigest]) -> CommandArgs {
     let mut pairs: SmallVec<[_; 16]> = SmallVec::with_capacity(commands.len());
     for Looked { request, held, .. } in commands {
@@ -187,8 +187,8 @@ impl Read {
             .map(|(local, theirs)| (local.hash, theirs))
     }
 
-    /// Builds a pull step for each tag in which a replica may have writes that the local vnode
-    /// lacks.
+    /// Builds a `Step::Pull` for each tag in which a replica may have writes that the local vnode
+    /// lacks. The step fetches that tag's rows.
     fn pulls(&self, holders: impl Iterator<Item = Holder>) -> Vec<Step> {
         let mut pulls = Vec::new();
         for (replica, from) in holders.enumerate() {
@@ -281,7 +281,7 @@ impl Read {
     }
 }
 
-/// The row of the `nth` key of a fetch.
+/// The row key (hash and key) of the `nth` key in a fetch request.
 pub(super) fn row_key<'a>(fetch: &'a Request, nth: usize, held: &Held) -> RowKey<'a> {
     RowKey {
         hash: held.hash,
@@ -299,7 +299,8 @@ pub(super) fn merge_of(rows: &Batch, fetch: &Request) -> Box<Request> {
     })
 }
 
-/// A batch without duplicate rows. Several commands of a fetch may name the same key.
+/// A write batch that skips duplicate rows. Duplicates occur when several commands in one quorum
+/// read name the same key.
 #[derive(Default)]
 pub(super) struct UniqueRows<'a> {
     pub(super) batch: Batch,

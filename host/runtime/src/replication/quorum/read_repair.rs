@@ -22,7 +22,8 @@ use super::read::{Read, UniqueRows, merge_of, row_key};
 use super::request::{AnswerBytes, Purpose};
 use super::{Port, Replicator, SendOptions, in_flight, wait_for_one};
 
-/// How long to wait for in-flight writes to reach all reachable replicas.
+/// How long read repair waits before it compares the replicas again. The delay lets in-flight
+/// writes reach all reachable replicas.
 pub(super) const SETTLE_TIME: Duration = Duration::from_millis(100);
 /// Maximum pending repairs. Further ones are dropped and left to anti-entropy.
 const PENDING_MAX: usize = 1024;
@@ -41,7 +42,7 @@ impl PendingReadRepair {
 
 /// A read repair that is waiting for the local vnode to return its objects.
 pub(super) struct Repair {
-    /// The fetch that reads the local objects.
+    /// The fetch request that reads the objects from the local vnode.
     fetch: Box<Request>,
     keys: Vec<Held>,
     targets: Vec<Target>,
@@ -50,8 +51,8 @@ pub(super) struct Repair {
 /// A replica that may be stale.
 struct Target {
     holder: Holder,
-    /// The replica's digest for each key; `None` where the digest changed between the first and the
-    /// second fetch.
+    /// The replica's digest for each key. `None` if the digest changed between the original read
+    /// and read repair's second fetch.
     digests: Vec<Option<u64>>,
 }
 
@@ -79,7 +80,8 @@ pub(super) fn after_read(port: &mut impl Port, mut read: Read, holders: &[Holder
     }
 }
 
-/// Repeats the fetch of a pending repair. [`after_read`] gets the result.
+/// Fetches the keys of a pending read repair from the replicas again. The result is passed to
+/// [`after_read`].
 pub(super) fn fetch_again(port: &mut impl Port, pending: PendingReadRepair, now: Instant) {
     let mut read = pending.read;
     let fetch = Request {
@@ -97,8 +99,8 @@ pub(super) fn fetch_again(port: &mut impl Port, pending: PendingReadRepair, now:
     Replicator::decide(port, id);
 }
 
-/// The owners to repair: those that responded to both fetches. Fallbacks only store hints, so they
-/// are not repaired.
+/// Selects the replicas for read repair: the partition owners that responded to both rounds of
+/// fetches. Fallbacks only store hints, so they are not repaired.
 fn targets(
     holders: &[Holder],
     first_round: &[Option<Vec<u64>>],
@@ -145,7 +147,8 @@ fn read_local_objects(port: &mut impl Port, read: Read, targets: Vec<Target>) {
     port.run_locally(fetch);
 }
 
-/// Sends each target the local objects that differ from its own.
+/// Read repair: sends each replica under repair the local objects that differ from that replica's
+/// copies.
 pub(super) fn send_repairs(port: &mut impl Port, id: RequestId, answer: &[u8]) {
     let Some(Purpose::Repair(repair)) = in_flight(port).take_purpose(id) else {
         return;

@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vnode_ring::{NodeName, PartitionId, View};
 
-/// For this long after a member comes back up, each write does a quorum read first. This leaves
-/// time for hinted handoff, which may take seconds.
+/// The period after a member rejoins during which each write is preceded by a quorum read. It gives
+/// hinted handoff time to finish, which may take seconds.
 pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 
 /// The members that have rejoined recently, with the time at which each rejoined.
@@ -22,8 +22,8 @@ pub(super) const REJOIN_WINDOW: Duration = Duration::from_secs(15);
 pub(super) struct RejoinWindow(BTreeMap<NodeName, Instant>);
 
 impl RejoinWindow {
-    /// Creates the rejoin window at startup. If this node is returning to a cluster, it counts as
-    /// just rejoined.
+    /// Creates the initial record of recently rejoined members. It includes this node if the node
+    /// is returning to a cluster.
     pub(super) fn at_start(view: &View) -> RejoinWindow {
         let mut window = RejoinWindow::default();
         if is_returning(view) {
@@ -32,7 +32,8 @@ impl RejoinWindow {
         window
     }
 
-    /// Opens a rejoin window for each member that is down in `old` and up in `new`.
+    /// Records the current time as the rejoin time of each member that is down in `old` and up in
+    /// `new`.
     pub(super) fn open_for_rejoined(&mut self, old: &View, new: &View) {
         let rejoined = new.nodes().iter().filter(|node| {
             let was_down = old.nodes().contains(node) && !old.is_up(node);
@@ -42,7 +43,7 @@ impl RejoinWindow {
             .extend(rejoined.map(|node| (node.clone(), Instant::now())));
     }
 
-    /// Removes the members whose rejoin window has expired.
+    /// Forgets the members that came back up at least `REJOIN_WINDOW` ago.
     pub(super) fn close_expired(&mut self, now: Instant) {
         self.0
             .retain(|_, since| now.saturating_duration_since(*since) < REJOIN_WINDOW);

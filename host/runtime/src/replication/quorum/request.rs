@@ -36,13 +36,13 @@ type Status = Cow<'static, str>;
 pub(super) enum Purpose {
     /// The replicas merge the rows of a local write.
     Write(Written),
-    /// The replicas report their objects for the keys of some commands.
+    /// A quorum read: the replicas return their objects for the keys that the waiting commands use.
     Read(Read),
     /// The local vnode merges the objects that one replica returned for a read.
     Merge(CatchUp),
     /// A quorum read fetches one page of a tag's rows from one replica.
     Pull(Box<Pull>, CatchUp),
-    /// Every replica runs a command.
+    /// The request runs a command on every replica.
     Each(Each),
     /// The local vnode runs a traced command.
     Trace(Traced),
@@ -51,7 +51,7 @@ pub(super) enum Purpose {
     /// After a resize, a merge request is split among several vnodes, and each merges its part.
     Parts {
         to: ReplyTo,
-        /// The number of parts without an answer.
+        /// The number of vnodes that have not yet answered their part of the merge.
         left: usize,
     },
 }
@@ -75,7 +75,7 @@ impl Purpose {
 /// A replica's response that is not counted towards its quorum yet.
 pub(super) struct ReplicaAnswer {
     pub(super) request: RequestId,
-    /// The replica's position in the request.
+    /// The replica's index among the replicas that the request was sent to.
     pub(super) replica: u8,
     pub(super) bytes: AnswerBytes,
     /// The version of the replica's guest, if the request was traced.
@@ -121,7 +121,8 @@ struct Replica {
 }
 
 impl Replica {
-    /// The holder to use for quorum counting. An incomplete owner counts as a fallback.
+    /// This replica's node and role for the purpose of counting a quorum. An owner that may lack
+    /// rows counts as a fallback.
     fn counts_as(&self) -> Holder {
         match self.incomplete {
             true => Holder {
@@ -203,8 +204,9 @@ impl QuorumRequest {
         }
     }
 
-    /// Makes the response of the backing replica at position `keeper` also count for the alias at
-    /// position `alias`. The response may arrive before or after this call.
+    /// Counts the response of the replica at position `keeper` for the replica at position `alias`
+    /// too, because `keeper` stores the rows of both. The response may arrive before or after this
+    /// call.
     pub(super) fn answer_like(&mut self, alias: usize, keeper: usize) {
         let Ok([copy, original]) = self.replicas.get_disjoint_mut([alias, keeper]) else {
             return;
@@ -237,8 +239,8 @@ impl QuorumRequest {
         let name = current.nodes().get(usize::from(holder.node));
         let node = name.and_then(|name| self.view.nodes().binary_search(name).ok());
         let holder = Holder {
-            // A node that joined after the request started has no number in the request's view. In
-            // that case, keep the number of the node that it replaces.
+            // A node that joined after the request started has no index in the request's view. In
+            // that case, keep the node index of the replica that is being replaced.
             node: node
                 .and_then(|node| u16::try_from(node).ok())
                 .unwrap_or(replica.holder.node),
@@ -257,7 +259,8 @@ impl QuorumRequest {
         }
     }
 
-    /// Counts the answers again after a replica's role has changed.
+    /// Recounts the responses towards the quorum, after a replica has changed between owner and
+    /// fallback.
     fn recount(&mut self) {
         let holders: SmallVec<[Holder; REPLICAS]> =
             self.replicas.iter().map(Replica::counts_as).collect();
@@ -281,8 +284,9 @@ impl QuorumRequest {
         self.collector.outcome()
     }
 
-    /// Whether a read cannot prove that a key is absent. A proof needs a response from one complete
-    /// owner, or from all `n` replicas if they are incomplete.
+    /// Whether the responses so far are insufficient to conclude that a key is absent. That
+    /// conclusion needs a response from one owner that has all of the range's data, or else from
+    /// all `n` replicas.
     pub(super) fn is_inconclusive(&self, n: u16) -> bool {
         let is_evidence = |(position, replica): (usize, &Replica)| {
             replica.counts_as().is_primary()

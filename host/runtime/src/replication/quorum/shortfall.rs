@@ -55,8 +55,8 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
             let traced = written.trace.is_some();
             let mut clients = Vec::new();
             std::mem::take(&mut written.replies).each(|to, _, _| clients.push((to, traced)));
-            // Discard any replica's error. Reporting it would hide from the client that the write
-            // is stored on this node.
+            // Do not report a replica's error. The client would then not learn that the write is
+            // stored on this node.
             request.first_error = None;
             let shortfall = request.describe_shortfall(&wanted);
             (
@@ -89,7 +89,8 @@ pub(super) fn fail(port: &mut impl Port, id: RequestId) {
         Purpose::Repair(_) => return,
     };
     let steps = request.steps();
-    // If no replica succeeded, the first error is more useful than a count of replicas.
+    // If no replica succeeded, reply with the first replica error. It is more useful than a message
+    // that says how many replicas responded.
     let cause = request.first_error.take();
     let cause = cause.filter(|_| request.successes() == 0);
     let error = cause.map_or_else(

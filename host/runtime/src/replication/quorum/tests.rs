@@ -39,12 +39,13 @@ struct Sent {
     holder: Holder,
     request: Box<Request>,
     patient: bool,
-    /// The id and bytes of each delegated reply.
+    /// The id and bytes of each client reply that is sent with the request, for the remote node to
+    /// pass on to its client.
     delegated: Vec<(u64, Vec<u8>)>,
 }
 
-/// A mock port for one node. By default the cluster has three nodes, each with a replica of
-/// `range`.
+/// A mock `Port` through which one node's replicator is tested. By default the cluster has three
+/// nodes, each with a replica of `range`.
 struct TestPort {
     replicator: Replicator,
     view: Arc<View>,
@@ -62,11 +63,11 @@ struct TestPort {
     has_gap: bool,
     /// The local vnode's digest of the key, if it is available.
     digest: Option<u64>,
-    /// The state of this node's other replicas of `range`, if they are aliases backed by the
-    /// replica at `local`.
+    /// The alias state of this node's other replicas of `range`. `Some` means that they are
+    /// aliases, whose rows are stored by the replica at `local`.
     aliases: Option<AliasState>,
     read_only: bool,
-    /// The number of unanswered commands of every sender.
+    /// The number of unanswered commands that this mock reports for any sender.
     unanswered: usize,
     durability: Verdict,
     broken_links: Vec<Holder>,
@@ -75,9 +76,9 @@ struct TestPort {
     /// Requests for the local vnode.
     queued: Vec<Box<Request>>,
     sent: Vec<Sent>,
-    /// Replies to clients and peers.
+    /// The replies that were sent to clients and peers.
     replies: Vec<(ReplyTo, Vec<u8>)>,
-    /// Replies that wait for the disk.
+    /// Replies that are held until their writes are on disk.
     parked: Vec<(ReplyTo, Vec<u8>)>,
     retried: Vec<Box<Request>>,
     held: Vec<Box<Request>>,
@@ -86,7 +87,8 @@ struct TestPort {
 }
 
 impl TestPort {
-    /// Creates a port for the node of the first replica, which normally coordinates.
+    /// Creates a `TestPort` for the node that has the first replica. That replica normally
+    /// coordinates requests.
     fn new() -> TestPort {
         TestPort::at(0)
     }
@@ -259,7 +261,7 @@ impl Port for TestPort {
         self.stopping.contains(holder)
     }
 
-    /// In this mock, link `n` comes from the node of replica `n`.
+    /// In this mock, the link with id `n` is connected to the node that holds replica `n`.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd> {
         let sender = self.holders.get(usize::try_from(link).ok()?)?;
         (sender.node == holder.node).then_some(LinkEnd { executor: 0, link })

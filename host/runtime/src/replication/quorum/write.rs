@@ -89,8 +89,8 @@ impl Replicator {
     pub(crate) fn on_write_committed(port: &mut impl Port, mut written: Written) {
         let (commit, on_disk) = (written.commit, written.consistency.dw > 0);
         let vnode = (written.service, written.partition, written.range);
-        // Check for aliases only after the commit. Otherwise an alias that has just started to
-        // store its own rows could miss this write.
+        // Check whether the other replicas share this vnode's rows only after the commit. Otherwise
+        // a replica that has just started to store its own rows could miss this write.
         if written.trace.is_none()
             && aliases::is_sole(port, vnode, &written.consistency)
             && port.durability(commit, on_disk) == Verdict::Now
@@ -123,15 +123,16 @@ impl Replicator {
 
     /// Starts a quorum request and sends a copy of `request` to every other replica of its range.
     ///
-    /// Also returns the address for the answer of the request's own vnode, if that is a replica.
+    /// Returns the quorum request's id. If the vnode that `request` names is one of the replicas,
+    /// also returns the address to which that vnode must send its response.
     pub(super) fn send_to_replicas(
         port: &mut impl Port,
         request: &Request,
         purpose: Purpose,
     ) -> (RequestId, Option<ReplyTo>) {
         let fits_ring = port.fits_ring(request);
-        // The replicas to send to, each with the partition id to put in its request. After a
-        // resize, these ids still refer to the ring on which the original request was created.
+        // The target replicas, each with the partition id to put in its request. If the ring has
+        // been resized since the request was created, the ids refer to the old ring.
         let targets: SmallVec<[(Holder, PartitionId); REPLICAS]> = if fits_ring {
             let n = request.consistency.n.into();
             let holders = port.view().holders(request.range, n).iter();
@@ -372,7 +373,8 @@ pub(super) fn admit(port: &mut impl Port, request: Box<Request>, witness: Option
     coordinate(port, request, witness, is_incomplete);
 }
 
-/// Queues a command that this replica coordinates, behind a quorum read if it needs one.
+/// Queues a command that this replica coordinates. If the command needs a quorum read, that read
+/// runs first.
 #[inline]
 pub(super) fn coordinate(
     port: &mut impl Port,

@@ -1,5 +1,6 @@
-//! Applies the decisions of [`keepers`](super::keepers) about which replicas are aliases. Updates
-//! the node's replica record and each service's list of incomplete replicas.
+//! Applies the decisions of [`keepers`](super::keepers) about which replicas are aliases (replicas
+//! whose rows are stored by another replica on the same node). Updates the node's replica record
+//! and each service's list of incomplete replicas.
 
 use vnode::service::Service;
 use vnode_replica::{AliasState, ReplicaId};
@@ -9,16 +10,18 @@ use super::keepers::Replicas;
 use super::{ReplicaState, State};
 
 impl ReplicaState {
-    /// The complete replicas of a service that may become aliases, each with its backing replica.
+    /// Returns the complete replicas of a service that are redundant, because another replica on
+    /// this node stores the same rows. Each is paired with the partition of that other replica.
     pub fn redundant(&self, service: &Service) -> Vec<(ReplicaId, PartitionId)> {
         let state = self.lock();
         let replicas = state.replicas(service.storage_name(), service.n());
         replicas.map(Replicas::redundant).unwrap_or_default()
     }
 
-    /// Turns the `merged` replicas into aliases, if they are still redundant and the recovery epoch
-    /// is still `era`. The caller must have copied all their rows to their backing replicas during
-    /// that epoch.
+    /// Turns the `merged` replicas into aliases, which store no rows because another replica on
+    /// this node has them. Skips replicas that are no longer redundant, and does nothing if the
+    /// loss generation is no longer `era`. The caller must have copied all their rows to those other
+    /// replicas during that epoch.
     pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
         self.change(|state| {
             let (name, size) = (service.storage_name(), state.view.ring().size());
@@ -32,14 +35,15 @@ impl ReplicaState {
         });
     }
 
-    /// Whether the rows that this node had before it joined the cluster may still have to be copied
-    /// to their other replicas.
+    /// Whether the rows that this node stored before it joined the cluster may still be missing
+    /// from the other replicas.
     pub fn has_rows_to_spread(&self) -> bool {
         self.lock().record.has_joined
     }
 
     /// Records that the rows which this node had before it joined are now on all their replicas.
-    /// Does nothing if the node has joined a cluster again since the recovery epoch `era`.
+    /// Does nothing if the state's `era` counter has changed, as it does when the node joins
+    /// another cluster.
     pub fn finish_join(&self, era: u64) {
         self.change(|state| state.record.has_joined &= state.era != era);
     }
@@ -54,7 +58,8 @@ impl ReplicaState {
 }
 
 impl State {
-    /// This node's replicas of a service, or `None` if aliases are not allowed.
+    /// This node's replicas of a service, or `None` if every replica must store its own copy of the
+    /// rows.
     fn replicas<'a>(&'a self, service: &'a str, n: u16) -> Option<Replicas<'a>> {
         self.may_alias.then_some(Replicas {
             view: &self.view,
@@ -76,14 +81,16 @@ impl State {
             let gaps = self.record.complete.gaps(&self.view, name, n);
             let gaps = gaps.filter(|gap| !aliases.contains_key(gap)).collect();
             if service.gaps.replace(gaps, aliases) {
-                // Start a new recovery epoch. A refill that began earlier would lack the writes
-                // that the alias has missed, so it must not mark the replica as complete.
+                // Increment the loss generation, to invalidate any refill in progress. Such a refill
+                // lacks the writes that the replica skipped while it was an alias, so it must not
+                // mark the replica as complete.
                 self.era = self.era.wrapping_add(1);
             }
         }
     }
 
-    /// Turns the redundant replicas of an empty service into aliases.
+    /// For a service without rows, turns this node's duplicate replicas of each range into aliases,
+    /// which store no rows of their own.
     pub(super) fn alias_empty_replicas(&mut self, service: &str, n: u16) {
         let redundant = self.replicas(service, n).map(Replicas::redundant);
         for (replica, _) in redundant.unwrap_or_default() {

@@ -67,8 +67,9 @@ impl Completeness {
         };
     }
 
-    /// The complete replicas of a partition of the current ring. If the ring was resized since the
-    /// record was made, they are derived from the partition's source partitions on the old ring.
+    /// Returns which replicas are complete in a partition of the current ring. If this record
+    /// predates a resize, the result is derived from the old ring's partitions whose rows the
+    /// partition received.
     fn inherited(&self, service: &str, n: u16, now: RingSize, partition: PartitionId) -> Positions {
         let all = Positions::all(n);
         let before = RingSize::of_generation(self.ring.0.into(), self.ring.1).ok();

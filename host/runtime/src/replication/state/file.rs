@@ -16,16 +16,17 @@ const FORMAT: u32 = 1;
 pub(super) struct Record {
     pub(super) complete: Completeness,
     pub(super) lineage: Lineage,
-    /// Set while the store is quarantined. Rows older than this time, in milliseconds since 1970,
-    /// may belong to keys that were deleted since.
+    /// A time in milliseconds since 1970. Rows older than it may belong to keys that have since
+    /// been deleted. It is set only while the store is quarantined.
     pub(super) suspect_before_ms: Option<u64>,
     /// Set when the node replaces a member although its store already has rows. Those rows may be
     /// an old copy that contains deleted keys. Cleared once the node has checked with its peers
     /// whether tombstones were removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unverified: bool,
-    /// Set when the node joins a cluster, and cleared once its earlier rows are on all their
-    /// replicas. A standalone node stores each row in only one partition.
+    /// Set when the node joins a cluster. Cleared once the rows that it had before the join are
+    /// copied to all their replicas. They need copying because a standalone node stores each row in
+    /// only one partition.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_joined: bool,
 }

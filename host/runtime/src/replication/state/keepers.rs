@@ -20,8 +20,9 @@ pub(super) struct Replicas<'a> {
 }
 
 impl Replicas<'_> {
-    /// Returns the aliases: replicas that have a backing replica and are not complete themselves.
-    /// `saved` lists the versions of the completeness record that may currently be on disk.
+    /// Returns the replicas that are aliases: they are incomplete, and another replica on this node
+    /// stores their rows. `saved` lists the versions of the record of complete replicas that may
+    /// currently be on disk.
     pub(super) fn aliases(self, saved: &[&Completeness]) -> BTreeMap<ReplicaId, Alias> {
         let lacking = self
             .kept()
@@ -38,7 +39,8 @@ impl Replicas<'_> {
         lacking.map(alias).collect()
     }
 
-    /// The complete replicas that may become aliases, each with its backing replica.
+    /// The complete replicas that need not store their own rows, because another replica on this
+    /// node has the same rows. Each is paired with that other replica's partition.
     pub(super) fn redundant(self) -> Vec<(ReplicaId, PartitionId)> {
         let is_redundant =
             |replica| self.is_in(self.complete, replica) && !self.needs_rows(replica);
@@ -47,7 +49,8 @@ impl Replicas<'_> {
             .collect()
     }
 
-    /// Each replica that has a backing replica, paired with the backing replica's partition.
+    /// Lists the replicas whose rows an earlier replica on this node (the backing replica) already
+    /// stores. Each is paired with the backing replica's partition.
     fn kept(self) -> impl Iterator<Item = (ReplicaId, PartitionId)> {
         let size = self.view.ring().size();
         let owned = self.view.ring().partitions_of(self.view.me());
@@ -65,15 +68,16 @@ impl Replicas<'_> {
         })
     }
 
-    /// Whether a replica needs its own rows, because it is about to move, or because all replicas
-    /// that could back it are about to move.
+    /// Whether a replica must store its own rows instead of sharing those of another replica on
+    /// this node. It must if it is about to move, or if all replicas that it could share with are
+    /// about to move.
     fn needs_rows(self, replica: ReplicaId) -> bool {
         let map = self.view.map();
         let moves = |one: ReplicaId| map.transfers().contains_key(&one.partition);
         map.resize().is_some() || moves(replica) || self.earlier(replica).all(moves)
     }
 
-    /// This node's replicas of the same range that come before `replica`.
+    /// This node's replicas of the same range that precede `replica` in the preference list.
     fn earlier(self, replica: ReplicaId) -> impl Iterator<Item = ReplicaId> {
         let (size, range) = (self.view.ring().size(), replica.range);
         (0..position(size, replica.partition, range))

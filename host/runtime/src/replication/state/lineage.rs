@@ -29,10 +29,11 @@ impl Checkpoint {
     }
 }
 
-/// What a store has lost, according to a peer's lineage.
+/// The kind of data that a store lost when it was restored from an older copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Loss {
-    /// The store has lost only writes, which other replicas can supply.
+    /// The store has lost writes, which other replicas can supply. It has not missed any delete
+    /// whose tombstone was since removed.
     Writes,
     /// The store has lost writes, and has also missed deletes from before `before_ms`, whose
     /// tombstones no longer exist.
@@ -42,7 +43,7 @@ pub(crate) enum Loss {
 /// One store's checkpoint history, and the latest checkpoint that it has received from each peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The last checkpoint of each run, in order. The current run comes last.
+    /// The last checkpoint from each run of the node, oldest first. The current run comes last.
     history: VecDeque<Checkpoint>,
     /// The latest known checkpoint of each other member, by its member number.
     peers: BTreeMap<u64, Checkpoint>,
@@ -58,8 +59,8 @@ impl Lineage {
         self.history.push_back(Checkpoint { run, step: 0 });
     }
 
-    /// Adds a new checkpoint to the store's history, so that every existing copy of the store can
-    /// be recognised as older.
+    /// Adds a checkpoint to the store's history. A store that is later restored from an earlier
+    /// copy lacks this checkpoint, and can therefore be detected.
     pub(crate) fn checkpoint(&mut self) {
         if let Some(current) = self.history.back_mut() {
             current.step += 1;
@@ -76,7 +77,8 @@ impl Lineage {
         self.reaped_before_ms
     }
 
-    /// Whether this store has recorded the latest checkpoint of `theirs`, the lineage of `member`.
+    /// Whether this store has recorded the latest checkpoint of `member`, whose checkpoint history
+    /// is `theirs`.
     pub(crate) fn knows(&self, member: u64, theirs: &Lineage) -> bool {
         theirs.history.back().is_none_or(|latest| {
             self.peers
@@ -85,8 +87,8 @@ impl Lineage {
         })
     }
 
-    /// Merges the lineage of member `peer` into that of member `me`, and returns any loss that this
-    /// reveals. Each loss is reported once.
+    /// Merges the checkpoint history of member `peer` into that of member `me`. Returns the data
+    /// loss of `me` that the merge reveals, if any. Each loss is reported once.
     pub(crate) fn merge(&mut self, me: u64, peer: u64, theirs: &Lineage) -> Option<Loss> {
         let missed_reaping = theirs.reaped_before_ms > self.reaped_before_ms;
         self.reaped_before_ms = self.reaped_before_ms.max(theirs.reaped_before_ms);
@@ -161,7 +163,8 @@ mod tests {
             self.nodes[node].start(self.runs);
         }
 
-        /// Sends one node's lineage to another, in one direction only.
+        /// Merges node `from`'s record of store histories into that of node `to`, but not the
+        /// reverse.
         fn send(&mut self, from: usize, to: usize) -> Option<Loss> {
             let sent = self.nodes[from].clone();
             (from != to).then(|| self.nodes[to].merge(to as u64, from as u64, &sent))?
@@ -178,8 +181,8 @@ mod tests {
             }
         }
 
-        /// Runs restarts, tombstone GC, checkpoints and lineage exchanges. Asserts that no exchange
-        /// reports a loss.
+        /// Runs a sequence of restarts, tombstone GC rounds, checkpoints and exchanges of
+        /// checkpoint histories. Asserts that no exchange reports a rolled-back store.
         fn operate(&mut self, steps: &[(u8, usize, usize)]) {
             for &(action, node, other) in steps {
                 match action {

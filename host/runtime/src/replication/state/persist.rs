@@ -1,4 +1,4 @@
-//! Saves the replica record in the background.
+//! Saves the node's record of complete replicas to disk in the background.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::Runtime;
 use crate::blocking::run_blocking;
 
-/// The delay before a failed write of the replica record is retried.
+/// The delay before retrying a failed write of the file that records which replicas are complete.
 pub const SAVE_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Writes the node's record of complete replicas to disk after each change. Runs until the node

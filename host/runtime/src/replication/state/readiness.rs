@@ -13,8 +13,8 @@ use super::peers_up;
 
 #[derive(Default)]
 pub(super) struct Readiness {
-    /// The peers that this node has compared lineages with since its start, and whether each has
-    /// hints for this node.
+    /// The peers that this node has compared store histories (lineages) with since it started. The
+    /// value is true if the peer holds hinted writes for this node.
     has_hints: BTreeMap<NodeName, bool>,
     /// Whether the node owns partitions and has caught up on missed writes. Reset whenever the node
     /// may have lost rows.
@@ -48,7 +48,7 @@ impl Readiness {
         peers_up(view).all(|peer| self.has_hints.contains_key(peer))
     }
 
-    /// The peers whose hints the node waits for.
+    /// The peers that must finish hinted handoff to this node before it counts as caught up.
     pub(super) fn awaited<'a>(&'a self, view: &'a View) -> impl Iterator<Item = &'a NodeName> {
         peers_up(view).filter(|peer| !self.caught_up && self.has_hints.get(*peer) == Some(&true))
     }

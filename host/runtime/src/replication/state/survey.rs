@@ -13,8 +13,9 @@ use super::completeness::Completeness;
 /// One member's report about its own replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// The recovery epoch. It changes whenever the node may have lost rows: at a start, when a
-    /// restore is detected, and when an alias has to store rows again.
+    /// A number that changes whenever the node may have lost rows. That happens at startup, when a
+    /// restore from an older copy is detected, and when a replica that shared another local
+    /// replica's rows must store its own again.
     pub(crate) era: u64,
     /// The epoch of the member's cluster map.
     pub(crate) epoch: u64,
@@ -85,7 +86,7 @@ impl Survey {
         Ok(())
     }
 
-    /// Whether every reporting member still has the same recovery epoch in `later`. If so, none of
+    /// Whether every reporting member still has the same loss generation in `later`. If so, none of
     /// them has lost rows since this survey.
     pub fn still_holds(&self, later: &Survey) -> bool {
         self.reporting().all(|(node, report)| {
@@ -95,11 +96,11 @@ impl Survey {
         })
     }
 
-    /// The vnodes to refill a local replica from, or the reason why the refill has to wait.
+    /// Returns the vnodes to refill a local replica from, or the reason why the refill has to wait.
     ///
     /// The sources are all vnodes that are up and have rows of the range. The refill may proceed if
     /// one source is complete. It may also proceed if all owners are available, as at the cold
-    /// start of a cluster, because no other rows can exist then.
+    /// start of a cluster, because no other vnode can then have rows of the range.
     pub fn sources(
         &self,
         service: &str,
@@ -138,7 +139,7 @@ impl Survey {
     }
 
     /// Finds a replica against which a restored store can check its rows of `range`. The replica
-    /// must be complete, be on another node, and know of all tombstone removals before `before_ms`.
+    /// must be complete, be on another node, and reflect all tombstone removals before `before_ms`.
     /// Returns `None` if no such replica can exist, and an error if the caller must wait for one.
     pub fn witness(
         &self,

@@ -96,8 +96,9 @@ fn after_a_resize_a_partition_is_complete_only_if_all_its_source_replicas_were_c
     assert_eq!(record.gaps(&large, "kv", 3).count(), 14 * 3);
 }
 
-/// Describes the alias state and backing replica of the second and third replica of range 0 on node
-/// `a`. `record` and `saved` have one character per replica, where `x` means complete.
+/// Describes the second and third replicas of range 0 on node `a`: their alias state, and which
+/// replica stores their rows. `record` and `saved` have one character per replica, where `x` means
+/// that the replica is complete.
 fn later_replicas(map: &ClusterMap, record: &str, saved: &str) -> String {
     let (view, range) = (view(map, &name("a")), eight().at(0));
     let record_of = |marks: &str| {

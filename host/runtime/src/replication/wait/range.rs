@@ -20,10 +20,10 @@ pub(crate) enum Origin {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RangeWrites {
-    /// Each vnode that ran writes, with the minimum number of owners that have its acknowledged
-    /// writes.
+    /// Each vnode that coordinated a write, with the number of owners that are guaranteed to store
+    /// each of its acknowledged writes.
     origins: SmallVec<[(Origin, usize); 1]>,
-    /// The partitions whose owners are known to have all the writes.
+    /// The partitions whose owners are known to have all of the connection's writes to this range.
     confirmed: SmallVec<[PartitionId; 4]>,
 }
 
@@ -37,7 +37,8 @@ impl RangeWrites {
         }
     }
 
-    /// Adds the writes that were recorded for a range before the ring was resized.
+    /// Adds the writes in `earlier`, which were recorded for a range of the ring before it was
+    /// resized.
     pub(crate) fn inherit(&mut self, earlier: &RangeWrites) {
         for (_, copies) in &earlier.origins {
             self.add(Origin::Unknown, *copies);

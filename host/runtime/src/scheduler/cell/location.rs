@@ -1,7 +1,7 @@
 //! Tracks whether a cell's vnode is in the cell or has been taken by a thread.
 
-/// Tracks where the vnode `V` currently is. Only the thread that has taken the vnode may run it
-/// (invariant 2).
+/// Tracks whether the vnode `V` is in its cell or in use by a thread. Only the thread that has
+/// taken the vnode may run it (invariant 2 in `ARCHITECTURE.md`).
 pub(super) struct Location<V>(Place<V>);
 
 enum Place<V> {
@@ -75,7 +75,7 @@ impl<V> Location<V> {
         }
     }
 
-    /// The location of a vnode that a thread has taken from its cell.
+    /// The `Location` value of a vnode that a thread has taken out of its cell in order to run it.
     #[cfg(test)]
     pub(super) const TAKEN: Location<V> = Location(Place::Taken);
 }

@@ -10,7 +10,7 @@ use crate::scheduler::blocking_pool::PageRequest;
 /// Requests in the order in which they must run.
 pub(crate) type Requests = VecDeque<Box<Request>>;
 
-/// A vnode's queued work, which the next thread to acquire the vnode runs.
+/// A vnode's queue of pending work. The next thread that acquires the vnode runs this work.
 #[derive(Default)]
 pub(super) struct Mailbox {
     requests: Requests,
@@ -18,7 +18,7 @@ pub(super) struct Mailbox {
     checked: usize,
     /// How many requests wait for rows to be [loaded from disk](vnode::cold).
     cold: usize,
-    /// Whether a load of rows from disk has finished since the last turn began.
+    /// Whether a load of rows from disk has finished since the vnode last started to run.
     has_loaded: bool,
     pages: VecDeque<Box<PageRequest>>,
     /// Whether the last job was a coverage page. The mailbox alternates between coverage pages and
@@ -65,7 +65,7 @@ impl Mailbox {
         beyond
     }
 
-    /// Moves requests that were not run back to the front.
+    /// Moves requests that were not run back to the front of the mailbox.
     pub(super) fn requeue(&mut self, requests: &mut Requests) {
         if !requests.is_empty() {
             requests.append(&mut self.requests);
@@ -90,8 +90,8 @@ impl Mailbox {
         self.has_loaded = true;
     }
 
-    /// Removes the next coverage page, if it is a page's turn. Pages and requests alternate, so
-    /// that neither starves the other.
+    /// Removes the next request for a page of a coverage command. Returns `None` if an ordinary
+    /// request should run first: the two kinds alternate, so that neither starves the other.
     pub(super) fn next_page(&mut self) -> Option<Box<PageRequest>> {
         let is_due = self.requests.is_empty() || !self.was_page;
         let page = self.pages.pop_front_if(|_| is_due);
@@ -136,7 +136,7 @@ impl Mailbox {
         self.pages.retain(|page| !page.reply.is_closed());
     }
 
-    /// Fails all coverage pages, because the partition has moved.
+    /// Fails all queued page requests of coverage commands, because the partition has moved.
     pub(super) fn fail_pages(&mut self) {
         for page in self.pages.drain(..) {
             let partition = page.command.scope.range;

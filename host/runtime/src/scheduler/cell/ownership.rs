@@ -5,8 +5,8 @@
 #[derive(Clone, Copy, Default)]
 pub(super) struct Ownership {
     tenure: Tenure,
-    /// Whether a resize has replaced the cell's ring. A closed cell accepts no requests and is
-    /// never reopened. Later events still update `tenure`, because status reports show it.
+    /// Whether a resize has closed the cell. A closed cell accepts no requests and is never
+    /// reopened. Later events still update `tenure`, because status reports show it.
     is_closed: bool,
 }
 
@@ -15,7 +15,7 @@ enum Tenure {
     /// Another node owns the partition, so the vnode serves only as a fallback.
     #[default]
     Fallback,
-    /// Like `Fallback`, but commands wait for the outcome of a handoff.
+    /// The node does not own the partition, and commands wait for the outcome of a handoff.
     FrozenFallback,
     Owner,
     /// The node owns the partition, and commands wait for the outcome of its handoff.
@@ -27,7 +27,7 @@ enum Tenure {
 pub(super) enum Event {
     /// The view names this node as the owner.
     Gained,
-    /// The view names another node as the owner.
+    /// A new view assigns the partition to another node.
     Lost,
     /// A handoff has reached its last step.
     Frozen,

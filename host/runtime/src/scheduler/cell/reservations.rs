@@ -3,14 +3,14 @@
 /// An operation during which a vnode must not be scheduled.
 #[derive(Clone, Copy)]
 pub(super) enum Reservation {
-    /// The vnode's guest version is being swapped.
+    /// The vnode is switching to another guest version.
     Swap = 1,
     /// The vnode is still receiving its rows after a resize.
     Filling = 2,
 }
 
-/// The reservations that are held on a cell. Each begins and ends independently, so several may be
-/// held at once.
+/// The set of operations that currently keep a vnode from being scheduled. Each begins and ends
+/// independently, so several may be active at once.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Reservations(u8);
 

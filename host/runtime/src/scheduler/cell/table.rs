@@ -1,5 +1,5 @@
-//! The table of a node's cells, indexed by cell number. It covers the current ring, and also
-//! earlier and upcoming rings of a resize.
+//! The table of a node's cells (the slots that hold its vnodes), indexed by cell number. It covers
+//! the current ring, and also the rings from before and after a resize.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
@@ -30,7 +30,8 @@ pub struct CellView {
     pub owned: bool,
 }
 
-/// Maximum number of rings that a node can have cells for between restarts.
+/// The maximum number of rings for which one run of a node can allocate vnode slots. Each resize
+/// creates a new ring.
 const RINGS_MAX: usize = 64;
 /// The number of low bits in a cell number that hold the cell's offset. The higher bits hold the
 /// index of its ring.
@@ -40,13 +41,14 @@ const RING_SHIFT: u32 = 24;
 pub const SERVICE_SLOTS: usize = (1 << RING_SHIFT) / RingSize::MAX as usize;
 /// A cell number that refers to no cell.
 pub const NO_CELL: usize = usize::MAX;
-/// The ring index that marks a ring generation without cells.
+/// A sentinel ring index, which means that no cells are allocated for a ring generation.
 const NO_RING: u8 = u8::MAX;
 
 /// The cells for one ring, grouped by service and then in partition order.
 struct RingCells {
     size: RingSize,
-    /// The cells of each service, allocated on first use.
+    /// For each service, the cells that hold its vnodes and their mailboxes. They are allocated on
+    /// first use.
     services: Box<[OnceLock<ServiceCells>]>,
 }
 
@@ -79,8 +81,8 @@ impl VnodeTable {
         cells
     }
 
-    /// Creates empty cells for a ring, unless the ring already has cells. Returns false if there
-    /// have been too many resizes since the node started.
+    /// Creates empty vnode cells for a ring of this size, unless they already exist. Returns false
+    /// if there have been too many resizes since the node started.
     pub fn open(&self, size: RingSize) -> bool {
         if self.has(size) {
             return true;
@@ -132,22 +134,24 @@ impl VnodeTable {
             .filter_map(|(index, retired)| (!retired.load(Ordering::Acquire)).then_some(index))
     }
 
-    /// The numbers of a service's cells, in all current and former rings.
+    /// The numbers of the cells (vnode slots) of a service, including those from before a ring
+    /// resize.
     pub fn numbers_of(&self, service: usize) -> Vec<usize> {
         self.numbers()
             .filter(|number| self.service_of(*number) == service)
             .collect()
     }
 
-    /// Retires the cells of the ring with this size. If a later ring has the same generation, it
-    /// gets new cells.
+    /// Discards the vnode slots (cells) of the ring with this size. A later ring gets new slots,
+    /// even if it reuses the generation number.
     pub fn retire(&self, size: RingSize) {
         if let Some(known) = self.by_generation.get(usize::from(size.generation())) {
             known.store(NO_RING, Ordering::Release);
         }
     }
 
-    /// The rings whose cells are closed. The store may still have rows under their partition ids.
+    /// The rings whose vnodes no longer accept commands. The store may still have rows under their
+    /// partition ids.
     pub fn closed(&self) -> impl Iterator<Item = RingSize> {
         let known = self.by_generation.iter();
         let known = known.map(|known| usize::from(known.load(Ordering::Acquire)));
@@ -232,7 +236,8 @@ impl VnodeTable {
         Some(size.at(number))
     }
 
-    /// Whether a cell has no vnode at all, not even one that a thread has taken.
+    /// Whether the cell (a vnode's storage slot) with this number has no vnode. A cell whose vnode
+    /// is currently running on a thread is not vacant.
     pub fn is_vacant(&self, number: usize) -> bool {
         self.lock(number)
             .is_none_or(|cell| cell.location.is_empty())
@@ -271,7 +276,7 @@ impl VnodeTable {
         })
     }
 
-    /// Whether every vnode is in its cell and has no queued work.
+    /// Whether no vnode is running or has queued work.
     pub fn idle(&self) -> bool {
         let mut cells = self.numbers().filter_map(|number| self.lock(number));
         cells.all(|cell| {
@@ -313,8 +318,8 @@ impl VnodeTable {
         Some(self.lend(number, vnode, act))
     }
 
-    /// Like [`VnodeTable::with`], for background work, which must not touch a vnode during a swap
-    /// or a resize.
+    /// Like [`VnodeTable::with`], but returns `None` if the vnode is reserved for a change of guest
+    /// version or a resize. Used for background work.
     pub(crate) fn with_unreserved<T>(
         &self,
         number: usize,

@@ -16,7 +16,7 @@ pub(in crate::http) struct Socket {
     /// The socket. It is closed and set to `None` if registering it with a runtime fails.
     stream: Option<TcpStream>,
     placement: Arc<Placement>,
-    /// How often the connection had moved between threads when the socket was registered.
+    /// The connection's count of moves between threads, at the time when the socket was registered.
     moves: u64,
 }
 

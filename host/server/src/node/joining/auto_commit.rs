@@ -11,7 +11,7 @@ use vnode_ring::{Change, ClusterMap, MemberStatus, NodeName};
 
 use crate::node::Shared;
 
-/// The pause between attempts while the view does not change.
+/// The delay between attempts to commit this node's join, unless the cluster view changes first.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether this node should commit its own join: the join is staged, and all other staged changes
@@ -50,8 +50,8 @@ pub(super) async fn commit(node: Arc<Shared>, held_back: Arc<AtomicBool>) {
                     held_back.store(true, Ordering::Relaxed);
                 }
             } else if let Err(error) = node.cluster.propose(plan.commit()).await
-                // A refusal is not logged: it only means that another node has joined or committed
-                // a plan in the meantime.
+                // Do not log a refused commit. It only means that another node has joined or
+                // committed a plan in the meantime.
                 && !matches!(error, ProposeError::Refused(_))
             {
                 tracing::warn!(%error, "this node's join is not committed yet; retrying");

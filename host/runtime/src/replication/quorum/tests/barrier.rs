@@ -1,4 +1,4 @@
-//! The order of a sender's commands while the local store refuses writes.
+//! Tests that a sender's commands stay in order while the local store refuses writes.
 
 use super::*;
 

@@ -262,8 +262,8 @@ const TAG: TagDigest = TagDigest {
     digest: 100,
 };
 
-/// Starts a command that may read any row of its tag. One other replica then responds with the tag
-/// digests `theirs`.
+/// Starts a command that may read any row of its tag, and simulates one other replica's response
+/// with the tag digests `theirs`.
 fn get_with_tag(port: &mut TestPort, theirs: &[u64]) {
     let looked = Looked {
         request: port.command(GET),

@@ -14,7 +14,8 @@ use crate::replication::quorum::request::{AnswerBytes, Purpose};
 use crate::replication::quorum::{Port, Replicator, in_flight, start_uncounted};
 use crate::scheduler::cell::tests::request;
 
-/// A write whose reply is delegated to replica 1.
+/// Builds a write whose client reply is sent by the node of replica 1, rather than by the
+/// coordinating replica.
 fn delegated_write() -> Written {
     let template = request(1);
     let mut replies = HeldReplies::default();
