@@ -68,7 +68,7 @@ fn command_declarations_are_derived_from_method_signatures() {
         note.summary("Store a note"),
         between.summary("List the notes between two ids, in reverse order"),
         mark.syntax("weight key [key ...]")
-            .summary("Mark keys, except `bad`"),
+            .summary("Mark each key; fails for the key `bad`"),
     ];
     assert_eq!(Notes::SPECS, expected);
 }

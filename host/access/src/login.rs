@@ -66,15 +66,23 @@ impl AccessControl {
         credentials: &Credentials,
         address: IpAddr,
     ) -> Result<Caller, LoginError> {
-        let (users, begun) = (self.users(), Instant::now());
-        let user = users.get(credentials.user());
-        let attempt = Attempt {
-            address,
-            name: user.map_or("", |_| credentials.user()),
-            user,
-            secret: credentials.secret(),
+        let begun = Instant::now();
+        let (outcome, name) = loop {
+            let users = self.users();
+            let user = users.get(credentials.user());
+            let name = user.map_or("", |_| credentials.user());
+            let attempt = Attempt {
+                address,
+                name,
+                user,
+                secret: credentials.secret(),
+            };
+            match self.logins.check(&attempt, credentials.user()).await {
+                // The user was changed or removed while the login waited for its turn.
+                Ok(caller) if !caller.is_current(&self.users()) => {}
+                outcome => break (outcome, name),
+            }
         };
-        let outcome = self.logins.check(&attempt, credentials.user()).await;
         let count = match outcome {
             Ok(_) => &self.counts.accepted,
             Err(LoginError::Wrong) => &self.counts.failed,
@@ -82,7 +90,7 @@ impl AccessControl {
         };
         count.fetch_add(1, Ordering::Relaxed);
         if matches!(outcome, Err(LoginError::Wrong)) {
-            tracing::warn!(target: AUDIT, user = attempt.name, client = %address, "login failed");
+            tracing::warn!(target: AUDIT, user = name, client = %address, "login failed");
             sleep_until(begun + FAILURE_TAKES).await;
         }
         outcome
@@ -228,6 +236,19 @@ mod tests {
             LoginError::Wrong
         );
         assert!(log_in(&access, "second").await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn login_fails_if_the_password_is_changed_while_it_waits_for_its_turn() {
+        let access = with_ada();
+        let earlier_login = access.logins.turns.first_of("ada").await;
+        let change_password = async {
+            let password = secret::hash_password(b"second").unwrap();
+            change(&access, &UserEvent::Changed(None, Some(password)));
+            drop(earlier_login);
+        };
+        let (outcome, ()) = tokio::join!(biased; log_in(&access, "first"), change_password);
+        assert_eq!(outcome.unwrap_err(), LoginError::Wrong);
     }
 
     #[tokio::test]

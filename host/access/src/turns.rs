@@ -1,9 +1,9 @@
 //! Decides whose password is verified next.
 //!
-//! Argon2 takes a core and 19 MiB for tens of milliseconds, so passwords are verified one at a
-//! time. Users take turns: many clients of one user delay another user by one verification.
-//! Administrators have a queue of their own, so that they can log in while the other users' clients
-//! reconnect.
+//! Argon2 takes a core and 19 MiB for tens of milliseconds, so each of two queues verifies one
+//! password at a time. One queue is for administrators, so that they can log in while the other
+//! users' clients reconnect. Within a queue, users take turns: many clients of one user delay
+//! another user by one verification.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

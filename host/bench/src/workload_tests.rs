@@ -125,7 +125,7 @@ fn error_for_an_invalid_operation_mix_includes_a_valid_example() {
     for (mix, why) in [
         ("1:2", "2 weights, but the workload has 3"),
         ("1:2:x", "\"x\" is not a valid weight"),
-        ("0:0:0", "every operation has a weight of 0"),
+        ("0:0:0", "at least one operation with a weight above 0"),
         ("set=1", "there is no operation \"set\""),
         ("put=1,get", "\"get\" has no weight"),
         ("put=-1", "\"-1\" is not a valid weight"),

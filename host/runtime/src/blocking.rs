@@ -1,5 +1,8 @@
 //! Concurrency for control tasks that stays deterministic in the simulator.
 
+use std::io;
+
+use tokio::sync::oneshot;
 use tokio::task::{JoinError, spawn_blocking};
 
 /// Runs blocking work off the control runtime. The simulator, which has one thread, runs it inline.
@@ -17,6 +20,26 @@ pub async fn run_blocking<T: Send + 'static>(
         true => Ok(work()),
         false => spawn_blocking(work).await,
     }
+}
+
+/// Runs blocking work on a new thread. Use it for work that may wait for a remote server, which
+/// could otherwise occupy all threads that [`run_blocking`] shares.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the thread is started only outside the simulator"
+)]
+pub(crate) async fn run_on_own_thread<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    if vnode_cluster::simulation::is_active() {
+        return Ok(work());
+    }
+    let (done, result) = oneshot::channel();
+    let thread = std::thread::Builder::new().name(name.into());
+    thread.spawn(move || drop(done.send(work())))?;
+    let panicked = |_| io::Error::other(format!("the {name} thread panicked"));
+    result.await.map_err(panicked)
 }
 
 /// Awaits all futures concurrently, polling them in order.

@@ -202,10 +202,12 @@ impl Connections {
             .filter(|connection| connection.id == id)
     }
 
-    /// The number of a connection's commands that have no reply yet; 0 if it is closed.
-    pub(crate) fn unanswered(&self, id: u64) -> usize {
-        let connection = self.get(id);
-        connection.map_or(0, |connection| connection.state.borrow().unanswered())
+    /// The number of a connection's commands that have no reply yet, in the services that `counts`
+    /// selects by index. Returns `None` if the connection is closed.
+    pub(crate) fn unanswered(&self, id: u64, counts: impl Fn(usize) -> bool) -> Option<usize> {
+        let state = self.get(id)?.state.borrow();
+        let pending = state.pending().filter(|one| counts(one.target.service));
+        (!state.dead).then(|| pending.count())
     }
 
     /// Stores a reply in its slot, if its connection is still open.

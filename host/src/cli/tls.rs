@@ -346,7 +346,10 @@ mod tests {
         let ca = fs::read(dir.join(CA_FILE)).unwrap();
         let text = make(dir, "--node b --node node@127.0.0.1:7381");
         assert!(
-            text.starts_with(&format!("kept {}/ca.pem", dir.display())),
+            text.starts_with(&format!(
+                "reused the existing CA certificate {}/ca.pem",
+                dir.display()
+            )),
             "{text}"
         );
         for name in ["a", "b", "node@127.0.0.1:7381"] {

@@ -28,6 +28,12 @@ impl Budget {
         Budget { limit, begun }
     }
 
+    /// A budget of `limit` that counts from now.
+    pub fn started(limit: Duration) -> Budget {
+        let begun = Cell::new(Some(thread_cpu_time()));
+        Budget { limit, begun }
+    }
+
     /// The time that is left; `None` once the budget is used up.
     pub fn left(&self) -> Option<Duration> {
         let now = thread_cpu_time();

@@ -47,8 +47,16 @@ impl Endpoints {
     /// Whether a URL is one of the prefixes or lies under one.
     #[must_use]
     pub fn allows(&self, url: &str) -> bool {
-        let mut rests = self.iter().filter_map(|prefix| url.strip_prefix(prefix));
-        is_plain(url) && rests.any(|rest| rest.is_empty() || rest.starts_with(['/', '?']))
+        is_plain(url) && self.prefix_of(url).is_some()
+    }
+
+    /// The longest prefix that equals a URL or that the URL lies under.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prefix_of(&self, url: &str) -> Option<&str> {
+        let is_boundary = |rest: &str| rest.is_empty() || rest.starts_with(['/', '?']);
+        let matches = |prefix: &&str| url.strip_prefix(prefix).is_some_and(is_boundary);
+        self.iter().filter(matches).last()
     }
 
     /// The allowed URL prefixes, in order.

@@ -170,10 +170,12 @@ impl State {
         true
     }
 
-    /// The number of commands whose replies are still expected.
-    pub(crate) fn unanswered(&self) -> usize {
-        let is_waiting = |slot: &&Slot| !self.dead && matches!(slot.content, Content::Waiting(..));
-        self.slots.iter().filter(is_waiting).count()
+    /// The commands whose replies are still expected.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = &Pending> {
+        self.slots.iter().filter_map(|slot| match &slot.content {
+            Content::Waiting(command, _) => Some(command),
+            Content::Small(_) | Content::Large(_) => None,
+        })
     }
 
     /// Reserves a slot for a command's reply, and returns its sequence number.

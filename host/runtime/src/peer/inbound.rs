@@ -224,9 +224,10 @@ impl InboundLinks {
         }
     }
 
-    /// The number of a link's unanswered commands that are [counted](Self::count_command).
-    pub(crate) fn counted_commands(&self, link: u64) -> usize {
-        self.get(link).map_or(0, |link| link.counted.get())
+    /// The number of a link's unanswered commands that are [counted](Self::count_command); `None`
+    /// if the link is closed.
+    pub(crate) fn counted_commands(&self, link: u64) -> Option<usize> {
+        self.get(link).map(|link| link.counted.get())
     }
 
     pub(crate) fn forget(&mut self, link: &Inbound) {
@@ -522,10 +523,10 @@ mod tests {
         links.count_command(&mut first);
         links.count_command(&mut second);
         links.deliver(link.id, 1, b"+\r\n");
-        assert_eq!(links.counted_commands(first), 2);
+        assert_eq!(links.counted_commands(first), Some(2));
         links.deliver(first, 2, b"+OK\r\n");
         links.skip_reply(second);
-        assert_eq!(links.counted_commands(first), 0);
+        assert_eq!(links.counted_commands(first), Some(0));
     }
 
     #[tokio::test]

@@ -57,7 +57,7 @@ use vnode_ring::quorum::{Outcome, Quorum};
 use vnode_ring::{Holder, PartitionId, View};
 
 use self::barrier::Barriers;
-pub(crate) use self::barrier::{Progress, Sender};
+pub(crate) use self::barrier::{Progress, Sender, sender_of};
 use self::catch_up::Pulled;
 use self::duty::Detours;
 pub(crate) use self::duty::Duty;

@@ -191,9 +191,10 @@ async fn dispatch(
             let run = |words| running.on_vnode((partition, hash), 0, words);
             let keys = command_table.keys(target, spec, &words);
             let tags = keys.map(|key| service.placement.hash_of(key)).collect();
+            let identity = waiting::identity(target, &words, consistency);
             let waited = Box::pin(waiting::until_final(
                 runtime,
-                target,
+                identity,
                 (tags, words),
                 run,
                 has_left,

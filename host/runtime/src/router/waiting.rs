@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use vnode::args::CommandArgs;
 use vnode::failure::Failure;
 use vnode::origin::{Origin, timeout_of_wait};
+use vnode::request::Consistency;
 use vnode_protocol::resp::catalog::GuestCommand;
 use vnode_ring::strong::encode;
 
@@ -30,7 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// longer blocks. `hashes` are the hashes of the command's tags.
 pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     runtime: &Runtime,
-    target: GuestCommand,
+    identity: Identity,
     (hashes, words): (BTreeSet<u64>, CommandArgs),
     run: impl Fn(CommandArgs) -> F,
     has_left: impl Fn() -> bool,
@@ -38,7 +39,7 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     let begun = Instant::now();
     let as_waiter = Origin::Waiter.words(words.args()).sent_by(words.caller());
     // Subscribe before the first run, so that no later change is missed.
-    let mut waiter = runtime.pubsub.watch_tags(identity(target, &words), hashes);
+    let mut waiter = runtime.pubsub.watch_tags(identity, hashes);
     let mut views = runtime.router.views();
     let mut timeout = None;
     while !runtime.router.is_draining() {
@@ -84,10 +85,17 @@ pub(super) async fn until_final<F: Future<Output = Vec<u8>>>(
     reply::encode(&Failure::Draining)
 }
 
-/// Encodes a command's service, name, user and arguments, so that identical blocking commands can
-/// be recognized.
-fn identity(target: GuestCommand, words: &CommandArgs) -> Identity {
+/// Encodes everything that a blocking command's result depends on, apart from the data.
+pub(super) fn identity(target: GuestCommand, words: &CommandArgs, wanted: Consistency) -> Identity {
     let caller = words.caller().map(|name| name.as_bytes());
     let args = Vec::from_iter(words.args());
-    encode(&(target.service, target.command, caller, args)).into()
+    let quorums = [
+        wanted.r,
+        wanted.w,
+        wanted.pr,
+        wanted.pw,
+        wanted.dw,
+        wanted.node_confirms,
+    ];
+    encode(&(target.service, target.command, caller, args, quorums)).into()
 }

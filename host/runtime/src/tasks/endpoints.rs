@@ -1,7 +1,7 @@
 //! Shares a service's slots for HTTP requests among its endpoints, so that an endpoint that hangs
 //! delays only its own requests. This module does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 /// The maximum number of requests in progress to one endpoint.
@@ -13,9 +13,9 @@ const SHARED_SLOTS: usize = 128;
 /// An allowed URL prefix.
 pub(super) type Endpoint = Arc<str>;
 
-struct Queue<K, T> {
+struct Queue<K> {
     running: usize,
-    waiting: VecDeque<(K, T)>,
+    waiting: VecDeque<K>,
 }
 
 /// What happens to a request that is [added](Endpoints::add).
@@ -32,8 +32,9 @@ pub(super) enum Added {
 
 /// The requests of one service that are in progress or wait for a slot, identified by `K`.
 pub(super) struct Endpoints<K, T> {
-    queues: BTreeMap<Endpoint, Queue<K, T>>,
-    known: BTreeSet<K>,
+    queues: BTreeMap<Endpoint, Queue<K>>,
+    /// The requests that wait or are in progress, each with the data that it was last added with.
+    known: BTreeMap<K, T>,
     running: usize,
 }
 
@@ -41,7 +42,7 @@ impl<K, T> Default for Endpoints<K, T> {
     fn default() -> Self {
         Endpoints {
             queues: BTreeMap::new(),
-            known: BTreeSet::new(),
+            known: BTreeMap::new(),
             running: 0,
         }
     }
@@ -54,10 +55,10 @@ fn may_start(own: usize, all: usize) -> bool {
     own == 0 || own < ENDPOINT_SLOTS.min(SHARED_SLOTS.saturating_sub(all))
 }
 
-impl<K: Copy + Ord, T> Endpoints<K, T> {
-    /// Adds a request. `item` is kept only if the request has to wait.
+impl<K: Copy + Ord, T: Copy> Endpoints<K, T> {
+    /// Adds a request. If the request is already known, only replaces its `item`.
     pub(super) fn add(&mut self, endpoint: &Endpoint, key: K, item: T) -> Added {
-        if !self.known.insert(key) {
+        if self.known.insert(key, item).is_some() {
             return Added::Known;
         }
         let queue = self.queues.entry(Arc::clone(endpoint)).or_insert(Queue {
@@ -69,7 +70,7 @@ impl<K: Copy + Ord, T> Endpoints<K, T> {
             self.running += 1;
             return Added::Started;
         }
-        queue.waiting.push_back((key, item));
+        queue.waiting.push_back(key);
         Added::Queued
     }
 
@@ -79,7 +80,8 @@ impl<K: Copy + Ord, T> Endpoints<K, T> {
         let waiting = (self.queues.iter_mut()).filter(|(_, queue)| !queue.waiting.is_empty());
         let (endpoint, queue) = waiting.min_by_key(|(_, queue)| queue.running)?;
         let has_slot = may_start(queue.running, self.running);
-        let (key, item) = queue.waiting.pop_front_if(|_| has_slot)?;
+        let key = queue.waiting.pop_front_if(|_| has_slot)?;
+        let item = *self.known.get(&key)?;
         queue.running += 1;
         self.running += 1;
         Some((Arc::clone(endpoint), key, item))

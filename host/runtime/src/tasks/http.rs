@@ -8,7 +8,7 @@ use ureq::http::{HeaderMap, Request};
 use ureq::tls::TlsConfig;
 use vnode_replica::tasks::HttpRequest;
 
-use crate::blocking::run_blocking;
+use crate::blocking::run_on_own_thread;
 
 /// Timeout for a request and its whole response.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +33,8 @@ pub(super) async fn send(
     idempotency_key: String,
     now_ms: u64,
 ) -> Result<Response, String> {
-    let sent = run_blocking(move || exchange(request, &idempotency_key, now_ms)).await;
+    let exchange = move || exchange(request, &idempotency_key, now_ms);
+    let sent = run_on_own_thread("http-request", exchange).await;
     let response = sent.map_err(|error| error.to_string())?;
     response.map_err(|error| format!("the request failed: {error}"))
 }

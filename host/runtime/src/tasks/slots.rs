@@ -16,6 +16,9 @@ use crate::Runtime;
 
 /// The maximum number of concurrent attempts of timers, and separately of messages.
 const COMMAND_SLOTS: usize = 256;
+/// How often reading a queued HTTP request is tried before the request gives up its slot. Its vnode
+/// then offers it again when its lease expires.
+const READS_MAX: usize = 20;
 
 /// Limits how many tasks of one kind a service runs concurrently.
 pub(super) struct Slots {
@@ -47,7 +50,10 @@ impl Slots {
         is_repeat: bool,
     ) {
         if let Action::Http { request, .. } = &stored.task.action {
-            let (endpoint, version) = (self.endpoint_of(&request.url), stored.version);
+            let (settings, version) = (self.service.settings(), stored.version);
+            // Requests to URLs that are no longer allowed share a queue, and fail at once.
+            let prefix = settings.endpoints.prefix_of(&request.url);
+            let endpoint = Endpoint::from(prefix.unwrap_or_default());
             let added = self.requests.lock().add(&endpoint, version, is_repeat);
             if added == Added::Started {
                 self.spawn_request((endpoint, version, is_repeat), Some(stored));
@@ -66,14 +72,6 @@ impl Slots {
             .await;
             drop(permit);
         });
-    }
-
-    /// Returns the longest prefix on the service's endpoint allowlist that matches `url`; empty if
-    /// none matches.
-    fn endpoint_of(&self, url: &str) -> Endpoint {
-        let settings = self.service.settings();
-        let prefixes = settings.endpoints.iter().filter(|one| url.starts_with(one));
-        prefixes.last().unwrap_or_default().into()
     }
 
     /// Spawns a task that sends an HTTP request for which a concurrency slot is reserved, and then
@@ -106,7 +104,7 @@ impl Slots {
         let Slots {
             runtime, service, ..
         } = self;
-        loop {
+        for _ in 0..READS_MAX {
             let view = runtime.view();
             let range = view.ring().size().range_of(version.id.hash);
             if runtime.router.is_draining() || !leads(&view, service, range) {
@@ -117,5 +115,6 @@ impl Slots {
                 Err(_) => sleep(Duration::from_millis(RETRY_AFTER_MS)).await,
             }
         }
+        None
     }
 }

@@ -264,7 +264,7 @@ impl Replay<'_> {
         frames: &mut FrameWriter,
         budget: Duration,
     ) -> Result<bool, (GuestError, Option<u16>)> {
-        let shared = Budget::new(budget);
+        let shared = Budget::started(budget);
         let is_typed =
             |(request, _): &Served<'_>| request.alone || self.own.is_typed(request.command);
         let (typed, batched): (Vec<_>, Vec<_>) = served.iter().copied().partition(is_typed);

@@ -1,5 +1,6 @@
 //! Connects an executor's [`Replicator`] to its vnodes, clients and peer links.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vnode::failure::Failure;
@@ -12,9 +13,16 @@ use vnode_store::{Commit, Verdict};
 use super::Dispatcher;
 use crate::executor::parked::Condition;
 use crate::peer::outbound::SendOptions;
-use crate::replication::quorum::{Port, Progress, Replicator, Sender};
+use crate::replication::quorum::{Port, Progress, Replicator, Sender, sender_of};
 use crate::router::{renumber, witness};
 use crate::scheduler::inbox::Message;
+
+impl Dispatcher {
+    fn is_causal(&self, service: usize) -> bool {
+        let service = self.runtime.service_at(service);
+        service.is_some_and(|service| !service.is_strong())
+    }
+}
 
 impl Port for Dispatcher {
     fn replicator(&self) -> &Replicator {
@@ -69,11 +77,29 @@ impl Port for Dispatcher {
         self.delivery.inbound.end_at(holder.node.into(), link)
     }
 
-    fn unanswered(&self, sender: Sender) -> usize {
+    fn unanswered(&self, sender: Sender) -> Option<usize> {
+        let is_causal = |service| self.is_causal(service);
         match sender {
-            Sender::Connection(id) => self.delivery.connections.unanswered(id),
+            Sender::Connection(id) => self.delivery.connections.unanswered(id, is_causal),
             Sender::Link(id) => self.delivery.inbound.counted_commands(id),
         }
+    }
+
+    fn forwarded(&self) -> BTreeMap<Sender, usize> {
+        let mut counts = BTreeMap::new();
+        self.delivery.outbound.for_each_pending(|_, request| {
+            if let Some((executor, sender)) = sender_of(request)
+                && executor == self.routes.executor()
+                && self.is_causal(request.service.into())
+            {
+                *counts.entry(sender).or_default() += 1;
+            }
+        });
+        counts
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.runtime.clock.now_ms()
     }
 
     fn count_command(&self, reply_to: &mut ReplyTo) {

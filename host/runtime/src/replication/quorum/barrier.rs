@@ -6,11 +6,10 @@
 //! sender's later commands wait at a *barrier* on the sender's executor. The barrier opens once
 //! each of the sender's unanswered commands is either waiting there or already forwarded.
 //!
-//! A barrier never waits for a forwarded command. Otherwise, three nodes with full stores that
-//! forward to each other would deadlock.
+//! A barrier never waits for a command that runs on another node. Otherwise, three nodes with full
+//! stores that forward to each other would deadlock.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use tokio::time::Instant;
 use vnode::request::{ReplyTo, Request};
@@ -27,7 +26,7 @@ pub(crate) enum Sender {
 /// Returns the executor and the connection or link that a command came from. Returns `None` for a
 /// command from an internal task. Such a task needs no ordering, because it awaits each reply
 /// before it sends a dependent command.
-fn sender_of(request: &Request) -> Option<(usize, Sender)> {
+pub(crate) fn sender_of(request: &Request) -> Option<(usize, Sender)> {
     match *request.reply_to.sender() {
         ReplyTo::Connection {
             executor,
@@ -48,42 +47,25 @@ pub(crate) enum Progress {
     Returned,
 }
 
-#[derive(Default)]
-struct Barrier {
-    waiting: Vec<(Box<Request>, Progress)>,
-    /// A reference count of the unanswered commands that were forwarded from this barrier. Each of
-    /// them holds a clone of this `Arc`.
-    forwarded: Arc<()>,
-}
-
-impl Barrier {
-    /// The number of unanswered commands that are held at this ordering barrier, or that were held
-    /// and then forwarded.
-    fn accounts_for(&self) -> usize {
-        self.waiting.len() + Arc::strong_count(&self.forwarded) - 1
-    }
-}
-
 /// One executor's ordering barriers, by sender (a client connection or a peer link). A barrier
 /// holds a sender's commands back until its earlier commands have been answered or forwarded.
 #[derive(Default)]
-pub(super) struct Barriers(BTreeMap<Sender, Barrier>);
+pub(super) struct Barriers(BTreeMap<Sender, Vec<(Box<Request>, Progress)>>);
 
 impl Barriers {
     /// Whether any command is waiting for its sender's earlier commands before it can be forwarded.
     #[inline]
     pub(super) fn has_waiting(&self) -> bool {
-        !self.0.is_empty() && self.0.values().any(|one| !one.waiting.is_empty())
+        !self.0.is_empty()
     }
 
-    /// Removes and returns the waiting commands that have timed out. Also drops the barriers that
-    /// are no longer needed.
+    /// Removes and returns the waiting commands that have timed out.
     pub(super) fn take_late(&mut self, now: Instant) -> Vec<Box<Request>> {
         let mut late = Vec::new();
-        self.0.retain(|_, barrier| {
-            let expired = (barrier.waiting).extract_if(.., |(request, _)| request.is_late(now));
+        self.0.retain(|_, waiting| {
+            let expired = waiting.extract_if(.., |(request, _)| request.is_late(now));
             late.extend(expired.map(|(request, _)| request));
-            barrier.accounts_for() > 0
+            !waiting.is_empty()
         });
         late
     }
@@ -93,11 +75,10 @@ impl Replicator {
     /// Whether earlier commands from the same sender are waiting at that sender's ordering barrier.
     #[inline]
     pub(super) fn is_behind_barrier(&self, request: &Request) -> bool {
-        !self.barriers.0.is_empty()
-            && sender_of(request)
-                .filter(|(executor, _)| *executor == self.executor)
-                .and_then(|(_, sender)| self.barriers.0.get(&sender))
-                .is_some_and(|barrier| !barrier.waiting.is_empty())
+        self.barriers.has_waiting()
+            && sender_of(request).is_some_and(|(executor, sender)| {
+                executor == self.executor && self.barriers.0.contains_key(&sender)
+            })
     }
 
     /// Holds a command back until it cannot overtake earlier commands from the same connection or
@@ -105,10 +86,10 @@ impl Replicator {
     /// executor.
     pub(crate) fn wait_at_barrier(port: &mut impl Port, request: Box<Request>, progress: Progress) {
         match sender_of(&request) {
-            None => proceed(port, (request, progress), &Arc::default()),
+            None => proceed(port, request, progress),
             Some((executor, sender)) if executor == port.replicator().executor => {
-                let barrier = port.replicator_mut().barriers.0.entry(sender).or_default();
-                barrier.waiting.push((request, progress));
+                let waiting = port.replicator_mut().barriers.0.entry(sender).or_default();
+                waiting.push((request, progress));
             }
             Some((executor, _)) => port.send_to_barrier(executor, request, progress),
         }
@@ -120,18 +101,25 @@ impl Replicator {
         if !port.replicator().barriers.has_waiting() {
             return;
         }
-        let barriers = port.replicator().barriers.0.iter();
-        let open = barriers.filter(|(sender, barrier)| {
-            !barrier.waiting.is_empty() && port.unanswered(**sender) <= barrier.accounts_for()
+        let forwarded = port.forwarded();
+        let mut barriers = std::mem::take(&mut port.replicator_mut().barriers.0);
+        let open = barriers.extract_if(.., |sender, waiting| {
+            let elsewhere = waiting.len() + forwarded.get(sender).unwrap_or(&0);
+            port.unanswered(*sender).is_none_or(|all| all <= elsewhere)
         });
-        for sender in Vec::from_iter(open.map(|(sender, _)| *sender)) {
-            let barrier = port.replicator_mut().barriers.0.entry(sender).or_default();
-            let mut waiting = std::mem::take(&mut barrier.waiting);
-            let forwarded = Arc::clone(&barrier.forwarded);
+        let open = Vec::from_iter(open);
+        port.replicator_mut().barriers.0 = barriers;
+        for (sender, mut waiting) in open {
             // The ids of one connection's commands increase, and forwarding does not change them.
             waiting.sort_by_key(|(request, _)| request.id);
-            for command in waiting {
-                proceed(port, command, &forwarded);
+            let is_connected = port.unanswered(sender).is_some();
+            for (request, progress) in waiting {
+                match is_connected {
+                    true => proceed(port, request, progress),
+                    // The sender's earlier commands can no longer be counted, so these must not
+                    // run.
+                    false => port.time_out(request),
+                }
             }
         }
     }
@@ -139,22 +127,24 @@ impl Replicator {
 
 /// Forwards a command to another replica once the sender's earlier commands allow it. Runs the
 /// command locally instead if the store accepts writes again, or if no other replica is left.
-fn proceed(
-    port: &mut impl Port,
-    (mut request, progress): (Box<Request>, Progress),
-    forwarded: &Arc<()>,
-) {
+fn proceed(port: &mut impl Port, mut request: Box<Request>, progress: Progress) {
     if progress == Progress::Arrived {
         let Some(kept) = duty::divert(port, request) else {
             return;
         };
         request = kept;
     }
-    let must_move = progress == Progress::Returned || port.replicator().read_only;
+    let is_read_only = port.replicator().read_only;
+    let must_move = is_read_only || progress == Progress::Returned;
     match failover::next_node(port, &request).filter(|_| must_move) {
         Some(holder) => {
-            request.begin_detour(Arc::clone(forwarded));
-            failover::hand_on(port, request, &holder);
+            // The next replica may not have received the sender's last local write yet. This write
+            // would then be concurrent with it, and must win by its timestamp.
+            request.now_ms = request.now_ms.max(port.now_ms()).saturating_add(1);
+            match is_read_only {
+                true => failover::hand_on(port, request, &holder),
+                false => failover::forward(port, request, &holder),
+            }
         }
         None if progress == Progress::Arrived => write::admit(port, request, None),
         None => {

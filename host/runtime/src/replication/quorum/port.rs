@@ -1,5 +1,6 @@
 //! The boundary between quorum replication and the rest of the node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vnode::failure::Failure;
@@ -57,9 +58,17 @@ pub(crate) trait Port {
     /// `holder`.
     fn link_end(&self, holder: &Holder, link: u64) -> Option<LinkEnd>;
 
-    /// The number of unanswered commands from a client connection or a peer link. For a peer link,
-    /// only commands that were passed to [`Port::count_command`] are counted.
-    fn unanswered(&self, sender: Sender) -> usize;
+    /// The number of unanswered causal commands from a client connection or a peer link; `None` if
+    /// it is closed. For a peer link, only commands that were passed to [`Port::count_command`] are
+    /// counted.
+    fn unanswered(&self, sender: Sender) -> Option<usize>;
+
+    /// For each sender, how many of its [unanswered](Port::unanswered) commands this executor has
+    /// sent to other nodes.
+    fn forwarded(&self) -> BTreeMap<Sender, usize>;
+
+    /// The node's wall-clock time, in milliseconds since the Unix epoch.
+    fn now_ms(&self) -> u64;
 
     /// Counts the command with this reply address as [unanswered](Port::unanswered), if it came
     /// over one of this executor's links.

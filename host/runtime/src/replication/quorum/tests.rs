@@ -9,7 +9,7 @@ mod read;
 mod with_executor;
 mod write;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use vnode_ring::{
 use vnode_store::{Commit, Verdict};
 
 use super::shortfall::encode;
-use super::{Port, Progress, Replicator, SendOptions, Sender};
+use super::{Port, Progress, Replicator, SendOptions, Sender, sender_of};
 use crate::scheduler::cell::tests::request;
 
 const TIMEOUT: Duration = Duration::from_secs(3600);
@@ -69,6 +69,7 @@ struct TestPort {
     read_only: bool,
     /// The number of unanswered commands that this mock reports for any sender.
     unanswered: usize,
+    is_sender_closed: bool,
     durability: Verdict,
     broken_links: Vec<Holder>,
     stopping: Vec<Holder>,
@@ -132,6 +133,7 @@ impl TestPort {
             aliases: None,
             read_only: false,
             unanswered: 0,
+            is_sender_closed: false,
             durability: Verdict::Now,
             broken_links: Vec::new(),
             stopping: Vec::new(),
@@ -267,8 +269,20 @@ impl Port for TestPort {
         (sender.node == holder.node).then_some(LinkEnd { executor: 0, link })
     }
 
-    fn unanswered(&self, _: Sender) -> usize {
-        self.unanswered
+    fn unanswered(&self, _: Sender) -> Option<usize> {
+        (!self.is_sender_closed).then_some(self.unanswered)
+    }
+
+    fn forwarded(&self) -> BTreeMap<Sender, usize> {
+        let senders = self.sent.iter().filter_map(|sent| sender_of(&sent.request));
+        senders
+            .zip(1..)
+            .map(|((_, sender), count)| (sender, count))
+            .collect()
+    }
+
+    fn now_ms(&self) -> u64 {
+        0
     }
 
     fn count_command(&self, _: &mut ReplyTo) {}

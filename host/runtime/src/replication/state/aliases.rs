@@ -20,8 +20,8 @@ impl ReplicaState {
 
     /// Turns the `merged` replicas into aliases, which store no rows because another replica on
     /// this node has them. Skips replicas that are no longer redundant, and does nothing if the
-    /// loss generation is no longer `era`. The caller must have copied all their rows to those other
-    /// replicas during that epoch.
+    /// loss generation is no longer `era`. The caller must have copied all their rows to those
+    /// other replicas during that epoch.
     pub fn retire(&self, era: u64, service: &Service, merged: &[(ReplicaId, PartitionId)]) {
         self.change(|state| {
             let (name, size) = (service.storage_name(), state.view.ring().size());
@@ -81,9 +81,9 @@ impl State {
             let gaps = self.record.complete.gaps(&self.view, name, n);
             let gaps = gaps.filter(|gap| !aliases.contains_key(gap)).collect();
             if service.gaps.replace(gaps, aliases) {
-                // Increment the loss generation, to invalidate any refill in progress. Such a refill
-                // lacks the writes that the replica skipped while it was an alias, so it must not
-                // mark the replica as complete.
+                // Increment the loss generation, to invalidate any refill in progress. Such a
+                // refill lacks the writes that the replica skipped while it was an alias, so it
+                // must not mark the replica as complete.
                 self.era = self.era.wrapping_add(1);
             }
         }

@@ -13,9 +13,9 @@ use super::completeness::Completeness;
 /// One member's report about its own replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// A number that changes whenever the node may have lost rows. That happens at startup, when a
-    /// restore from an older copy is detected, and when a replica that shared another local
-    /// replica's rows must store its own again.
+    /// The *loss generation*: a number that changes whenever the node may have lost rows. That
+    /// happens at startup, when a restore from an older copy is detected, and when a replica that
+    /// shared another local replica's rows must store its own again.
     pub(crate) era: u64,
     /// The epoch of the member's cluster map.
     pub(crate) epoch: u64,

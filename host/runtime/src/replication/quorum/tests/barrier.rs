@@ -48,13 +48,25 @@ fn command_does_not_wait_for_the_replies_to_forwarded_commands() {
 }
 
 #[test]
-fn command_waits_for_a_refused_write_even_if_the_store_accepts_other_writes() {
+fn only_a_refused_write_is_forwarded_if_the_store_accepts_other_writes() {
     let mut port = TestPort::new();
-    let [refused, read] = [SET, GET].map(|one| next(&mut port, one));
+    let [refused, other] = [SET, SET].map(|one| next(&mut port, one));
+    let received_ms = refused.now_ms;
     Replicator::on_store_refused(&mut port, refused, FULL);
-    Replicator::on_command(&mut port, read);
+    Replicator::on_command(&mut port, other);
     assert_eq!(forwarded(&mut port), [1]);
-    assert!(port.queued.is_empty() && port.held.len() == 1);
+    assert!(port.sent[0].request.now_ms > received_ms);
+    assert!(port.queued.len() == 1 && port.held.is_empty());
+}
+
+#[test]
+fn waiting_commands_of_a_closed_connection_are_not_run() {
+    let mut port = TestPort::new();
+    let [_in_the_vnode, refused] = [SET, SET].map(|one| next(&mut port, one));
+    Replicator::on_store_refused(&mut port, refused, FULL);
+    port.is_sender_closed = true;
+    assert!(forwarded(&mut port).is_empty());
+    assert!(port.queued.is_empty() && port.replicator.is_idle());
 }
 
 #[test]
